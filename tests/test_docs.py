@@ -36,6 +36,7 @@ from unibus.http.auth import Authenticator
 from unibus.http.limits import BURST_SECONDS, Limits
 from unibus.http.nonces import ServerNonces
 from unibus.model import bodies, subjects, wire
+from unibus.model.bodies import MOST_MEMBERS
 from unibus.model.names import room_name_stands
 from unibus.model.problem import from_problem, to_problem
 from unibus.services import gate, membership
@@ -241,7 +242,8 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ("record", f"{jws.MAX_BYTES:,} bytes"),
         ("card in a record", "4,096 characters"),
         ("body with a record", f"{LIMITS.record_body:,} bytes"),
-        ("body with a record and sealed keys", f"{LIMITS.sealed_body:,} bytes, 10,000 sealed keys"),
+        ("body with a record and sealed keys", f"{LIMITS.sealed_body:,} bytes, {MOST_MEMBERS:,} sealed keys"),
+        ("members of a room", f"{MOST_MEMBERS:,}, revoked ones included until they are removed"),
         ("records, ids or keys in one page", f"{wire.PAGE}"),
         ("address without scheme and host", f"{LIMITS.target:,} bytes"),
         ("each header", f"{LIMITS.header:,} bytes"),

@@ -5,12 +5,15 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from bench.cases import members
 from bench.harness import percentile
 from bench.revocation import WAYS, crowd, cut
 from bench.rooms import Place, cost, place, refusal
 
 from tests.support.people import tail
 from unibus import connect
+from unibus.errors import RuleBroken
+from unibus.model.bodies import MOST_MEMBERS
 
 CARRIED = 500
 SEVERAL = 250  # more than the library carries at once
@@ -76,3 +79,16 @@ async def test_who_loses_a_right_is_cut_at_once_whoever_else_is_there(tmp_path: 
     # Cut before the request is answered; the client's own loop may see the one a moment after the other.
     assert percentile([each.from_answer for each in cuts], 0.5) < 1.0
     assert len(cuts) == 2
+
+
+@pytest.mark.large
+@pytest.mark.timeout(180)
+async def test_a_full_room_takes_nobody_until_somebody_is_removed(tmp_path: Path) -> None:
+    async with members.crowd(tmp_path / "crowd", MOST_MEMBERS + 1, MOST_MEMBERS) as where:
+        room, outside = where.removing, where.members[-1].user
+        with pytest.raises(RuleBroken, match="remove somebody first"):
+            await room.add(outside)
+        await room.remove("user-0")
+        await room.add(outside)
+        await room.rotate()
+        assert (len(room.members), room.state.epoch.number) == (MOST_MEMBERS, 3)

@@ -17,6 +17,7 @@ from unibus.errors import (
     WrongBus,
 )
 from unibus.model.bodies import (
+    MOST_MEMBERS,
     Epoch,
     RoomAdd,
     RoomArchive,
@@ -421,3 +422,11 @@ def test_a_log_with_a_record_left_out_does_not_reduce(room: RoomStory, lost: int
     kept = [raw for place, raw in enumerate(room.records) if place != lost]
     with pytest.raises((HeadConflict, RuleBroken)):
         reduce_room(room.story.bus, room.id, map(read_record, kept), room.story.directory)
+
+
+def test_a_room_takes_no_more_members_than_a_key_can_be_sealed_to(room: RoomStory) -> None:
+    roles = room.state.roles
+    roles |= dict.fromkeys(map(str, range(MOST_MEMBERS - 1 - len(roles))), "reader")
+    room.add("cyd")
+    with pytest.raises(RuleBroken, match="10,000 members at most"):
+        room.add("dan")

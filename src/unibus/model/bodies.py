@@ -13,6 +13,8 @@ from unibus.errors import InvalidInput
 Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]
+MOST_MEMBERS = 10_000
+"""Of one room: a new key is sealed to all of them in one request."""
 
 
 def _whole(text: str) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 from unibus.crypto.heads import Head
 from unibus.errors import Forbidden, RuleBroken
 from unibus.model.bodies import (
+    MOST_MEMBERS,
     Epoch,
     RoomAdd,
     RoomArchive,
@@ -81,12 +82,19 @@ def _create(case: Case, body: RoomCreate) -> None:
     case.epoch(body.epoch)
 
 
+def check_not_full(state: RoomState) -> None:
+    """Return if the room can take one more member. Raises RuleBroken: from a larger one nobody could be removed."""
+    if len(state.roles) >= MOST_MEMBERS:
+        raise RuleBroken(f"a room has {MOST_MEMBERS:,} members at most, revoked ones included: remove somebody first")
+
+
 def _add(case: Case, body: RoomAdd) -> None:
     case.owner("adds members")
     if body.user in case.state.roles:
         raise RuleBroken("this user is in the room already")
     if not case.on_bus(body.user):
         raise RuleBroken("this user is not on the bus")
+    check_not_full(case.state)
     if body.epoch is not None:
         case.epoch(body.epoch)
     elif case.state.history == "since-join":

@@ -11,7 +11,7 @@ from pydantic import Field
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.jws import MAX_BYTES
 from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
-from unibus.model.bodies import Digest, Strict, UserText
+from unibus.model.bodies import MOST_MEMBERS, Digest, Strict, UserText
 from unibus.model.names import NODE
 from unibus.model.problem import Problem
 
@@ -58,7 +58,7 @@ class AppendRequest(Strict):
     """A record that extends a log, and the sealed keys that it commits to, by recipient."""
 
     record: JwsText
-    sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(default_factory=dict, max_length=10_000)
+    sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(default_factory=dict, max_length=MOST_MEMBERS)
 
 
 class AppendEachRequest(Strict):

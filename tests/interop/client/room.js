@@ -108,6 +108,7 @@ export class Room {
     switch (type) {
       case "room.add":
         must(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
+        must(roles.size < 10_000, "the room is full");
         must(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
         roles.set(body.user, body.role);
         return { roles, archived, holders: body.epoch != null ? begun() : [body.user] };

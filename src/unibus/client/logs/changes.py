@@ -28,6 +28,7 @@ from unibus.model.directory import Directory
 from unibus.model.names import check_handle, check_room_name
 from unibus.model.records import DIRECTORY, room_id, room_log, write_record
 from unibus.model.room import Room
+from unibus.model.room_rules import check_not_full
 
 Random = Callable[[int], bytes]
 
@@ -97,7 +98,8 @@ class Signer:
         return room.id, self.in_room(room, directory, body, sealed, key)
 
     def add(self, room: Room, directory: Directory, current: bytes, user: str, role: RoomRole) -> Change:
-        """Add `user` to `room`, whose current key is `current`."""
+        """Add `user` to `room`, whose current key is `current`. Raises RuleBroken if it is full."""
+        check_not_full(room)
         if room.history == "since-join" or room.rotation_due(directory):
             epoch, key, sealed = self._epoch(room, current, {*room.members(directory), user}, directory)
         else:

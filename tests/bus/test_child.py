@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.builders import Story
 from tests.bus.stage import ROOM, Logbook, Member, Stage, TablePolicy, can_connect, eventually, shake_hands
 from tests.support.directories import contents
 from tests.support.processes import freeze, nats_servers
@@ -25,6 +26,7 @@ from unibus.bus.server import launch
 from unibus.bus.server.child import Child
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.errors import StartRefused
+from unibus.model.records import read_record
 from unibus.services.refusals import ACTOR_AT_ONCE
 
 
@@ -124,7 +126,7 @@ async def test_while_the_server_is_down_the_status_says_why_and_effects_pass(sta
         assert "address already in use" in str(status["reason"])
         await stage.plane.cut(Member().user)
         await stage.plane.withdraw(Member().user, ROOM)
-        await stage.plane.announce([Member().user], "room.x", 1, "digest")
+        await stage.plane.announce({Member().user}, read_record(Story().records[0]), {})
     await stage.log.heard("nats-server is back")
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import nats.errors
 import pytest
 
+from tests.builders import Story
 from tests.bus.cluster_stage import NAMES, ClusterStage, ready, trio, until, until_told
 from tests.bus.stage import ROOM, WAIT, Connection, Logbook, Reading, Stage, can_connect, eventually
 from tests.support.processes import nats_servers
@@ -19,6 +20,7 @@ from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.cluster.ports import free_ports
 from unibus.errors import StartRefused
+from unibus.model.records import read_record
 from unibus.model.subjects import STREAM
 
 
@@ -87,7 +89,7 @@ async def test_what_is_sent_on_one_node_is_read_on_the_others(tmp_path: Path) ->
             assert stage.plane.status()["deliveries"] == 1
             assert "a callout request was not understood" not in {entry["event"] for entry in stage.log.entries}
         assert cluster.policy.asked.qsize() == 3 + 2 * 3  # three connections, and each delivery before and after
-        await one.plane.announce([alice.user], "room/x", 1, "digest")
+        await one.plane.announce({alice.user}, read_record(Story().records[0]), {})
         for plane in (one.plane, three.plane):
             await plane.cut(alice.user)
         await a.closed.wait()

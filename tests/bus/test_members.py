@@ -1,8 +1,12 @@
 """What members may do on the bus, and what the server refuses them."""
 
+import json
+
 import pytest
 
+from tests.builders import Story
 from tests.bus.stage import OTHER_ROOM, ROOM, Stage
+from unibus.crypto.encoding import b64u
 from unibus.model import subjects
 from unibus.services.gate import ROOMS_A_CONNECTION
 
@@ -42,11 +46,19 @@ async def test_announcements_reach_exactly_their_users(stage: Stage) -> None:
         to_bob = await b.client.subscribe(subjects.events(bob.user))
         await a.client.flush()
         await b.client.flush()
-        await stage.plane.announce([alice.user], "room.x", 7, "digest")
-        await stage.plane.announce([bob.user], "room.y", 8, "digest")
-        assert (await to_alice.next_msg()).data == b'{"log":"room.x","sequence":7,"hash":"digest"}'
+        story = Story()
+        hers, his = (story.take(story.admission(name)) for name in ("cyd", "dan"))
+        await stage.plane.announce({alice.user}, hers, {alice.user: b"hers", bob.user: b"his"})
+        await stage.plane.announce({bob.user}, his, {})
+        assert json.loads((await to_alice.next_msg()).data) == {
+            "log": "directory",
+            "sequence": 2,
+            "hash": hers.head.hash,
+            "record": hers.raw.decode(),
+            "sealed": b64u(b"hers"),
+        }
         # Bob's subscription would have held Alice's announcement before his own.
-        assert (await to_bob.next_msg()).data == b'{"log":"room.y","sequence":8,"hash":"digest"}'
+        assert json.loads((await to_bob.next_msg()).data)["hash"] == his.head.hash
 
 
 async def test_a_connection_opens_only_the_rooms_it_names(stage: Stage) -> None:

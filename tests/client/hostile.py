@@ -67,6 +67,7 @@ class Server:
                 nats_port=self.nats_port,
                 nats_tls=self.nats_tls,
                 nats_ws_port=None,
+                nats_private=True,
             )
         )
 

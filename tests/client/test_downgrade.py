@@ -70,6 +70,7 @@ async def test_it_is_used_if_that_is_asked_for(world: World, authority: Authorit
     ):
         bus.link.start()
         assert (await nats.heard.get()).startswith(b"CONNECT ")
+        assert not bus.following.takes_records, "anybody on the way could announce one"
 
 
 async def test_who_strips_tls_from_the_bus_hears_nothing_but_the_start_of_a_handshake(

@@ -1,6 +1,7 @@
 """The weaker modes: they work, they let strangers in as they say, they say so to whoever asks, and warn names it."""
 
 import asyncio
+import json
 from typing import Any
 
 import aiohttp
@@ -13,6 +14,8 @@ from tests.support.daemon import Daemon
 from tests.support.people import WAIT, Place, tail
 from unibus.client.connection import Client
 from unibus.errors import NotFound
+from unibus.model.bodies import UserRename
+from unibus.model.subjects import events
 
 
 async def posture(place: Place) -> dict[str, Any]:
@@ -77,3 +80,25 @@ async def test_off_lets_anybody_in(start_daemon: StartDaemon) -> None:
     client = await nats.connect(f"nats://127.0.0.1:{daemon.nats_port}", allow_reconnect=False)
     assert client.is_connected
     await client.close()
+
+
+@pytest.mark.parametrize("mode", ["warn", "off"])
+async def test_where_anybody_can_announce_and_listen_no_record_is_sent_or_taken(
+    start_daemon: StartDaemon, mode: str
+) -> None:
+    daemon: Daemon = await start_daemon("--bus-auth", mode)
+    place = Place(daemon.url, daemon.data_dir)
+    await place.found("mallory")
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("mallory") as mallory:
+        victim, attacker = await ada.link.connection(), await mallory.link.connection()
+        await asyncio.gather(*ada.following.tasks.values())
+        unsent = mallory.signer().in_directory(mallory.directory, UserRename(user=mallory.user, handle="fork"))
+        forged = {"log": unsent.log, "record": unsent.record.decode()}
+        await attacker.nats.publish(events(ada.user), json.dumps(forged).encode())
+        overheard = await attacker.nats.subscribe(events(ada.user))
+        await attacker.subscribed()
+        await victim.subscribed()
+        await asyncio.gather(*ada.following.tasks.values())
+        assert ada.directory.by_handle("fork") is None
+        await ada.create_room("secret plans")
+        assert set(json.loads((await overheard.next_msg(WAIT)).data)) == {"log", "sequence", "hash"}

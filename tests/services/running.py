@@ -1,13 +1,14 @@
 """The services over a real store in a file, with a bus that only notes what it is asked to do."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping, Set
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.builders import AT, Change, RoomStory, Story, user
 from unibus.crypto.heads import Head
+from unibus.model.records import Record
 from unibus.services.audit import Audit
 from unibus.services.books import Books
 from unibus.services.gate import Gate
@@ -35,8 +36,9 @@ class NotedEffects:
         self.held.clear()
         self.reached.clear()
 
-    async def announce(self, users: Collection[str], log: str, sequence: int, digest: str) -> None:
-        await self._note("announce", frozenset(users), log, sequence, digest)
+    async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
+        assert sealed.keys() <= users
+        await self._note("announce", frozenset(users), record.log, record.sequence, record.head.hash)
 
     async def withdraw(self, user: str, room: str) -> None:
         await self._note("withdraw", user, room)

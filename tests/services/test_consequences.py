@@ -6,7 +6,6 @@ import pytest
 
 from tests.builders import Change, RoomStory, Story, user
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole, UserRole
-from unibus.model.records import DIRECTORY, room_log
 from unibus.services.consequences import Announce, Cut, Retain, Withdraw, after_directory, after_room, taken_by
 
 
@@ -43,17 +42,19 @@ def role(name: str, new: RoomRole) -> Callable[[RoomStory], Change]:
 def test_after_a_record_of_a_room(
     room: RoomStory, change: Callable[[RoomStory], Change], poorer: list[str], told: list[str]
 ) -> None:
-    actions = after_room(room.take(change(room)), room.state, room.story.directory)
+    made = change(room)
+    record = room.take(made)
+    actions = after_room(record, room.state, room.story.directory, made.sealed)
     assert actions == (
         *(Withdraw(one, room.id) for one in sorted(map(user, poorer))),
-        Announce(frozenset(map(user, told)), room_log(room.id), room.state.head),
+        Announce(frozenset(map(user, told)), record, made.sealed),
     )
     assert taken_by(actions) == [(one, room.id) for one in sorted(map(user, poorer))]
 
 
 def test_what_a_room_keeps_no_longer_is_deleted(room: RoomStory) -> None:
     record = room.take(room.sign("ada", RoomRetention(seconds=60, bytes=2**20)))
-    *_, last = after_room(record, room.state, room.story.directory)
+    *_, last = after_room(record, room.state, room.story.directory, {})
     assert last == Retain(room.id, 60, 2**20)
 
 
@@ -62,7 +63,7 @@ def test_after_a_record_of_the_directory(room: RoomStory) -> None:
     record = story.take(story.revocation("bob"))
     actions = after_directory(record, story.directory)
     left = frozenset(map(user, ("ada", "cyd", "rex")))
-    assert actions == (Cut(user("bob")), Announce(left, DIRECTORY, record.head))
+    assert actions == (Cut(user("bob")), Announce(left, record, {}))
     assert taken_by(actions) == [(user("bob"), None)]
     record = story.take(story.sign("ada", UserRole(user=user("cyd"), role="admin")))
-    assert after_directory(record, story.directory) == (Announce(left, DIRECTORY, record.head),)
+    assert after_directory(record, story.directory) == (Announce(left, record, {}),)

@@ -6,7 +6,7 @@ killed if it is our own process; `bus.server.port.Server` hides whose it is.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Mapping, Set
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.cluster import Seat
+from unibus.bus.connected.announcements import announcements
 from unibus.bus.connected.long_ids import watch_ids
 from unibus.bus.connected.members import Members
 from unibus.bus.connected.pacing import watch_pace
@@ -38,6 +39,7 @@ from unibus.bus.server.ban_list import share
 from unibus.bus.server.port import Reached, Server
 from unibus.bus.server.posture import Posture, read_posture
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
+from unibus.model.records import Record
 from unibus.model.subjects import events
 from unibus.services.ports import BusPolicy, Decided, Scaled, StreamState, Undelivered
 from unibus.tasks import end_tasks, settle
@@ -194,17 +196,17 @@ class Life:
             raise BusUnavailable("nats-server is not ready: try again")
         return await dial_core(reached.address, around.keys, around.log, reached.tls)
 
-    async def announce(self, users: Iterable[str], body: bytes) -> None:
-        """Publish `body` to the event subjects of `users`, if the server runs."""
+    async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
+        """Announce `record` on the event subjects of `users`, if the server runs."""
         if self._links is None or self._members is None or self.over.done():
             return
         # Nobody is on a server of our own alone without having been asked about, and who comes later looks for news.
-        options, here = self._around.options, self._members.registry
-        all_known = options.cluster is None and options.external is None and options.mode is BusAuth.ENFORCE
+        options = self._around.options
+        if options.private and options.cluster is None:
+            users = self._members.registry.connected(users)
         with contextlib.suppress(nats.errors.Error):  # a broken link ends this life, and that is what is told
-            for user in users:
-                if here.held_by(user) or not all_known:
-                    await self._links.core.publish(events(user), body)
+            for user, body in announcements(users, record, sealed, private=options.private):
+                await self._links.core.publish(events(user), body)
 
     async def _serve(self) -> None:
         around = self._around

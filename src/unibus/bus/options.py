@@ -71,6 +71,11 @@ class BusOptions:
     records: bool = False
 
     @property
+    def private(self) -> bool:
+        """Whether daemons alone can publish to a user's subjects, and that user alone can hear them."""
+        return self.mode is BusAuth.ENFORCE and self.external is None
+
+    @property
     def descriptors(self) -> tuple[int, ...]:
         """The file descriptors that our server inherits: in-memory files with its certificates."""
         routes = self.cluster.tls if self.cluster is not None else None

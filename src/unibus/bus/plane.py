@@ -9,11 +9,10 @@ import contextlib
 import os
 import random as chance
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Set
 from pathlib import Path
 
 from nats.aio.client import Client
-from pydantic_core import to_json
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.connected.quota import EXCEEDED
@@ -29,6 +28,7 @@ from unibus.bus.server.backoff import Backoff
 from unibus.bus.server.embedded import Embedded
 from unibus.bus.server.port import Server
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
+from unibus.model.records import Record
 from unibus.services.ports import BusPolicy, Decided, Scaled, StreamState, Taken, Undelivered
 from unibus.tasks import end_tasks
 
@@ -130,6 +130,11 @@ class BusPlane:
         return self._server.port
 
     @property
+    def private(self) -> bool:
+        """See `BusOptions.private`."""
+        return self._options.private
+
+    @property
     def websocket_port(self) -> int | None:
         """The port of the WebSocket listener, None if there is none."""
         return self._server.ws_port if self._options.ws_host is not None else None
@@ -194,10 +199,10 @@ class BusPlane:
         """
         return await self._alive().dial()
 
-    async def announce(self, users: Collection[str], log: str, sequence: int, digest: str) -> None:
-        """Tell `users` that `log` has a new head."""
+    async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
+        """Tell `users` that `record` was appended, with the keys that are `sealed` to them."""
         if self._life is not None:
-            await self._life.announce(users, to_json({"log": log, "sequence": sequence, "hash": digest}))
+            await self._life.announce(users, record, sealed)
 
     async def withdraw(self, user: str, room: str) -> None:
         """Take `room` from `user`; nothing of it is delivered or taken when this returns."""

@@ -86,7 +86,7 @@ class Bus:
         self.keeper = Keeper(memory)
         self.append = Changing(api, self.replica, self.keyring).append
         self._rooms: dict[str, Room] = {}
-        self.following = Following(self.replica, self._rooms)
+        self.following = Following(self.replica, self.keyring, self._rooms)
         self.link = Link(
             identity,
             locate=self._locate,
@@ -316,6 +316,7 @@ class Bus:
     async def _locate(self) -> tuple[str, ssl.SSLContext | None]:
         node, view = await self.api.locate()
         self._linked_by = node
+        self.following.takes_records = view.nats_private and (view.nats_tls or node.scheme == "http")
         host = view.nats_host or node.host or ""
         place = host_port(host, view.nats_port)
         if view.nats_tls:

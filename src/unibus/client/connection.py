@@ -32,6 +32,7 @@ from unibus.tasks import end_tasks
 CONNECT_SECONDS = 5
 PING_SECONDS = 3  # a peer that has gone without a word is noticed after three of these
 LONGEST_ANSWER = 4096
+LONGEST_ANNOUNCEMENT = 8192
 _STATUS = len(b"NATS/1.0")  # in a header block, where a status follows if one does
 _REFUSED = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
@@ -52,12 +53,12 @@ def came(msg: Msg) -> float:
     return cast("_Arrived", msg).came
 
 
-def read_answer(data: bytes) -> object:
-    """The JSON in which the bus answers or announces something, which never takes LONGEST_ANSWER bytes.
+def read_answer(data: bytes, longest: int = LONGEST_ANSWER) -> object:
+    """The JSON in which the bus answers or announces something, which never takes `longest` bytes.
 
     Raises InvalidInput for what is longer, unread: a message may have so many that reading them takes all memory.
     """
-    if len(data) > LONGEST_ANSWER:
+    if len(data) > longest:
         raise InvalidInput("the bus says more than it ever does")
     return load_json(data)
 

@@ -21,7 +21,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus.client.backoff import PASSING, delays
-from unibus.client.connection import CONNECT_SECONDS, Connection, dial, read_answer
+from unibus.client.connection import CONNECT_SECONDS, LONGEST_ANNOUNCEMENT, Connection, dial, read_answer
 from unibus.client.requests.exchange import ENDED
 from unibus.crypto.identity import Identity
 from unibus.errors import (
@@ -307,7 +307,7 @@ class Link:
 
     def _event(self, msg: Msg) -> None:
         try:
-            told = read_answer(msg.data)
+            told = read_answer(msg.data, LONGEST_ANNOUNCEMENT)
         except InvalidInput:
             return
         refusal = from_refusal(told)

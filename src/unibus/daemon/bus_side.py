@@ -7,6 +7,7 @@ import os
 
 from unibus.bus.cluster import Cluster
 from unibus.bus.options import BusAuth, BusOptions, External
+from unibus.bus.plane import BusPlane
 from unibus.bus.tls import BusTls
 from unibus.daemon.bus_keys import bus_keys
 from unibus.daemon.options import Options
@@ -54,12 +55,12 @@ def _external(options: Options) -> External | None:
     return External(url.host, url.port, bus_keys(options.data_dir, os.urandom), url.secure, url.ca)
 
 
-def nats_place(options: Options, port: int, ws_port: int | None) -> NatsPlace:
-    """Where clients find the data plane, which listens on these ports unless it is somebody else's."""
+def nats_place(options: Options, bus: BusPlane) -> NatsPlace:
+    """Where clients find the data plane."""
     if (url := options.nats_url) is not None:
         # A server beside the daemon is for clients beside the daemon: they reach it as they reach this node.
         return NatsPlace(None if url.local else url.host, url.port, url.secure)
-    return NatsPlace(None, port, options.tls is not None, ws_port)
+    return NatsPlace(None, bus.client_port, options.tls is not None, bus.websocket_port, bus.private)
 
 
 class BusTrail:

@@ -8,7 +8,7 @@ from unibus.model.directory import Directory
 def gauges(directory: Directory, bus: Callable[[], Mapping[str, object]]) -> dict[str, tuple[str, Callable[[], float]]]:
     """Each by its name, with what it tells; `bus` gives the bus's part of `/healthz`."""
     return {
-        "users": ("active users", lambda: sum(1 for user in directory.users if directory.active(user))),
+        "users": ("active users", lambda: len(directory.users) - len(directory.revoked)),
         "directory_records": ("records of the directory", lambda: directory.head.sequence),
         "bus_up": ("whether nats-server serves", lambda: float(bool(bus()["ready"]))),
         "bus_restarts": ("restarts of nats-server", lambda: _number(bus()["restarts"])),

@@ -179,7 +179,7 @@ class Node:
                 metrics=self.metrics,
                 look=self.health,
                 hindrances=self.hindrances,
-                nats=lambda: nats_place(options, self.bus.client_port, self.bus.websocket_port),
+                nats=lambda: nats_place(options, self.bus),
                 nodes=self._joining.urls,
                 draining=lambda: self._joining.draining,
                 certificates=self._certificates.served,

@@ -152,12 +152,13 @@ def _head_json(sequence: int, digest: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class NatsPlace:
-    """Where NATS listens. `host` None means the host of the request; `ws_port` is the WebSocket port."""
+    """Where NATS listens, as in `BusView`. `host` None means the host of the request."""
 
     host: str | None
     port: int
     tls: bool = False
     ws_port: int | None = None
+    private: bool = False
 
 
 class Api:
@@ -284,6 +285,7 @@ class Api:
                 nats_port=nats.port,
                 nats_tls=nats.tls,
                 nats_ws_port=nats.ws_port,
+                nats_private=nats.private,
                 nodes=self._nodes(),
             )
         )

@@ -57,7 +57,7 @@ class Directory(DirectoryState):
                 self.invites[body.invite] = replace(invite, used=record.signer)
             case UserRevoke(user=user):
                 self.users[user] = replace(self.users[user], revoked=record.sequence)
-                self.last_revocation, self._revoked[user] = record.sequence, record.at
+                self.last_revocation, self.revoked[user] = record.sequence, record.at
                 self._end_invites_of(user)
             case UserRole(user=user, role=role):
                 self.users[user] = replace(self.users[user], role=role)

@@ -47,11 +47,12 @@ class DirectoryState:
         self.bus: str | None = None
         self.users: dict[str, User] = {}
         self.invites: dict[str, Invite] = {}
+        self.revoked: dict[str, int] = {}
+        """Who was taken off the bus, and when: in Unix seconds, by the clock of whoever did it."""
         self.last_revocation = 0
         self.latest = 0
         """The latest time in a record of an admin, in Unix seconds. Other people's clocks do not count."""
         self._heads = LogHeads()
-        self._revoked: dict[str, int] = {}  # when, by the clock of whoever did it
         self._handles: dict[str, str] = {}  # who has each, or had it last
 
     @property
@@ -79,7 +80,7 @@ class DirectoryState:
 
     def gone_since(self, user: str) -> int | None:
         """When `user` was revoked, by the clock of whoever did it, or None."""
-        return self._revoked.get(user)
+        return self.revoked.get(user)
 
     def is_admin(self, user: str) -> bool:
         """Whether `user` is an active admin."""

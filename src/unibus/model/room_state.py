@@ -116,11 +116,12 @@ class RoomState:
         Each item has the number of such a record, and the first directory record that revoked a holder of the key that
         was current then, or None if there was none. In order.
         """
+        held = self._held
         spans = sorted(
             (revoked, since, until)
-            for user, held in self._held.items()
+            for user in held.keys() & directory.revoked.keys()
             if (revoked := directory.users[user].revoked)
-            for since, until in zip_longest(held[::2], held[1::2], fillvalue=self.head.sequence + 1)
+            for since, until in zip_longest(held[user][::2], held[user][1::2], fillvalue=self.head.sequence + 1)
         )
         others = sorted({record for _, *span in spans for record in span})
         found: dict[int, int | None] = dict.fromkeys(others)
@@ -148,7 +149,7 @@ class RoomState:
 
     def rotation_due(self, directory: Directory) -> bool:
         """Whether a former member has the current key, so that a new epoch must start before anything is sent."""
-        return bool(self._left) or not all(map(directory.active, self._holders))
+        return bool(self._left) or not directory.revoked.keys().isdisjoint(self._holders)
 
     def recipients(self, record: Record, directory: Directory) -> frozenset[str]:
         """To whom the keys of `record`, which has passed `check`, must be sealed: exactly these users."""

@@ -37,6 +37,7 @@ class BusView(Strict):
     `nats_port` is on the same host as the control plane unless `nats_host` says otherwise; `nats_tls` says whether
     it, and the WebSocket listener on `nats_ws_port` if there is one, speak TLS. `nodes` are URLs of the nodes that
     serve this bus, as far as they are told where clients reach them; none on a node that is alone.
+    `nats_private` says that nobody but the nodes can put a record into an announcement.
     """
 
     bus: Digest | None
@@ -45,6 +46,7 @@ class BusView(Strict):
     nats_port: Annotated[int, Field(ge=1, le=65535)]
     nats_tls: bool
     nats_ws_port: Annotated[int, Field(ge=1, le=65535)] | None
+    nats_private: bool = False
     nodes: list[Annotated[str, Field(max_length=256)]] = Field(default_factory=list, max_length=16)
 
 
@@ -58,7 +60,9 @@ class AppendRequest(Strict):
     """A record that extends a log, and the sealed keys that it commits to, by recipient."""
 
     record: JwsText
-    sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(default_factory=dict, max_length=MOST_MEMBERS)
+    sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(
+        default_factory=dict, max_length=MOST_MEMBERS
+    )
 
 
 class AppendEachRequest(Strict):

@@ -4,13 +4,12 @@ Connections are cut before the change is announced: when anybody hears of a remo
 send. `perform` carries the actions out.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from unibus.crypto.heads import Head
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
 from unibus.model.directory import Directory
-from unibus.model.records import DIRECTORY, Record
+from unibus.model.records import Record
 from unibus.model.room import Room
 from unibus.services.ports import BusEffects, Taken
 
@@ -32,11 +31,11 @@ class Withdraw:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """Tell `users` about a log's new head."""
+    """Tell `users` about a log's new record, and each the key that is `sealed` to them with it."""
 
     users: frozenset[str]
-    log: str
-    head: Head
+    record: Record
+    sealed: Mapping[str, bytes]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,19 +52,18 @@ Action = Retain | Cut | Withdraw | Announce
 
 def after_directory(record: Record, directory: Directory) -> Sequence[Action]:
     """The actions after a directory record that `directory` has just applied."""
-    active = frozenset(user for user in directory.users if directory.active(user))
-    announce = Announce(active, DIRECTORY, record.head)
+    announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
     if isinstance(record.body, UserRevoke):
         return (Cut(record.body.user), announce)
     return (announce,)
 
 
-def after_room(record: Record, room: Room, directory: Directory) -> Sequence[Action]:
-    """The actions after a room record that `room` has just applied."""
-    members = frozenset(room.members(directory))
+def after_room(record: Record, room: Room, directory: Directory, sealed: Mapping[str, bytes]) -> Sequence[Action]:
+    """The actions after a room record that `room` has just applied, and that came with the keys `sealed`."""
+    members = frozenset(room.roles).difference(directory.revoked)
     poorer = _who_may_less(record, members)
     # Who was removed hears of it too, and finds the room closed when they look.
-    announce = Announce(members | poorer, record.log, record.head)
+    announce = Announce(members | poorer, record, sealed)
     return (*(Withdraw(user, room.id) for user in sorted(poorer)), announce, *_retain(record, room))
 
 
@@ -99,8 +97,8 @@ async def perform(actions: Sequence[Action], effects: BusEffects) -> None:
     """Carry out `actions` in order."""
     for action in actions:
         match action:
-            case Announce(users, log, head):
-                await effects.announce(users, log, head.sequence, head.hash)
+            case Announce(users, record, sealed):
+                await effects.announce(users, record, sealed)
             case Cut(user):
                 await effects.cut(user)
             case Withdraw(user, room):

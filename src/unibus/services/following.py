@@ -89,7 +89,7 @@ class Following:
         directory = self._books.directory
         if record.log == DIRECTORY:
             return after_directory(record, directory)
-        return after_room(record, await self._books.room(record.log.removeprefix(ROOM_PREFIX)), directory)
+        return after_room(record, await self._books.room(record.log.removeprefix(ROOM_PREFIX)), directory, {})
 
 
 def takes_away(raw: bytes) -> bool:

@@ -236,7 +236,7 @@ class Membership:
         await self._noting(
             record, lambda entry: books.extend(record, state, attachments=sealed, marks=marks, beside=(entry,))
         )
-        return after_room(record, state, books.directory)
+        return after_room(record, state, books.directory, sealed)
 
     async def _room_for(self, record: Record, room: str) -> Room:
         bus = self._books.directory.bus

@@ -1,11 +1,12 @@
 """The interfaces between the services and the bus. Neither side knows the other's implementation."""
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
 from unibus.errors import UnibusError
+from unibus.model.records import Record
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +57,8 @@ class BusPolicy(Protocol):
 class BusEffects(Protocol):
     """What the services ask of the bus after an append. None of these fails because a client is gone."""
 
-    async def announce(self, users: Collection[str], log: str, sequence: int, digest: str) -> None:
-        """Tell `users` about the new head of `log`."""
+    async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
+        """Tell `users` that `record` was appended, with the keys that are `sealed` to them."""
 
     async def withdraw(self, user: str, room: str) -> None:
         """Take `room` from `user` now: end its deliveries, and close all connections that may use it."""

@@ -5,7 +5,7 @@ no longer be opened.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 FORGET_AFTER = 10.0
@@ -76,6 +76,10 @@ class Registry:
     def held_by(self, user: str) -> int:
         """How many connections `user` has or is opening."""
         return self._held[user]
+
+    def connected(self, users: Set[str]) -> set[str]:
+        """Those of `users` who have a connection or are opening one."""
+        return self._held.keys() & users
 
     def staying(self) -> Iterator[Connection]:
         """All connections that were not revoked."""

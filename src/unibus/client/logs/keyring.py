@@ -4,6 +4,7 @@ Keys are kept in memory only. Must never accept a key without a commitment.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from copy import copy
 
 from unibus.client.requests.api import ControlApi
@@ -35,6 +36,7 @@ class Keyring:
         What is raised is a copy: an error that is raised again and again keeps all that its raisers had in hand.
         """
         self._fetched: dict[str, int] = {}
+        self._offered: dict[str, str] = {}
 
     def known(self, room: str, epoch: int) -> bytes | None:
         """The key, if it was opened before."""
@@ -43,6 +45,10 @@ class Keyring:
     def add(self, room: str, epoch: int, key: bytes) -> None:
         """Keep a key that this client made itself."""
         self._keys[room, epoch] = key
+
+    def offer(self, room: str, sealed: str) -> None:
+        """Keep the sealed key that was announced last, to try before one is fetched. Anybody may have sent it."""
+        self._offered[room] = sealed
 
     def paired(self, key: bytes, public: bytes) -> bytes:
         """What a room key becomes between this identity and the owner of the public sealing key `public`."""
@@ -80,7 +86,11 @@ class Keyring:
         raise copy(why)
 
     async def _look_up(self, room: Room, epoch: int) -> bytes | None:
-        await self._fetch(room)
+        if epoch == room.epoch.number and room.id in self._offered:
+            with suppress(SealedKeyInvalid):
+                self.add(room.id, epoch, self._open(room, epoch, self._offered.pop(room.id)))
+        if self.known(room.id, epoch) is None:
+            await self._fetch(room)
         self._follow_links(room)
         return self.known(room.id, epoch)
 
@@ -111,8 +121,8 @@ class Keyring:
                     # Whoever sealed it sealed something else. What is sealed later must stay readable.
                     self._unfit[room.id, epoch] = error
                 after = self._fetched[room.id] = item.sequence
-            if not page.keys:
-                return
+            if not page.keys or (after >= room.epoch.began and (room.id, room.epoch.number) in self._keys):
+                return  # keys come in order, so none is missing before the newest
 
     async def _page(self, room: str, after: int) -> KeysPage:
         denied: Head | None = None

@@ -11,6 +11,7 @@ The trust rules, all here:
    head their record names. Known for long, because the last record of an honest one may be on its way.
 6. Of a log that is in use, nothing is taken that leads elsewhere than to what another process of this identity has
    verified. And after a look that ended in a lie, nothing is sealed until another one has ended well: see `lied`.
+7. An announced record is taken by the same rules, and settles no doubt: wherever there is one, the log is fetched.
 
 Whoever may write can have any number of frames name records that are nowhere. So what a frame is the reason to ask for
 is asked for by `look_for` and `look_again`, where one look answers for all frames that had come when it began.
@@ -82,6 +83,12 @@ class Replica:
         """How many nodes there are to ask."""
         return len(self._api.nodes)
 
+    def held(self, log: str) -> Directory | Room | None:
+        """What is verified of the log with exactly this name; None for one that was never opened."""
+        if log.startswith(ROOM_PREFIX):
+            return self.rooms.get(log.removeprefix(ROOM_PREFIX))
+        return self.directory if log == DIRECTORY else None
+
     def contradiction(self, room: Room) -> Untrusted | None:
         """Why nothing should be sealed for `room` now, as far as its owners say; see `contradictions`."""
         return self._memory.contradictions.of(room, self.directory)
@@ -132,6 +139,41 @@ class Replica:
         self.rooms[room] = state
         return state
 
+    async def take_announced(self, log: str, raws: Sequence[bytes]) -> bool:
+        """Take the records that the server announced for `log`. False if it has to be fetched all the same.
+
+        Announcements may be lost, late or out of order, so one that does not fit is held against nobody.
+        """
+        async with self._locks[log]:
+            state = self.held(log)
+            if state is None or log in self._lies or log in self._cut:
+                return False
+            try:
+                await self._take_announced(log, state, [read_record(raw) for raw in raws])
+            except UnibusError:
+                return False
+        return state.active(self.user) if isinstance(state, Directory) else self.user in state.roles
+
+    async def _take_announced(self, log: str, state: Directory | Room, records: Sequence[Record]) -> None:
+        new = [record for record in records if state.head_at(record.sequence) != record.head]
+        if not new:
+            return
+        before = self._recall(log)
+        settled = self._memory.revocation.at(time.time())
+        # Rule 5 needs to know where the log ends, which only a look shows; but after a record that names a revocation,
+        # the reducer sees to it.
+        if any(record.directory is not None and record.directory.sequence < settled for record in new):
+            raise HeadConflict("this record was signed before a revocation that has long been known")
+        check_way(log, state.head, new, before.head)
+        for record in new:
+            await self._take(log, state, record, before)
+        del self._cut[log]
+        self._remember(log, state, settled)
+
+    def _recall(self, log: str) -> _Known:
+        self._memory.recall()
+        return _Known(self._memory.heads.get(log, EMPTY), self._memory.settled(log))
+
     @contextmanager
     def _noting_lies(self, log: str) -> Iterator[None]:
         try:
@@ -180,7 +222,7 @@ class Replica:
             self._in_vain[asked] = began
 
     def _records(self, log: str) -> int:
-        state = self.directory if log == DIRECTORY else self.rooms.get(log.removeprefix(ROOM_PREFIX))
+        state = self.held(log)
         return 0 if state is None else state.head.sequence
 
     async def _sync(self, log: str, state: Directory | Room) -> None:
@@ -188,8 +230,7 @@ class Replica:
         if used:
             self._check_cut(log)
         # Before anything is asked for: what another process is shown meanwhile may be newer than the answer.
-        self._memory.recall()
-        before = _Known(self._memory.heads.get(log, EMPTY), self._memory.settled(log))
+        before = self._recall(log)
         remembered, shown = before.head, state.head
         known = max(state.head.sequence, remembered.sequence)  # less than that is LogRolledBack
         settled = self._memory.revocation.at(time.time())

@@ -1,0 +1,127 @@
+"""Records that come with their announcement: taken without a request, and by no milder rules than fetched ones."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import pytest
+
+from tests.builders import identity
+from tests.client.hostile import Server
+from tests.client.test_revoked_signers import aged
+from tests.client.world import World, begun, otherwise
+from unibus import Bus, connect
+from unibus.client.logs.following import MOST_WAITING
+from unibus.client.memory import SETTLED, Memory
+from unibus.crypto.encoding import b64u
+from unibus.errors import LogRolledBack
+from unibus.model.records import DIRECTORY, room_log
+
+BOB = identity("bob")
+FETCHED = ["GET /v1/directory/records"]
+
+
+@pytest.fixture
+async def bob(server: Server, state: Path, plans: str) -> AsyncIterator[Bus]:
+    """Bob, who has opened the room."""
+    async with connect(server.url, BOB, state=state) as bus:
+        await bus.room(plans)
+        yield bus
+
+
+async def announce(server: Server, bus: Bus, log: str, *records: bytes, sealed: str | None = None) -> list[str]:
+    """Announce `records` as the link of a private bus does; the requests that followed."""
+    server.seen.clear()
+    bus.following.takes_records = True
+    for record in records:
+        bus.following.announced({"log": log, "record": record.decode(), "sealed": sealed})
+    await asyncio.gather(*bus.following.tasks.values())
+    return server.seen
+
+
+async def test_they_are_taken_once_and_remembered(server: Server, bob: Bus, state: Path, plans: str) -> None:
+    world = server.world
+    world.admit("dan", "eve")
+    world.add(plans, "dan")
+    for log in (DIRECTORY, room_log(plans)) * 2:
+        assert await announce(server, bob, log, *world.logs[log][-3:]) == []
+    assert Memory(state).heads == {DIRECTORY: world.directory.head, room_log(plans): world.rooms[plans].head}
+
+
+@pytest.mark.parametrize(("new", "told"), [(2, 1), (MOST_WAITING + 1,) * 2], ids=["one was missed", "too many"])
+async def test_what_cannot_be_taken_is_fetched(server: Server, bob: Bus, new: int, told: int) -> None:
+    for number in range(new):
+        server.world.rename("ada", f"ada-{number}")
+    assert await announce(server, bob, DIRECTORY, *server.world.logs[DIRECTORY][-told:]) == FETCHED
+    assert bob.directory.head == server.world.directory.head
+
+
+FORGERIES: dict[str, Callable[[World], bytes]] = {
+    "no record": lambda _: "🔒".encode(),
+    "another's signature": lambda w: w.admission("dan", identity("dan")).record[:-86] + w.genesis[-86:],
+    "no right": lambda w: w.admission("dan", identity("dan"), by="mallory").record,
+    "another past": lambda _: otherwise().logs[DIRECTORY][-1],
+    "another log": lambda w: w.split().rotate(next(iter(w.rooms))).record,
+}
+
+
+@pytest.mark.parametrize("forgery", FORGERIES)
+async def test_one_that_does_not_hold_is_only_a_hint(server: Server, bob: Bus, plans: str, forgery: str) -> None:
+    assert await announce(server, bob, DIRECTORY, FORGERIES[forgery](server.world)) == FETCHED
+    assert bob.directory.head == server.world.directory.head
+    assert not bob.replica.lied(plans)
+
+
+async def test_a_log_under_another_name_does_not_escape_what_is_remembered(
+    server: Server, bob: Bus, plans: str
+) -> None:
+    before = bob.replica.rooms[plans].head
+    assert await announce(server, bob, plans, server.world.rotate(plans).record) == []
+    assert bob.replica.rooms[plans].head == before
+
+
+async def test_none_leads_elsewhere_than_another_process_has_verified(server: Server, bob: Bus, state: Path) -> None:
+    fork = server.world.admission("eve", identity("eve")).record
+    server.world.admit("dan")
+    async with connect(server.url, BOB, state=state):
+        assert await announce(server, bob, DIRECTORY, fork) == FETCHED
+    assert bob.directory.head == server.world.directory.head
+
+
+async def test_who_announces_a_record_and_then_denies_it_is_named_and_asked_from_then_on(
+    server: Server, bob: Bus, plans: str
+) -> None:
+    fork = server.world.split()
+    fork.admit("dan", "eve")
+    await announce(server, bob, DIRECTORY, fork.logs[DIRECTORY][-2])
+    with pytest.raises(LogRolledBack):
+        await bob.users()
+    assert await announce(server, bob, DIRECTORY, fork.logs[DIRECTORY][-1]) == FETCHED
+    assert bob.replica.lied(plans)
+
+
+async def test_a_late_one_does_not_make_the_last_record_of_who_was_revoked_a_lie(
+    server: Server, state: Path, plans: str
+) -> None:
+    world = server.world = begun()
+    async with connect(server.url, BOB, state=state) as bob:
+        room = await bob.room(plans)
+        late = world.rotate(plans).record
+        world.rotate(plans, by="cyd")
+        world.revoke("cyd")
+        await bob.users()
+        aged(state, SETTLED + 1)
+        await announce(server, bob, room_log(plans), late)
+        await room.catch_up()
+        assert room.state.head == world.rooms[plans].head
+
+
+@pytest.mark.parametrize(("offered", "requests"), [("the key", 0), ("another key", 1), ("no base64", 1), ("none", 1)])
+async def test_a_new_key_is_fetched_unless_the_one_that_was_committed_to_is_announced(
+    server: Server, bob: Bus, plans: str, offered: str, requests: int
+) -> None:
+    other, change = server.world.split("a third").rotate(plans), server.world.rotate(plans)
+    keys = {"the key": b64u(change.sealed[bob.user]), "another key": b64u(other.sealed[bob.user]), "no base64": "?"}
+    assert await announce(server, bob, change.log, change.record, sealed=keys.get(offered)) == []
+    assert await bob.keyring.current(bob.replica.rooms[plans]) == server.world.key(plans)
+    assert server.seen == [f"GET /v1/rooms/{plans}/keys"] * requests

@@ -1,0 +1,46 @@
+"""Changes reach who is connected without a request of theirs."""
+
+import asyncio
+
+from tests.builders import identity
+from tests.support.people import WAIT, Place
+from unibus.crypto import jws
+from unibus.model.bodies import UserRename
+from unibus.model.records import DIRECTORY, TYP
+from unibus.model.subjects import events
+
+
+async def test_who_is_connected_follows_changes_without_the_control_plane(place: Place) -> None:
+    await place.found("bob")
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+        room = await ada.create_room("ops")
+        await room.add("bob")
+        his = await bob.room("ops")
+        await his.send("here")
+        await asyncio.gather(*bob.following.tasks.values())
+        await bob.api.close()
+        longest = "c" * 32
+        await ada.admit(longest, identity("cyd").card())
+        await room.add(longest)
+        await room.remove(longest)
+        await ada.revoke(longest)
+        await room.rename("🔒" * 64)
+        while (his.state.head, bob.directory.head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
+            await asyncio.sleep(0.01)
+        assert (his.name, his.state.epoch.number) == ("🔒" * 64, 2)
+        assert await bob.keyring.current(his.state) == await ada.keyring.current(room.state)
+
+
+async def test_a_padded_record_is_not_sent_to_everybody(place: Place) -> None:
+    await place.found("mallory")
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("mallory") as mallory:
+        connection = await ada.link.connection()
+        heard = await connection.nats.subscribe(events(ada.user))
+        await connection.subscribed()
+        change = mallory.signer().in_directory(mallory.directory, UserRename(user=mallory.user, handle="wide"))
+        payload = jws.read_compact(change.record, TYP).payload + b" " * 40_000
+        await mallory.api.append(DIRECTORY, jws.sign(mallory.identity.signing, TYP, payload), {})
+        assert len((await heard.next_msg(WAIT)).data) < 200
+        await connection.subscribed()
+        await asyncio.gather(*ada.following.tasks.values())
+        assert ada.directory.handle_of(mallory.user) == "wide"

@@ -18,6 +18,7 @@ import structlog
 import uvloop
 
 from bench.cases import (
+    announcements,
     appends,
     blobs,
     cluster,
@@ -62,6 +63,7 @@ LONG: Mapping[str, Question] = {
     "homeserver": homeserver.cases,
     "cuts": cuts.cases,
     "returning": returning.cases,
+    "announcements": announcements.cases,
     "members": members.cases,
     "scale": scale.cases,
 }

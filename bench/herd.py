@@ -12,7 +12,6 @@ import gc
 import hashlib
 import json
 import os
-import resource
 import sys
 import time
 from collections.abc import Sequence
@@ -23,6 +22,7 @@ from yarl import URL
 
 from bench.harness import percentile
 from bench.load import request
+from bench.processes import allow_most_files
 from bench.wire import Refused, Wire, connect
 from unibus.client.backoff import delays
 from unibus.client.connection import CONNECT_SECONDS
@@ -148,8 +148,7 @@ async def answer(target: URL, headers: dict[str, str]) -> tuple[bytes, bytes]:
 
 async def main(kind: str, port: int, count: int, secret: bytes) -> None:
     """Keep all of them up, without end."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    allow_most_files()
     url = URL(f"http://127.0.0.1:{port}") if kind == "unibus" else None
     herd = Herd(url, port, identities(secret, count))
     gc.freeze()

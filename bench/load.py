@@ -17,6 +17,8 @@ from yarl import URL
 from unibus.crypto.httpsig import NONCE_HEADER
 
 _DONE = (b"HTTP/1.1 200 ", b"HTTP/1.1 201 ")
+_REFUSED = b'"problem":{'
+"""Where records share a request, one that is refused is named in an answer with the status 200."""
 
 
 def request(method: str, url: URL, headers: Mapping[str, str], body: bytes = b"") -> bytes:
@@ -48,7 +50,7 @@ class _Caller(asyncio.Protocol):
         head, end, body = self._received.partition(b"\r\n\r\n")
         if not end:
             return
-        if not head.startswith(_DONE):
+        if not head.startswith(_DONE) or _REFUSED in body:
             self._fail(f"the server answered {head.splitlines()[0].decode()}: {body.decode(errors='replace')}")
             return
         length = head.lower().partition(b"content-length:")[2].split(b"\r\n", 1)[0]
@@ -72,7 +74,7 @@ class _Caller(asyncio.Protocol):
 
 
 async def rate(port: int, requests: Sequence[bytes], at_once: int, tls: ssl.SSLContext | None = None) -> float:
-    """Answered requests a second with `at_once` of them under way. Raises OSError for any answer but 200 and 201.
+    """Answered requests a second with `at_once` of them under way. Raises OSError for any refusal.
 
     The connections are there before the clock starts: shaking hands is not what is measured.
     """

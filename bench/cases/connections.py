@@ -1,14 +1,15 @@
 """Connections to the bus a second: each checked by the daemon, beside a nats-server that has the users' keys itself."""
 
 import secrets
+import sys
 from collections.abc import AsyncGenerator
 
-from bench import promises
+from bench import bare_callout, promises
 from bench.dial import rate
 from bench.harness import Case, Metric, Sample, Side
 from bench.plan import Plan
 from bench.prepared import prepare
-from bench.programs import daemon, fresh, nats_child, nats_port
+from bench.programs import daemon, fresh, nats_child, nats_port, program
 from bench.stage import Stage
 from unibus.crypto.identity import Identity
 
@@ -16,13 +17,19 @@ AT_ONCE = 32
 
 
 async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
-    """One case: the same users on a bus of their own and in a configuration."""
+    """One case: the same users on a bus of their own, in a configuration, and at a server that lets everybody in."""
     owner, *users = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(plan.users + 1))
     keys = [user.signing for user in users]
     where = fresh(stage.directory / "connections")
     await prepare(where / "unibus", owner, [(f"user-{number}", user) for number, user in enumerate(users)], 0)
     static = {"authorization": {"users": [{"nkey": key.public} for key in keys]}}
-    async with daemon(where) as (url, _), nats_child(where / "static", static) as server:
+    secret = secrets.token_bytes(32)
+    async with (
+        daemon(where) as (url, _),
+        nats_child(where / "static", static) as server,
+        nats_child(where / "asking", bare_callout.settings(secret)) as asking,
+        program([sys.executable, bare_callout.__file__, asking.url, secret.hex()], "ready", where / "callout.log"),
+    ):
         ports = await nats_port(url), server.port
 
         async def connects(port: int) -> Sample:
@@ -33,5 +40,6 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
             (
                 Side("unibus", promises.CALLOUT, lambda: connects(ports[0])),
                 Side(f"static nkeys ({len(keys)} users)", promises.STATIC, lambda: connects(ports[1]), (">= 0.5",)),
+                Side("a callout that checks nothing", promises.BARE_CALLOUT, lambda: connects(asking.port)),
             ),
         )

@@ -61,14 +61,14 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
 
 
 @asynccontextmanager
-async def crowd(where: Path, users: int, members: int) -> AsyncIterator[Crowd]:
-    """A bus with so many users in one room, and `members` of them in another."""
+async def crowd(where: Path, users: int, members: int, *flags: str) -> AsyncIterator[Crowd]:
+    """A bus with so many users in one room, and `members` of them in another; `flags` are the daemon's."""
     owner, *others = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(users))
     bus = found(owner, [(f"user-{number}", user) for number, user in enumerate(others)])
     all_in = room_of(bus, bus.signer, "all", members=others)
     some = room_of(bus, bus.signer, "some", members=others[: members - 1])
     await write(fresh(where) / "unibus", chain(bus.changes, all_in.changes(), some.changes()))
-    async with daemon(where) as (url, _), connect(url, owner) as there:
+    async with daemon(where, *flags) as (url, _), connect(url, owner) as there:
         yield Crowd(url, others, all_in.id, await there.room(some.id))
 
 

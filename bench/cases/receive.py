@@ -31,11 +31,12 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
         for _ in range(count):
             await context.publish_async(subject, body)
         await context.publish_async_completed()
+        goal = (">= 2",) if size == 128 else ()
         yield Case(
             (Metric(f"receive {name}", "messages/s"),),
             (
                 Side("unibus", promises.UNIBUS_READ, _unibus(reading, count)),
-                Side("nats-py ordered consumer", promises.PLAIN_READ, _plain(stage.plain, subject, count)),
+                Side("nats-py ordered consumer", promises.PLAIN_READ, _plain(stage.plain, subject, count), goal),
             ),
         )
 

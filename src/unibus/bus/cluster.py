@@ -77,6 +77,11 @@ def own_control(node: str | None) -> str:
     return asked if node is None else f"ctl.{node}.{asked.removeprefix('ctl.')}"
 
 
+def own_flow_control(node: str | None) -> str:
+    """Where flow control answers arrive in CORE: at the daemon of `node`, or for a single node (None) at JetStream."""
+    return subjects.FLOW_CONTROL if node is None else f"fc.{node}.*.*"
+
+
 def operators_subject(node: str | None) -> str:
     """The subjects in CORE on which the daemon of `node` receives the JetStream requests of operators' tools.
 

@@ -202,6 +202,7 @@ async def _connect(
             allow_reconnect=False,
             max_reconnect_attempts=1,  # without this the first connect tries for two minutes
             connect_timeout=5,
+            flush_timeout=SERVER_TIMEOUT,  # or whoever publishes megabytes waits for ever if the connection breaks
             ping_interval=_PING_EVERY,
             closed_cb=broken,
             error_cb=complain,

@@ -16,6 +16,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.cluster import Seat, own_control
 from unibus.bus.delivering import delivery_book
+from unibus.bus.delivering.flow_control import relay_flow_control
 from unibus.bus.links import Links
 from unibus.bus.messages import stream
 from unibus.bus.options import BusAuth
@@ -91,6 +92,8 @@ class Deliveries:
         """Begin to handle requests."""
         await self._links.core.subscribe(_GONE, cb=self._gone)
         await self._links.core.subscribe(own_control(self._seat.node if self._seat else None), cb=self._asked)
+        if self._seat is not None:
+            await relay_flow_control(self._links.core, self._seat.node)
         await self._links.core.flush()
 
     async def close(self) -> None:

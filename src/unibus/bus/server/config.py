@@ -7,7 +7,7 @@ as public nkeys only. The only secret is the password of a cluster's routes.
 import json
 from collections.abc import Sequence
 
-from unibus.bus.cluster import operators_subject, own_control
+from unibus.bus.cluster import operators_subject, own_control, own_flow_control
 from unibus.bus.keys import BusKeys
 from unibus.bus.options import BusOptions
 from unibus.bus.tls import HANDSHAKE_FIRST
@@ -72,11 +72,11 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
     only what CORE exports. `operators` (public nkeys) are in OPS, for the same reason; what their tools ask of
     JetStream reaches the daemon.
     """
-    inside = {subjects.control("*", subjects.DELIVER): own_control(node)}
+    inside = {subjects.control("*", subjects.DELIVER): own_control(node), subjects.FLOW_CONTROL: own_flow_control(node)}
     shared = [(kind, subject, inside.get(subject, subject)) for kind, subject in SHARED]
     exports: list[dict[str, object]] = [
-        {kind: exported, "accounts": [MEMBERS], **(_UNANSWERED if exported == subjects.FLOW_CONTROL else {})}
-        for kind, _, exported in shared
+        {kind: exported, "accounts": [MEMBERS], **(_UNANSWERED if subject == subjects.FLOW_CONTROL else {})}
+        for kind, subject, exported in shared
     ]
     if operators:
         exports.append({"service": operators_subject(node), "accounts": [OPERATORS]})

@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import os
 import secrets
+from pathlib import Path
 from typing import Literal
 
 import nats.errors
@@ -10,8 +12,9 @@ import pytest
 
 from tests.bus.conftest import StartStage
 from tests.bus.stage import OTHER_ROOM, ROOM, Member, Stage, login_of, shake_hands
+from unibus.bus.keys import BusKeys
 from unibus.bus.login.warn_mode import covers
-from unibus.bus.options import BusAuth
+from unibus.bus.options import BusAuth, BusOptions, External
 from unibus.model import subjects
 
 LENIENT = [BusAuth.WARN, BusAuth.OFF]
@@ -138,3 +141,9 @@ async def test_cut_reaches_connections_there_too(start_stage: StartStage, mode: 
     async with stage.connect(member) as c:
         await stage.plane.cut(member.user)
         await c.closed.wait()
+
+
+def test_somebody_elses_server_is_not_private_whatever_the_mode(tmp_path: Path) -> None:
+    external = External("127.0.0.1", 4222, BusKeys.generate(os.urandom))
+    assert BusOptions(tmp_path).private
+    assert not BusOptions(tmp_path, external=external).private

@@ -7,14 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.builders import identity
-from tests.client.hostile import Server
-from tests.client.test_revoked_signers import aged
+from tests.client.hostile import Server, always
 from tests.client.world import World, begun, otherwise
 from unibus import Bus, connect
 from unibus.client.logs.following import MOST_WAITING
-from unibus.client.memory import SETTLED, Memory
+from unibus.client.memory import Memory
 from unibus.crypto.encoding import b64u
-from unibus.errors import LogRolledBack
+from unibus.errors import LogRolledBack, UnibusError
 from unibus.model.records import DIRECTORY, room_log
 
 BOB = identity("bob")
@@ -100,17 +99,16 @@ async def test_who_announces_a_record_and_then_denies_it_is_named_and_asked_from
     assert bob.replica.lied(plans)
 
 
-async def test_a_late_one_does_not_make_the_last_record_of_who_was_revoked_a_lie(
-    server: Server, state: Path, plans: str
-) -> None:
+async def test_a_late_one_does_not_make_the_last_record_of_who_was_revoked_a_lie(server: Server, plans: str) -> None:
     world = server.world = begun()
-    async with connect(server.url, BOB, state=state) as bob:
+    async with connect(server.url, BOB) as bob:
         room = await bob.room(plans)
         late = world.rotate(plans).record
         world.rotate(plans, by="cyd")
         world.revoke("cyd")
         await bob.users()
-        aged(state, SETTLED + 1)
+        memory = bob.keeper.memory
+        memory.revocation = memory.revocation._replace(since=0.0)
         await announce(server, bob, room_log(plans), late)
         await room.catch_up()
         assert room.state.head == world.rooms[plans].head
@@ -125,3 +123,39 @@ async def test_a_new_key_is_fetched_unless_the_one_that_was_committed_to_is_anno
     assert await announce(server, bob, change.log, change.record, sealed=keys.get(offered)) == []
     assert await bob.keyring.current(bob.replica.rooms[plans]) == server.world.key(plans)
     assert server.seen == [f"GET /v1/rooms/{plans}/keys"] * requests
+
+
+async def test_an_older_key_is_found_on_any_page_when_the_newest_is_known(server: Server, bob: Bus) -> None:
+    world, server.page = server.world, 1
+    room = world.create("diary", "since-join", by="bob")
+    world.rotate(room, by="bob")
+    world.rotate(room, by="bob")
+    bob.keyring.add(room, 3, world.key(room))
+    assert await bob.keyring.key((await bob.room(room)).state, 2) == world.keys[room, 2]
+
+
+async def test_who_is_told_that_they_have_gone_asks(server: Server, bob: Bus, plans: str) -> None:
+    removal = server.world.remove(plans, "bob")
+    assert await announce(server, bob, removal.log, removal.record) == [f"GET /v1/rooms/{plans}/records"]
+    server.world.revoke("bob")
+    assert await announce(server, bob, DIRECTORY, server.world.logs[DIRECTORY][-1]) == FETCHED
+
+
+async def test_none_stands_in_for_the_look_after_a_new_connection(server: Server, bob: Bus) -> None:
+    server.world.admit("dan", "eve")
+    bob.following.catch_up()
+    await announce(server, bob, DIRECTORY, server.world.logs[DIRECTORY][-2])
+    assert bob.directory.head == server.world.directory.head
+
+
+async def test_none_builds_on_a_look_that_was_cut_short(server: Server, bob: Bus, plans: str) -> None:
+    world = server.world
+    world.rotate(plans)
+    world.admit("dan")
+    addition = world.add(plans, "dan")
+    server.answers["/v1/directory/records"] = always(500)
+    with pytest.raises(UnibusError):
+        await bob.replica.sync_room(plans)
+    server.answers.clear()
+    assert not bob.replica.lied(plans)
+    assert f"GET /v1/rooms/{plans}/records" in await announce(server, bob, addition.log, addition.record)

@@ -82,6 +82,7 @@ async def test_who_strips_tls_from_the_bus_hears_nothing_but_the_start_of_a_hand
             bus.link.start()
             for _ in range(2):
                 assert (await nats.heard.get())[:2] == b"\x16\x03"  # a TLS handshake record (RFC 8446 section 5.1)
+            assert bus.following.takes_records
 
 
 async def test_another_authoritys_certificate_on_the_bus_is_refused_by_name(

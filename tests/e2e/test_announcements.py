@@ -2,9 +2,13 @@
 
 import asyncio
 
+import pytest
+
 from tests.builders import identity
 from tests.support.people import WAIT, Place
+from unibus import Bus
 from unibus.crypto import jws
+from unibus.errors import InvalidInput
 from unibus.model.bodies import UserRename
 from unibus.model.records import DIRECTORY, TYP
 from unibus.model.subjects import events
@@ -31,16 +35,23 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
         assert await bob.keyring.current(his.state) == await ada.keyring.current(room.state)
 
 
-async def test_a_padded_record_is_not_sent_to_everybody(place: Place) -> None:
-    await place.found("mallory")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("mallory") as mallory:
-        connection = await ada.link.connection()
-        heard = await connection.nats.subscribe(events(ada.user))
+async def append_padded(bus: Bus) -> None:
+    """Rename oneself, with 1,000 blanks."""
+    change = bus.signer().in_directory(bus.directory, UserRename(user=bus.user, handle="wide"))
+    payload = jws.read_compact(change.record, TYP).payload + b" " * 1000
+    await bus.api.append(DIRECTORY, jws.sign(bus.identity.signing, TYP, payload), {})
+
+
+async def test_a_padded_record_is_refused_of_a_member_and_not_sent_along_of_an_admin(place: Place) -> None:
+    await place.found("bob")
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+        with pytest.raises(InvalidInput, match="longer than it needs to be"):
+            await append_padded(bob)
+        connection = await bob.link.connection()
+        heard = await connection.nats.subscribe(events(bob.user))
         await connection.subscribed()
-        change = mallory.signer().in_directory(mallory.directory, UserRename(user=mallory.user, handle="wide"))
-        payload = jws.read_compact(change.record, TYP).payload + b" " * 40_000
-        await mallory.api.append(DIRECTORY, jws.sign(mallory.identity.signing, TYP, payload), {})
+        await append_padded(ada)
         assert len((await heard.next_msg(WAIT)).data) < 200
         await connection.subscribed()
-        await asyncio.gather(*ada.following.tasks.values())
-        assert ada.directory.handle_of(mallory.user) == "wide"
+        await asyncio.gather(*bob.following.tasks.values())
+        assert bob.directory.handle_of(ada.user) == "wide"

@@ -30,6 +30,8 @@ from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES, BusCreate, Digest, 
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
+LONGEST_PLAIN, LONGEST_WITH_CARD = 1536, 5120
+"""Bytes that are enough for any record without a card, and with one, unless its signer pads it."""
 TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAMES = frozenset({"handle", "name"})
 """The fields of bodies that are names for people."""
@@ -83,6 +85,11 @@ class Record(NamedTuple):
     @property
     def sequence(self) -> int:
         return self.head.sequence
+
+    @property
+    def padded(self) -> bool:
+        """Whether it is longer than any record needs to be."""
+        return len(self.raw) > (LONGEST_PLAIN if self.card is None else LONGEST_WITH_CARD)
 
     @property
     def newcomer(self) -> Card:

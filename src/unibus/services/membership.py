@@ -257,9 +257,12 @@ class Membership:
         """Raise RateLimited if somebody who is not `entitled` to more signs too many records that need no right.
 
         Each record forces others, who signed on the head before it, to sign again. Somebody who renames themselves all
-        the time could so keep an admin from revoking them.
+        the time could so keep an admin from revoking them. Raises InvalidInput if such a record is padded: all who are
+        connected would have to fetch it.
         """
         if not entitled and isinstance(record.body, UserRename | RoomRotate):
+            if record.padded:
+                raise InvalidInput("this record is longer than it needs to be: write its JSON without blanks")
             wait = self._own.wait(f"{record.log} {record.signer}", self._monotonic())
             if wait:
                 raise RateLimited("you change this too often: go on in a second", retry_after=round(wait, 3))

@@ -8,10 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pydantic_core import to_json
 
 from unibus.crypto.encoding import b64u
-from unibus.model.records import DIRECTORY, Record
-
-LONGEST_OF_DIRECTORY, LONGEST_OF_ROOM = 5120, 1536
-"""Bytes of a record that is sent along. Its signer could pad it to 64 KB, which would go to thousands."""
+from unibus.model.records import Record
 
 
 def announcements(
@@ -22,7 +19,7 @@ def announcements(
     On a `private` bus it has the record and that user's key of `sealed`, so that they need not all fetch them at once.
     """
     told: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
-    if private and len(record.raw) <= (LONGEST_OF_DIRECTORY if record.log == DIRECTORY else LONGEST_OF_ROOM):
+    if private and not record.padded:  # or its signer could have 64 KB go to thousands
         told["record"] = record.raw.decode("ascii")
     body = to_json(told)
     for user in users:

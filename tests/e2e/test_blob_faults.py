@@ -16,6 +16,7 @@ from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
 from tests.support.people import Place
 from unibus import Room, connect
+from unibus.client.blobs.parts import AHEAD
 from unibus.client.blobs.source import PART, part_begins
 from unibus.client.blobs.upload import blob_path
 from unibus.crypto.blobs import COMMITMENT, opened_size, sealed_size
@@ -23,6 +24,8 @@ from unibus.errors import BlobInvalid, InvalidInput, StorageUnavailable
 from unibus.model.wire import BlobBegin, UploadView
 
 SIZE = 3 * PART
+ONE_PART = opened_size(part_begins(1))
+"""As progress counts it: in bytes of the file, which are fewer than the sealed ones of `PART`."""
 
 
 class Cut(Exception):
@@ -94,14 +97,22 @@ async def scene(start_daemon: StartDaemon, tmp_path: Path) -> AsyncIterator[Scen
         yield Scene(daemon, place, await ada.create_room("ops"), tmp_path / "source", data)
 
 
-async def test_an_upload_goes_on_where_another_process_was_cut(scene: Scene, tmp_path: Path) -> None:
-    resume, halted, after = tmp_path / "resume", Halt(at=PART), Halt()
+@pytest.mark.parametrize(
+    ("cut", "there"),
+    # What was on its way when the first part was heard of may be there.
+    [(ONE_PART, [ONE_PART * (1 + more) for more in range(AHEAD + 1)]), (SIZE, [SIZE])],
+    ids=["after the first part", "after the last"],
+)
+async def test_an_upload_goes_on_where_another_process_was_cut(
+    scene: Scene, tmp_path: Path, cut: int, there: list[int]
+) -> None:
+    resume, halted, after = tmp_path / "resume", Halt(at=cut), Halt()
     with pytest.raises(Cut):
         await scene.room.put_blob(scene.source, "x", resume=resume, progress=halted)
+    assert halted.seen[-1] == cut
     assert [path.stat().st_mode & 0o777 for path in (resume, *resume.iterdir())] == [0o700, 0o600]
     blob = await scene.room.put_blob(scene.source, "x", resume=resume, progress=after)
-    # What was on its way when the first was heard of may be there.
-    assert after.seen[0] in [opened_size(part_begins(number)) for number in (1, 2, 3)]
+    assert after.seen[0] in there
     assert names(resume) == []
     await scene.room.get_blob(blob, tmp_path / "target")
     assert (tmp_path / "target").read_bytes() == scene.data
@@ -125,7 +136,7 @@ async def test_an_upload_that_ended_unheard_is_not_sent_again(scene: Scene, tmp_
 async def test_a_file_that_changed_meanwhile_begins_anew_under_another_key(scene: Scene, tmp_path: Path) -> None:
     resume = tmp_path / "resume"
     with pytest.raises(Cut):
-        await scene.room.put_blob(scene.source, "x", resume=resume, progress=Halt(at=PART))
+        await scene.room.put_blob(scene.source, "x", resume=resume, progress=Halt(at=ONE_PART))
     scene.source.write_bytes(b"!" + scene.data[1:])
     after = Halt()
     blob = await scene.room.put_blob(scene.source, "x", resume=resume, progress=after)
@@ -138,7 +149,7 @@ async def test_a_file_that_changed_meanwhile_begins_anew_under_another_key(scene
 async def test_what_somebody_else_sent_in_its_place_is_given_up(scene: Scene, tmp_path: Path, there: int) -> None:
     resume = tmp_path / "resume"
     with pytest.raises(Cut):
-        await scene.room.put_blob(scene.source, "x", resume=resume, progress=Halt(at=PART))
+        await scene.room.put_blob(scene.source, "x", resume=resume, progress=Halt(at=ONE_PART))
     (notes,) = resume.iterdir()
     upload = blob_path(scene.room.id, json.loads(notes.read_text().partition("\n")[0])["name"], "/upload")
     async with scene.place.enter("ada") as ada:
@@ -169,7 +180,7 @@ async def test_the_daemon_dies_in_the_middle_of_both_ways(
     scene: Scene, start_daemon: StartDaemon, tmp_path: Path, how: str
 ) -> None:
     first = await scene.room.put_blob(scene.source, "first")
-    storing, fetching = Watch(at=PART), Watch(at=1)
+    storing, fetching = Watch(at=ONE_PART), Watch(at=1)
     put = asyncio.create_task(scene.room.put_blob(scene.source, "second", progress=storing))
     get = asyncio.create_task(scene.room.get_blob(first, tmp_path / "target", progress=fetching))
     await storing.reached.wait()
@@ -187,7 +198,7 @@ async def test_the_daemon_dies_in_the_middle_of_both_ways(
 async def test_an_upload_outlasts_a_daemon_that_is_away_for_longer_than_one_request_may_take(
     scene: Scene, start_daemon: StartDaemon
 ) -> None:
-    storing = Watch(at=PART)
+    storing = Watch(at=ONE_PART)
     async with connect(scene.place.url, identity("ada"), deadline=1.5) as bus:
         room = await bus.room("ops")
         put = asyncio.create_task(room.put_blob(scene.source, "x", progress=storing))
@@ -202,7 +213,7 @@ async def test_an_upload_outlasts_a_daemon_that_is_away_for_longer_than_one_requ
 async def test_a_download_goes_on_where_another_process_was_cut(scene: Scene, tmp_path: Path) -> None:
     blob = await scene.room.put_blob(scene.source, "x")
     with pytest.raises(Cut):
-        await scene.room.get_blob(blob, tmp_path / "target", progress=Halt(at=PART))
+        await scene.room.get_blob(blob, tmp_path / "target", progress=Halt(at=ONE_PART))
     assert names(tmp_path) == [f".target.{blob[:16]}.part", "data", "source"]
     after = Halt()
     await scene.room.get_blob(blob, tmp_path / "target", progress=after)
@@ -214,7 +225,7 @@ async def test_a_download_goes_on_where_another_process_was_cut(scene: Scene, tm
 async def test_what_was_altered_in_a_download_that_rests_is_noticed(scene: Scene, tmp_path: Path) -> None:
     blob = await scene.room.put_blob(scene.source, "x")
     with pytest.raises(Cut):
-        await scene.room.get_blob(blob, tmp_path / "target", progress=Halt(at=PART))
+        await scene.room.get_blob(blob, tmp_path / "target", progress=Halt(at=ONE_PART))
     alter(tmp_path / f".target.{blob[:16]}.part")
     with pytest.raises(BlobInvalid, match="not the blob of that id"):
         await scene.room.get_blob(blob, tmp_path / "target")

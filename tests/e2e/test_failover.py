@@ -156,7 +156,7 @@ async def test_a_blob_goes_on_at_another_node(cluster: Cluster, tmp_path: Path) 
         cutting: list[asyncio.Task[None]] = []
 
         def cut_once(done: int, _all: int) -> None:
-            if done >= PART and not cutting:
+            if done and not cutting:
                 cutting.append(asyncio.create_task(cluster.at(ada.api.url).http.become(State.CUT)))
 
         blob = await room.put_blob(source, "source", progress=cut_once)

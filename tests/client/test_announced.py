@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
+from aiohttp import web
 
 from tests.builders import identity
 from tests.client.hostile import Server, always
@@ -159,3 +160,18 @@ async def test_none_builds_on_a_look_that_was_cut_short(server: Server, bob: Bus
     server.answers.clear()
     assert not bob.replica.lied(plans)
     assert f"GET /v1/rooms/{plans}/records" in await announce(server, bob, addition.log, addition.record)
+
+
+async def test_one_that_overtakes_an_answer_does_not_make_that_a_lie(server: Server, bob: Bus, plans: str) -> None:
+    async def overtaken(request: web.Request) -> web.Response:
+        bob.following.announced({"log": DIRECTORY, "record": server.world.logs[DIRECTORY][-1].decode()})
+        await asyncio.sleep(0)
+        return server.records(DIRECTORY, request)
+
+    server.world.admit("dan")
+    server.answers["/v1/directory/records"] = overtaken
+    bob.following.takes_records = True
+    await bob.replica.sync_directory()
+    await asyncio.gather(*bob.following.tasks.values())
+    assert bob.directory.head == server.world.directory.head
+    assert not bob.replica.lied(plans)

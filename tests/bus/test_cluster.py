@@ -4,7 +4,7 @@ import asyncio
 import json
 import os
 import signal
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,7 @@ import pytest
 from tests.builders import Story
 from tests.bus.cluster_stage import NAMES, ClusterStage, ready, trio, until, until_told
 from tests.bus.stage import ROOM, WAIT, Connection, Logbook, Reading, Stage, can_connect, eventually
-from tests.support.processes import nats_servers
+from tests.support.processes import freeze, nats_servers
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.cluster.ports import free_ports
@@ -173,8 +173,30 @@ async def test_without_a_quorum_a_node_waits_and_serves_again_with_it(tmp_path: 
         await one.log.heard("the cluster serves")
         await until_told(lambda: can_connect(one, mallory))
         assert reading.token not in str(await consumers(one.plane))
+        back = await stack.enter_async_context(one.connect(mallory))
+        await back.client.subscribe(f"dlv.{mallory.user}.{reading.token}", cb=reading.take)
+        await back.client.flush()
         await publish(b, b"later")
+        assert await (await read(b)).bodies(1) == [b"later"]
         assert reading.waiting == 0
+
+
+async def test_a_leader_that_has_only_proposed_the_end_of_a_delivery_is_not_believed(tmp_path: Path) -> None:
+    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
+        leader = cluster.stages[name := cluster.leader]
+        mallory, bob = leader.member(ROOM), leader.member(ROOM)
+        reading = await read(await stack.enter_async_context(leader.connect(mallory)))
+        with ExitStack() as frozen:
+            for pid in [cluster.pid(other) for other in NAMES if other != name]:
+                frozen.callback(os.kill, pid, signal.SIGCONT)
+                freeze(pid)
+            leader.policy.rooms[mallory.user] = set()
+            await leader.plane.withdraw(mallory.user, ROOM)
+            await asyncio.sleep(4.5)  # all the while it says that there is no such consumer
+            assert not await can_connect(leader, mallory)
+            assert await can_connect(leader, bob)
+        await until_told(lambda: can_connect(leader, mallory))
+        assert await lacks(leader.plane, reading.token)
 
 
 @pytest.mark.slow

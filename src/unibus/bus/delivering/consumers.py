@@ -21,6 +21,8 @@ from unibus.services.ports import Taken
 LISTED_WITHIN = 10.0
 """Seconds; nats-server itself waits four for servers that do not answer."""
 _AT_ONCE = 64
+_OVERLAP = 64
+"""Names that two pages share: pages go by offset, so each deletion between them would hide a name."""
 
 
 class Settings(BaseModel):
@@ -42,6 +44,30 @@ class _Page(BaseModel):
     total: int
     consumers: list[Consumer] | None = None
     missing: list[str] | None = None
+
+
+class _Names(BaseModel):
+    total: int = 0
+    consumers: list[str] | None = None
+
+
+async def consumer_names(links: Links) -> set[str]:
+    """The names of all consumers, also of those whose deletion a leader has only proposed. Raises BusUnavailable."""
+    found: set[str] = set()
+    offset = 0
+    while True:
+        answer = await links.jetstream(f"CONSUMER.NAMES.{STREAM}", {"offset": offset})
+        try:
+            page = _Names.model_validate(answer or {})
+        except ValidationError as error:
+            raise BusUnavailable("nats-server's names of consumers are not understood") from error
+        names = page.consumers or []  # sorted
+        if found and (not names or names[0] > max(found)):
+            raise BusUnavailable("too many deliveries have ended while they were listed")
+        found.update(names)
+        if offset + len(names) >= page.total:
+            return found
+        offset += max(len(names) - _OVERLAP, 1)
 
 
 async def consumers(links: Links) -> tuple[list[Consumer], list[str]]:

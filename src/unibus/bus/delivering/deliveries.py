@@ -16,6 +16,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.cluster import Seat, own_control
 from unibus.bus.delivering import delivery_book
+from unibus.bus.delivering.consumers import consumer_names
 from unibus.bus.delivering.flow_control import relay_flow_control
 from unibus.bus.links import Links
 from unibus.bus.messages import stream
@@ -197,6 +198,7 @@ class Deliveries:
 
     async def _delete(self, delivery: delivery_book.Delivery, *, withheld: bool) -> None:
         ending = self._ending.setdefault(delivery.token, _Ending(delivery))
+        ending.leader = None  # what it denied may have been an older consumer of this name
         try:
             await self._delete_for_all(ending)
         except BusUnavailable as error:
@@ -216,26 +218,38 @@ class Deliveries:
                 with contextlib.suppress(BusUnavailable):
                     if (ending := self._ending.get(token)) is not None:
                         await self._delete_for_all(ending)
+            if self._seat is not None:
+                with contextlib.suppress(BusUnavailable):
+                    await self._forget_unlisted(self._seat)
             await asyncio.sleep(_AGAIN)
 
     async def _delete_for_all(self, ending: _Ending) -> None:
-        """Delete the consumer. Raises BusUnavailable unless a leader confirms that, or says twice that there is none.
+        """Delete the consumer. Raises BusUnavailable unless that is confirmed, or a single server has none.
 
-        A server without a leader says that there is no such consumer when it is only on another server. So may a newly
-        elected leader that has not caught up.
+        In a cluster "no such consumer" proves nothing. A server without a leader says it when the consumer is only on
+        another server; so may a newly elected leader that has not caught up; and so does a leader that has proposed the
+        deletion and has no quorum for it.
         """
         seat, token = self._seat, ending.delivery.token
         leader = await leading(self._links, seat.node) if seat else None
         found = await self._links.jetstream(f"CONSUMER.DELETE.{_CONSUMER % token}", within=END_WITHIN)
         if found is None and seat is not None:
-            if await leading(self._links, seat.node) != leader:
-                raise BusUnavailable("the cluster has changed its leader")
-            now = asyncio.get_running_loop().time()
             if ending.leader != leader:
-                ending.leader, ending.at = leader, now
-            if now - ending.at < _CATCHES_UP:
-                raise BusUnavailable("the cluster's leader knows of none, and is asked once more")
+                ending.leader, ending.at = leader, asyncio.get_running_loop().time()
+            raise BusUnavailable("the cluster's leader knows of none, and is asked once more")
         self._ending.pop(token, None)
+
+    async def _forget_unlisted(self, seat: Seat) -> None:
+        """Take for deleted what the leader has denied for a while, and does not list. Raises BusUnavailable."""
+        since = asyncio.get_running_loop().time() - _CATCHES_UP
+        if not any(ending.leader is not None and ending.at <= since for ending in self._ending.values()):
+            return
+        leader = await leading(self._links, seat.node)
+        listed = await consumer_names(self._links)
+        if await leading(self._links, seat.node) == leader:
+            for token, ending in tuple(self._ending.items()):
+                if ending.leader == leader and ending.at <= since and token not in listed:
+                    del self._ending[token]
 
     async def _gone(self, message: Msg) -> None:
         self.gone(message.subject.rpartition(".")[2])

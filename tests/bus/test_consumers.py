@@ -1,0 +1,30 @@
+"""The names of more consumers than one answer holds: one that is overlooked would count as deleted."""
+
+import asyncio
+import contextlib
+
+from tests.bus.stage import ROOM, Stage
+from unibus.bus.delivering.consumers import consumer_names
+from unibus.bus.links import Links
+from unibus.errors import BusUnavailable
+from unibus.model.subjects import STREAM, room_messages
+from unibus.natspy import Client
+
+
+async def test_none_is_overlooked_while_others_are_deleted(stage: Stage) -> None:
+    names = [f"c{number:04}" for number in range(1500)]
+    client = await stage.plane.core_dial()
+    assert isinstance(client, Client)
+    async with client:
+        links = Links(client, client, client, asyncio.get_running_loop().create_future(), ())
+        assert await consumer_names(links) == set()
+        config = {"filter_subject": room_messages(ROOM), "mem_storage": True, "inactive_threshold": 600 * 10**9}
+        for name in names:
+            await links.jetstream(f"CONSUMER.CREATE.{STREAM}.{name}", {"stream_name": STREAM, "config": config})
+        for count in (1, 5, 20, 200, 200):
+            gone, names = names[:count], names[count:]
+            listing = asyncio.create_task(consumer_names(links))
+            await asyncio.gather(*(links.jetstream(f"CONSUMER.DELETE.{STREAM}.{name}") for name in gone))
+            with contextlib.suppress(BusUnavailable) if count > 20 else contextlib.nullcontext():
+                assert set(names) - await listing == set()
+        assert await consumer_names(links) == set(names)

@@ -27,7 +27,8 @@ async def test_a_carriage_return_in_a_subject_keeps_nothing_from_the_users_of_ot
             for _ in range(20):
                 for line in lines:
                     await m.client._send_command(f"PUB {line} 0\r\n\r\n".encode())  # noqa: SLF001 - publish refuses it
-                await m.client.flush()
+                    # One at a time: where a read ends behind a carriage return, nats-server disconnects the sender.
+                    await m.client.flush()
                 await here.plane.announce({bob.user}, RECORD, {})
                 assert RECORD.raw in (await heard.next_msg(WAIT)).data
 

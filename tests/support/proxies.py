@@ -78,6 +78,10 @@ class Proxy:
     async def _close(self) -> None:
         server, self._server = self._server, None
         if server is not None:
+            # asyncio leaves a connection open, with nobody behind it, if it is accepted just before its server closes.
+            asyncio.get_running_loop().remove_reader(server.sockets[0])
+            for _ in range(4):  # the turns from being accepted to being served
+                await asyncio.sleep(0)
             server.close()
         await end_tasks(*self._tasks)
         await asyncio.sleep(0)  # transports that were aborted let go of their sockets in the loop's next turn

@@ -197,3 +197,8 @@ def seal_chunks(key: bytes, plain: bytes, first: int, *, ends: bool) -> bytes:
         piece = view[n * CHUNK : (n + 1) * CHUNK]
         filled += sealer.seal(first + n, piece, sealed[filled:], last=ends and n == count - 1)
     return bytes(sealed[:filled])
+
+
+def flipped(data: bytes, at: int) -> bytes:
+    """`data` with another byte at `at`, whichever was there."""
+    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]

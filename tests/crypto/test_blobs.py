@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.builders import seal_chunks
+from tests.builders import flipped, seal_chunks
 from tests.crypto.two_keys import NONCE, chunk_of_two_keys
 from unibus.crypto.blobs import (
     CHUNK,
@@ -90,10 +90,6 @@ def test_a_chunk_that_two_keys_open_is_a_blob_of_one_of_them_only() -> None:
     for sealed, key in ((commitment(KEY) + chunk, other), (commitment(other) + chunk, KEY), (chunk, KEY)):
         with pytest.raises(BlobInvalid, match="another key"):
             opened([sealed], key)
-
-
-def flipped(data: bytes, at: int) -> bytes:
-    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
 
 
 WHOLE = seal_chunks(KEY, content(3 * CHUNK), 0, ends=True)

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from tests.builders import identity
+from tests.builders import flipped, identity
 from tests.e2e.conftest import StartDaemon, StartNode, options
 from tests.e2e.load import each_once_and_in_order, post
 from tests.support.archives import members
@@ -278,7 +278,7 @@ async def test_a_blob_that_is_damaged_on_disk_is_not_backed_up_as_if_it_were_who
         (tmp_path / "source").write_bytes(os.urandom(100_000))
         blob = await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
         (data,) = place.data_dir.glob(f"blobs/held/*/{blob}/data")
-        data.write_bytes(b"?" + data.read_bytes()[1:])
+        data.write_bytes(flipped(data.read_bytes(), 0))
         with pytest.raises(Unreachable):
             await fetch_backup(ada, tmp_path / "backup", silent)
     assert names(tmp_path) == ["data", "source"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import identity
+from tests.builders import flipped, identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
 from tests.support.people import Place
@@ -83,7 +83,7 @@ def names(path: Path) -> list[str]:
 
 def alter(path: Path) -> None:
     """Change the first byte of a file."""
-    path.write_bytes(b"?" + path.read_bytes()[1:])
+    path.write_bytes(flipped(path.read_bytes(), 0))
 
 
 @pytest.fixture
@@ -137,12 +137,12 @@ async def test_a_file_that_changed_meanwhile_begins_anew_under_another_key(scene
     resume = tmp_path / "resume"
     with pytest.raises(Cut):
         await scene.room.put_blob(scene.source, "x", resume=resume, progress=Halt(at=ONE_PART))
-    scene.source.write_bytes(b"!" + scene.data[1:])
+    scene.source.write_bytes(flipped(scene.data, 0))
     after = Halt()
     blob = await scene.room.put_blob(scene.source, "x", resume=resume, progress=after)
     assert after.seen[0] == 0
     await scene.room.get_blob(blob, tmp_path / "target")
-    assert (tmp_path / "target").read_bytes() == b"!" + scene.data[1:]
+    assert (tmp_path / "target").read_bytes() == flipped(scene.data, 0)
 
 
 @pytest.mark.parametrize("there", [COMMITMENT, PART])

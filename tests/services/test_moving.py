@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import AT, RoomStory, Story, user
+from tests.builders import AT, RoomStory, Story, flipped, user
 from tests.services.moving_stage import ENDED, FRAMES, HELD, NO_BLOB, Place, Sent, blocks, place
 from tests.services.running import TOKEN, Node, running
 from tests.services.test_blobs import DATA, ID, manifest
@@ -155,7 +155,8 @@ async def test_what_was_tampered_with_is_refused_before_anything_is_written(here
 
 async def test_what_arrives_otherwise_than_the_manifest_says_is_refused(here: Place, sent: Sent) -> None:
     await here.moving.take_manifest(TOKEN, blocks(sent.manifest()))
-    for altered in (sent.records.read_bytes()[:-1] + b"!", sent.records.read_bytes()[:-4096], b""):
+    records = sent.records.read_bytes()
+    for altered in (flipped(records, len(records) - 1), records[:-4096], b""):
         with pytest.raises(RuleBroken, match="not what the manifest names"):
             await here.moving.take_records(TOKEN, blocks(altered))
     assert await here.node.written() == {}

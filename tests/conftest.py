@@ -9,12 +9,17 @@ from collections.abc import Generator
 
 import aiohttp  # noqa: F401 - before a test loads the daemon's program, which leaves aiohttp's client without TLS
 import pytest
+from hypothesis import HealthCheck, settings
 
 from tests.interop.machine import NEEDED, node_is_here
 
 # A shell's script that runs the tests in its background has them ignore these, and so would all that they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+
+# Speed is no pass or fail: by default an example fails that takes 200 ms, as any may on a busy machine.
+settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("untimed")
 
 
 @pytest.hookimpl(wrapper=True)

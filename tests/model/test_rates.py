@@ -1,7 +1,7 @@
 """Token buckets: never more than burst and rate allow, never a wait that is too short, never unbounded memory."""
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from unibus.model.rates import Rates, address_key
@@ -28,12 +28,14 @@ def test_no_window_lets_through_more_than_burst_and_rate(
     burst=st.integers(1, 100),
     asks=st.lists(st.tuples(st.floats(0, 1), st.integers(1, 200)), max_size=30),
 )
+@example(rate=1, burst=1, asks=[(0, 1), (0.99999, 1), (0, 1)])
 def test_whoever_waits_as_told_gets_what_they_asked_for(rate: int, burst: int, asks: list[tuple[float, int]]) -> None:
     rates, now = Rates(rate, burst, 10), 100.0
     for pause, tokens in asks:
         now += pause
         wait = rates.wait("a", now, tokens)
-        assert 0 <= wait <= min(tokens, burst) / rate + 1e-6
+        # Who came up to a thousandth of a token too early was let through, and still owes it.
+        assert 0 <= wait <= (min(tokens, burst) + 0.001) / rate + 1e-6
         if wait:
             now += wait
             assert rates.wait("a", now, tokens) == 0

@@ -243,7 +243,7 @@ def load_seen(found: object) -> Seen:
             for step in _list(more.get("heads", [[last, room_head, directory_head]])):
                 seen.learn(*_numbers(step, 3))
             for sender, floor in floors.items():
-                seen._raise_floor(sender, *_numbers(floor if isinstance(floor, list) else [floor, last], 2))  # noqa: SLF001
+                seen._raise_floor(sender, *_numbers(floor if isinstance(floor, list) else [floor, last], 2))  # noqa: SLF001 - its own
             for sender, facts in sessions.items():
                 for session, known in map(_session, _list(facts)):
                     seen._add((sender, session), known)  # noqa: SLF001 - its own

@@ -18,7 +18,7 @@ import pytest
 
 from tests.e2e.conftest import options
 from tests.services.running import running
-from unibus.bus.connected import long_ids, pace, pacing
+from unibus.bus.connected import pace, pacing
 from unibus.bus.delivering import deliveries, delivery_book
 from unibus.bus.login import callout, callout_core
 from unibus.bus.login.permissions import permissions
@@ -266,8 +266,7 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ("frames in a session", f"{frames.MAX_COUNTER:,}"),
         (
             "headers of a frame",
-            f"{long_ids.MAX_HEADERS} bytes; "
-            f"whoever sends longer ones again and again is cut off for {stream.IDS_KEPT} s",
+            f"512 bytes; whoever sends longer ones again and again is cut off for {stream.IDS_KEPT} s",
         ),
         ("rooms a connection carries", f"{gate.ROOMS_A_CONNECTION}"),
         ("data of a signal, a question or an answer", f"{signal_rules.MAX_SIGNAL:,} bytes"),

@@ -1,17 +1,12 @@
 """What one member cannot take of nats-server's memory, which is everybody's."""
 
 import asyncio
-import contextlib
 import json
-import secrets
 from pathlib import Path
-
-import nats.errors
 
 from tests.bus.stage import ROOM, Stage, can_connect, eventually
 from tests.bus.test_limits import log_in
 from tests.bus.watched import watched
-from unibus.bus.connected.long_ids import MAX_HEADERS
 from unibus.bus.connected.pacing import HELD, OF_ROOM, OF_SUBSCRIPTION, SUBJECTS, hoarders
 from unibus.bus.connected.registry import Registry
 from unibus.bus.server.config import MAX_CLOSED, MAX_PARTS, MAX_SUBSCRIPTIONS
@@ -72,19 +67,6 @@ def test_what_was_published_to_counts_once_the_server_has_grown() -> None:
         registry.asked(-1 - cid, "b", 0.0).published = SUBJECTS // 2
     assert hoarders(registry, []) == []
     assert hoarders(registry, [], grown=True) == ["a"]
-
-
-async def test_who_sends_long_ids_is_kept_out(stage: Stage) -> None:
-    mallory, bob = stage.member(ROOM), stage.member(ROOM)
-    async with stage.connect(bob) as b, stage.connect(mallory) as m:
-        async with asyncio.timeout(20):
-            while not m.closed.is_set():
-                with contextlib.suppress(nats.errors.Error):
-                    await m.client.publish(mallory.sender(), headers={"Nats-Msg-Id": secrets.token_hex(MAX_HEADERS)})
-                await b.publish(Nats_Msg_Id=secrets.token_hex(MAX_HEADERS // 4))
-        await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
-        assert not await can_connect(stage, mallory)
-        assert "seq" in await b.publish()
 
 
 async def test_where_to_answer_is_soon_forgotten_if_nobody_does(tmp_path: Path) -> None:

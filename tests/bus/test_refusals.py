@@ -15,7 +15,6 @@ from nats.aio.msg import Msg
 from tests.bus.stage import OTHER_ROOM, ROOM, Connection, Member
 from tests.bus.watched import Watched, watched
 from unibus.bus.nodes import peers
-from unibus.bus.server import ban_list
 from unibus.model import subjects
 
 S, C, TOKEN = subjects.STREAM, "consumer", "t" * 22
@@ -116,7 +115,6 @@ def reserved(member: Member, other: Member) -> list[str]:
         f"{subjects.inbox_prefix(other.user)}.x",
         "_INBOX.x",
         "_R_.x.y",
-        ban_list.SUBJECT,
         peers.subject("n1"),
     ]
 

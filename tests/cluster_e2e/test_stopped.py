@@ -4,16 +4,13 @@ import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import nats.errors
 import pytest
 from nats.aio.client import Client
 
 from tests.builders import identity, user
 from tests.e2e.load import post
-from tests.support.cluster import Cluster, ClusterNode, Health, cluster
+from tests.support.cluster import Cluster, ClusterNode, cluster
 from tests.support.people import tail
-from unibus.bus.plane import STOPPED_BY_A_MEMBER
-from unibus.bus.server.ban_list import FORGET_AFTER
 from unibus.model import subjects
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
@@ -41,10 +38,6 @@ async def stop_the_messages(made: Cluster, node: ClusterNode, room: str) -> None
         await client.close()
 
 
-def shut(told: Health) -> bool:
-    return list(told["reasons"]) == [STOPPED_BY_A_MEMBER]
-
-
 async def test_the_messages_of_honest_members_go_on_and_no_operation_fails(tmp_path: Path) -> None:
     async with cluster(tmp_path) as made, AsyncExitStack() as stack:
         await made.start()
@@ -64,10 +57,5 @@ async def test_the_messages_of_honest_members_go_on_and_no_operation_fails(tmp_p
         await reading.until(MESSAGES)
         assert reading.texts == [str(number) for number in range(MESSAGES)]
         assert reading.positions == acknowledged == sorted(acknowledged)
-        await made.until(shut)
-        for node in made.nodes:
-            with pytest.raises(nats.errors.Error):
-                await stop_the_messages(made, node, room.id)
-        await ada.revoke("mallory")
-        await made.well(within=FORGET_AFTER + 10)
+        await made.well()
         await room.send("in the end")

@@ -16,7 +16,6 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.cluster import Seat
 from unibus.bus.connected.announcements import announcements
-from unibus.bus.connected.long_ids import watch_ids
 from unibus.bus.connected.members import Members
 from unibus.bus.connected.pacing import watch_pace
 from unibus.bus.connected.quota import Quota
@@ -35,7 +34,6 @@ from unibus.bus.nodes import cluster_watch
 from unibus.bus.nodes.cluster_watch import ClusterWatch
 from unibus.bus.nodes.peers import Peers
 from unibus.bus.options import BusAuth, BusOptions
-from unibus.bus.server.ban_list import share
 from unibus.bus.server.port import Reached, Server
 from unibus.bus.server.posture import Posture, read_posture
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
@@ -248,13 +246,10 @@ class Life:
             self._run(watching, "subscriptions watch")
         if options.mode is BusAuth.ENFORCE:
             self._run(watch_pace(links, server, members, monotonic, self._memory), "pace")
-            self._run(watch_ids(links, members), "ids")
             most = self.posture.most_stored
             self.quota = Quota(links, most, around.policy, members, around.cut_off, around.clock, around.log)
             self._run(self.quota.run(), "quota")
             self._run(watch_staleness(members, around.current, monotonic, around.log), "standing")
-            if options.cluster is not None:
-                self._run(share(links, self._server.banned, self.cut, monotonic, around.log), "shut out")
         if around.peers is not None:
             self._closing.push_async_callback(await around.peers.listen(links))
         callout = Callout(
@@ -272,7 +267,6 @@ class Life:
             lease=self._server.lease,
             shared=options.cluster is not None,
             withheld=self.deliveries.lingers,
-            banned=lambda user: self._server.banned.holds(user, monotonic()),
             exceeded=lambda user: self.quota is not None and user in self.quota.exceeded,
             monotonic=monotonic,
         )

@@ -33,7 +33,6 @@ from unibus.services.ports import BusPolicy, Decided, Scaled, StreamState, Taken
 from unibus.tasks import end_tasks
 
 OTHER_CONFIGURATION = "nats-server runs with another configuration than the daemon made: restart the daemon"
-STOPPED_BY_A_MEMBER = "a member had stopped the messages and is shut out of the bus: the log names them; revoke them"
 GIVE_UP_AFTER = 5
 """Failed attempts to start an unsuitable program, after which the daemon ends: an upgrade is finished by then."""
 _LIFE_ENDS_WITHIN = 60.0  # seconds, generously: its members leave first, then its process
@@ -161,7 +160,6 @@ class BusPlane:
                 *([short] if (short := self._server.shortage()) else []),
                 *([TAKEN] if self.closed else []),
                 *([EXCEEDED] if life is not None and life.quota is not None and life.quota.exceeded else []),
-                *([STOPPED_BY_A_MEMBER] if self._server.banned.anybody(self._monotonic()) else []),
             ],
             "auth": self._options.mode.value if configured else "unknown",
             "operator": bool(self._options.operators),
@@ -253,7 +251,6 @@ class BusPlane:
         """Cut `user` off; none of its connections and deliveries is alive when this returns."""
         if self._life is not None:
             await self._life.cut(user)
-        self._server.banned.forget(user)  # revoked: nothing more need keep them out
 
     def _alive(self) -> Life:
         """The `Life` of the running server. Raises BusUnavailable without one."""

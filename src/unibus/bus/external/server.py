@@ -17,7 +17,6 @@ from unibus.bus.external import eviction, vetting
 from unibus.bus.external.probing import Probe
 from unibus.bus.links import Links
 from unibus.bus.options import BusOptions, External
-from unibus.bus.server.ban_list import BanList
 from unibus.bus.server.port import Reached
 from unibus.crypto.trust import trusting
 from unibus.errors import BusUnavailable, StartRefused
@@ -49,7 +48,6 @@ class ExternalServer:
         self._watch: asyncio.Task[None] | None = None
         self.lease: int | None = external.lease
         self.port, self.ws_port = external.port, 0
-        self.banned = BanList()  # whose message stopped it stands in files that are not ours
 
     async def prepare(self) -> None:
         """Read the authorities of its certificate. Raises StartRefused."""

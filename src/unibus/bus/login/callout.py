@@ -22,7 +22,7 @@ from unibus.bus.login.permissions import EVERYTHING, Permissions, permissions
 from unibus.bus.options import BusAuth
 from unibus.bus.server.config import AUTH_TIMEOUT
 from unibus.bus.workers import Workers
-from unibus.errors import AnswerTimeout, Forbidden, InvalidInput, LimitReached, NotAUser, RateLimited, UnibusError
+from unibus.errors import AnswerTimeout, InvalidInput, LimitReached, NotAUser, RateLimited, UnibusError
 from unibus.model.rates import Rates, address_key
 from unibus.services.audit import ACTOR
 from unibus.services.ports import BusPolicy, Decided
@@ -51,8 +51,8 @@ class Callout:
     """Answers the callouts of one run of the server, whose id is `server` (`N…`).
 
     With `lease`, in seconds, a connection ends after one to one and a half times as long, and has to be authorized
-    again. In a cluster, all servers share the account for callouts (`shared`). Users are refused while `withheld`,
-    `banned` or `pace` say so. Users who have `exceeded` their quota may connect, but not store messages. `monotonic`
+    again. In a cluster, all servers share the account for callouts (`shared`). Users are refused while `withheld`
+    or `pace` say so. Users who have `exceeded` their quota may connect, but not store messages. `monotonic`
     gives seconds of a monotonic clock.
     """
 
@@ -74,7 +74,6 @@ class Callout:
         lease: int | None = None,
         shared: bool = False,
         withheld: Callable[[str], bool] = lambda _user: False,
-        banned: Callable[[str], bool] = lambda _user: False,
         exceeded: Callable[[str], bool] = lambda _user: False,
     ) -> None:
         self._links = links
@@ -91,7 +90,6 @@ class Callout:
         self._lease = lease
         self._own_curve = links.curve if shared else None
         self._withheld = withheld
-        self._banned = banned
         self._exceeded = exceeded
         self._monotonic = monotonic
         self._logins = Rates(LOGINS, LOGINS_AT_ONCE, _REMEMBERED)
@@ -188,8 +186,6 @@ class Callout:
         """The approval of an authenticated member. A revocation that comes while the policy decides wins."""
         user = self._prove_again(attempt) if attempt.recalled else self._prove(attempt)
         ACTOR.set(user)
-        if self._banned(user):
-            raise Forbidden("a message of this identity has stopped the bus: ask an admin")
         if self._pace.kept_out(user, self._monotonic()):
             raise RateLimited("this identity asked too much of the bus: it is let in again after a while")
         rooms = core.wished_rooms(attempt)

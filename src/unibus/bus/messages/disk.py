@@ -11,8 +11,6 @@ from unibus.errors import reason_of
 
 SPACE = 16 * 2**20
 """Free bytes below which the disk counts as full: enough for some of the largest frames."""
-HALTED = "a member's message has stopped it by a header"
-"""The failure that `repair` repairs. The disk is fine then."""
 # At the beginning of a line, where no client chooses words.
 _FAILED = re.compile(r"(?:Filestore \[[^\]]*\]|JetStream stream '[^']*') [Cc]ritical write error: (.*)")
 
@@ -22,8 +20,7 @@ def failed_write(line: str) -> str:
     found = _FAILED.match(line)
     if found is None:
         return ""
-    # What follows in this one was chosen by a member, and is shown to nobody.
-    return HALTED if found[1].startswith("last msgid mismatch: ") else found[1].rpartition(": ")[2]
+    return found[1].rpartition(": ")[2]
 
 
 def shortage(directory: Path) -> str:

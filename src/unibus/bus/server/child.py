@@ -15,7 +15,7 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.bus.messages.disk import HALTED, failed_write
+from unibus.bus.messages.disk import failed_write
 from unibus.bus.server import launch
 from unibus.bus.server.route_log import RouteLog
 from unibus.errors import BusUnavailable, reason_of
@@ -37,8 +37,8 @@ _SHOWN, _KIND = 500, 40
 class Child:
     """A running nats-server, and what its log has told.
 
-    `trouble` is its last fatal message, `failed_write` why it no longer stores messages. `halted` is done if a member's
-    message caused that. `name_taken` says that another server of the cluster has the same name. `routes` is told of all
+    `trouble` is its last fatal message, `failed_write` why it no longer stores messages.
+    `name_taken` says that another server of the cluster has the same name. `routes` is told of all
     that the log says.
     """
 
@@ -46,7 +46,6 @@ class Child:
         self._process = process
         self._log = log
         self._routes = routes
-        self.halted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._ports: dict[str, asyncio.Future[int]] = defaultdict(asyncio.get_running_loop().create_future)
         self.trouble = ""
         self.failed_write = ""
@@ -152,8 +151,6 @@ class Child:
         if level == "FTL" and (known or not self.trouble):
             self.trouble = _for_people(text[:_SHOWN])
         self.failed_write = self.failed_write or failed_write(text)
-        if self.failed_write == HALTED and not self.halted.done():
-            self.halted.set_result(None)
         if (listens := _LISTENS.fullmatch(text)) and not (port := self._ports[listens[1]]).done():
             port.set_result(int(listens[2]))
         self.name_taken = self.name_taken or _NAME_TAKEN.match(text) is not None

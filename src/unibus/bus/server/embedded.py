@@ -8,11 +8,10 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.keys import BusKeys
 from unibus.bus.links import Links
-from unibus.bus.messages import disk, repair
+from unibus.bus.messages import disk
 from unibus.bus.messages.disk_limit import measured_limit, out_of_reach
 from unibus.bus.options import BusOptions
 from unibus.bus.server import binary, config
-from unibus.bus.server.ban_list import BanList
 from unibus.bus.server.child import Child
 from unibus.bus.server.port import Reached
 from unibus.bus.server.route_log import RouteLog
@@ -20,12 +19,6 @@ from unibus.bus.tls import comes_to_show
 from unibus.errors import BusUnavailable, StartRefused, reason_of
 from unibus.files import write_new
 from unibus.model.addresses import host_port, reached_at
-
-_HALTED = f"the stream of messages stands still: {disk.HALTED}"
-_OTHERS_HEAR = 0.5
-"""Seconds in which the other replicas stop at the same message too, so that all are repaired at the same time."""
-_MOST_IN_VAIN = 3
-"""Restarts in a row to repair a stopped stream, although there was nothing to repair."""
 
 
 class Embedded:
@@ -41,9 +34,7 @@ class Embedded:
         self._binary = Path()
         self._child: Child | None = None
         self._digest: asyncio.Task[str] | None = None
-        self._halted, self._in_vain = False, 0
         self._routes = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
-        self.banned = BanList()
         self.port, self.ws_port = options.port, options.ws_port
 
     async def prepare(self) -> None:
@@ -60,8 +51,6 @@ class Embedded:
         """Start the process. Raises BusUnavailable, StartRefused for a program that is no longer the right one."""
         await binary.check(self._binary)
         options = self._options
-        if self._halted:
-            await self._mend()
         path = options.run_dir / "nats-server.conf"
         try:
             most = options.max_store
@@ -76,9 +65,6 @@ class Embedded:
         self._digest = asyncio.create_task(binary.digest(self._binary, path, options.descriptors), name="configuration")
         self._child = await Child.start(self._binary, path, self._log, options.descriptors, self._routes)
         self._child.ended.add_done_callback(lambda ended: None if ended.cancelled() else over(ended.result()))
-        later = asyncio.get_running_loop().call_later
-        if self._in_vain < _MOST_IN_VAIN:  # after that the records are served at least
-            self._child.halted.add_done_callback(lambda _: later(_OTHERS_HEAR, over, _HALTED))
 
     def name_taken(self) -> bool:
         """Whether it has met another of its name."""
@@ -122,7 +108,7 @@ class Embedded:
     def stuck(self) -> bool:
         """After a write that failed, once the disk has space."""
         failed = self._child.failed_write if self._child is not None else ""
-        return failed not in {"", disk.HALTED} and not disk.shortage(self._options.store_dir)
+        return bool(failed) and not disk.shortage(self._options.store_dir)
 
     async def drain(self) -> bool:
         """Its lame duck mode, in which it also hands over what it leads in a cluster, and stores nothing more."""
@@ -139,19 +125,7 @@ class Embedded:
         """End it, politely for `grace` seconds; it is gone when this returns."""
         if self._child is not None:
             await self._child.stop(grace)
-            self._halted = self._child.failed_write == disk.HALTED
             self._child = None
         if self._digest is not None:  # not cancelled: it ends soon, and not before the process that it asks has
             await asyncio.gather(self._digest, return_exceptions=True)
             self._digest = None
-
-    async def _mend(self) -> None:
-        """Repair the stream. Members who had stopped it are banned for as long as this daemon runs."""
-        mended = await asyncio.to_thread(repair.mend, self._options.store_dir)
-        self._halted = False
-        self._in_vain = 0 if mended.users else self._in_vain + 1
-        self.banned.find(mended.users)
-        for user in sorted(mended.users):
-            self._log.error("a member had stopped the messages and is shut out: revoke them", user=user)
-        if mended.strange:
-            self._log.error("files of nats-server are not understood and stay as they are", files=mended.strange)

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from unibus.bus.links import Links
-from unibus.bus.server.ban_list import BanList
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,14 +29,13 @@ class Server(Protocol):
 
     `kind` is its name in `/healthz`. `lease` is how many seconds a connection may last before it is authorized again,
     None without a limit. `port` and `ws_port` are where members connect; they stay the same in all runs, and are 0
-    before the first. `banned` holds the users whose messages had stopped the stream.
+    before the first.
     """
 
     kind: str
     lease: int | None
     port: int
     ws_port: int
-    banned: BanList
 
     async def prepare(self) -> None:
         """Check once what every run needs. Raises StartRefused."""

@@ -17,6 +17,7 @@ from pathlib import Path
 import uvloop
 
 from bench.harness import percentile
+from bench.internals import context_of
 from bench.prepared import prepare
 from bench.programs import daemon, nats_port
 from bench.wire import Wire, connect
@@ -41,20 +42,28 @@ Loses = Callable[[Bus, Identity, str], Awaitable[Change]]
 
 
 async def _revoked(bus: Bus, victim: Identity, _room: str) -> Change:
-    return bus.signer().in_directory(bus.directory, UserRevoke(user=victim.user))
+    return context_of(bus).writer.signer().in_directory(bus.directory, UserRevoke(user=victim.user))
 
 
 async def _removed(bus: Bus, victim: Identity, room: str) -> Change:
-    state = bus.replica.rooms[room]
-    return bus.signer().remove(state, bus.directory, await bus.keyring.current(state), victim.user)
+    state = context_of(bus).replica.rooms[room]
+    return (
+        context_of(bus)
+        .writer.signer()
+        .remove(state, bus.directory, await context_of(bus).keyring.current(state), victim.user)
+    )
 
 
 async def _demoted(bus: Bus, victim: Identity, room: str) -> Change:
-    return bus.signer().in_room(bus.replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader"))
+    return (
+        context_of(bus)
+        .writer.signer()
+        .in_room(context_of(bus).replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader"))
+    )
 
 
 async def _archived(bus: Bus, _victim: Identity, room: str) -> Change:
-    return bus.signer().in_room(bus.replica.rooms[room], bus.directory, RoomArchive())
+    return context_of(bus).writer.signer().in_room(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
 
 
 WAYS: Mapping[str, Loses] = {
@@ -104,13 +113,13 @@ async def cut(place: Place, victim: Identity, room: str, loses: Loses) -> Cut:
         change = await loses(bus, victim, room)
         ending = asyncio.create_task(wire.ended())
         asked = time.perf_counter()
-        await bus.api.append(change.log, change.record, change.sealed)
+        await context_of(bus).api.append(change.log, change.record, change.sealed)
         answered = time.perf_counter()
         async with asyncio.timeout(5.0):
             ended = await ending
     finally:
         wire.close()
-    await bus.replica.sync_directory()
+    await context_of(bus).replica.sync_directory()
     return Cut(ended - asked, ended - answered)
 
 

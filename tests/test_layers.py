@@ -42,6 +42,7 @@ WRONG = (
     ("store/port.py", "unibus.services.ports"),
     ("client/logs/replica.py", "unibus.store.port"),
     ("client/logs/replica.py", "unibus.services.ports"),
+    ("client/sending/sealer.py", "unibus.client.room"),
     ("http/api.py", "unibus.bus.login.permissions"),
     ("daemon/options.py", "unibus.client.requests.api"),
     ("services/gate.py", "nats"),

@@ -12,6 +12,7 @@ from pathlib import Path
 from bench import promises
 from bench.cases.members import FEW, crowd
 from bench.harness import Case, Metric, Sample, Side, several
+from bench.internals import context_of
 from bench.plan import Plan
 from bench.processes import allow_most_files, busy
 from bench.programs import LOOK, daemon_process
@@ -47,10 +48,10 @@ async def _listening(where: Path, clients: int, mode: str) -> AsyncIterator[Call
             return bus
 
         async def key_of(bus: Bus) -> bytes:
-            state = bus.replica.rooms[room.id]
+            state = context_of(bus).replica.rooms[room.id]
             while state.head != room.state.head:  # noqa: ASYNC110 - the library tells nobody of a new head
                 await asyncio.sleep(LOOK)
-            return await bus.keyring.current(state)
+            return await context_of(bus).keyring.current(state)
 
         async def measure() -> Sample:
             begin, before = time.perf_counter(), busy(server)

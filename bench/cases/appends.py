@@ -20,6 +20,7 @@ from yarl import URL
 from bench import promises
 from bench.bare import table
 from bench.harness import Case, Metric, Sample, Side, several
+from bench.internals import context_of
 from bench.load import rate, request, server_nonce
 from bench.plan import Plan
 from bench.programs import daemon, fresh, healthy
@@ -98,8 +99,8 @@ def unibus(
 
 async def _append(writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None, together: int) -> Sample:
     for bus in writers:
-        await bus.replica.sync_directory()
-    url = writers[0].api.url
+        await context_of(bus).replica.sync_directory()
+    url = context_of(writers[0]).api.url
     given = await server_nonce(url, tls)
     requests = []
     for turn, number in enumerate(range(0, count, together)):
@@ -112,7 +113,7 @@ async def _append(writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None
 def _body(bus: Bus, numbers: range) -> tuple[str, bytes]:
     made = []
     for number in numbers:
-        room, change = bus.signer().create_room(bus.directory, f"room {number}", "shared")
+        room, change = context_of(bus).writer.signer().create_room(bus.directory, f"room {number}", "shared")
         sealed = {user: b64u(key) for user, key in change.sealed.items()}
         made.append((f"v1/rooms/{room}/records", AppendRequest(record=change.record.decode(), sealed=sealed)))
     if len(made) == 1:

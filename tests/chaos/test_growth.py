@@ -6,6 +6,7 @@ import pytest
 
 from tests.chaos.conftest import Stage
 from tests.support.cluster import ClusterNode
+from tests.support.internals import context_of
 from unibus.errors import RuleBroken
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
@@ -17,7 +18,7 @@ async def test_everything_goes_onto_three_nodes(stage: Stage) -> None:
 
     async def scale() -> None:
         async with stage.cluster.enter("ada") as ada:
-            await ada.api.keep_on(3)
+            await context_of(ada).api.keep_on(3)
 
     async def kept() -> None:
         await stage.cluster.until(lambda told: told["store"].get("ha") and told["status"] == "ok")
@@ -41,7 +42,7 @@ async def test_a_node_is_gone_for_good_and_another_takes_its_place(stage: Stage)
             async with asyncio.timeout(30):
                 while True:
                     try:
-                        await ada.api.give_up("n3")
+                        await context_of(ada).api.give_up("n3")
                         break
                     except RuleBroken:  # it was heard a moment ago
                         await asyncio.sleep(0.5)

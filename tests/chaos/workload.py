@@ -18,6 +18,7 @@ from tests.builders import identity
 from tests.chaos.history import MESSAGES, Accepted, Failed, History, Seen, Shown, Written
 from tests.support.captured import Captured, session
 from tests.support.cluster import Cluster
+from tests.support.internals import context_of
 from tests.support.people import Tail
 from unibus import Bus, Room
 from unibus.errors import NotFound, UnibusError
@@ -115,7 +116,7 @@ class Workload:
     async def _directory(self, bus: Bus) -> list[str]:
         found: list[str] = []
         after = 0
-        while (page := await bus.api.records(DIRECTORY, after)).records:
+        while (page := await context_of(bus).api.records(DIRECTORY, after)).records:
             for text in page.records:
                 after += 1
                 body = read_record(text.encode()).body
@@ -152,7 +153,7 @@ class Workload:
 
     async def _ask_heads(self) -> None:
         """Read as a client does that goes from node to node and knows what it has seen."""
-        api, known = self._buses["erin"].api, 0
+        api, known = context_of(self._buses["erin"]).api, 0
         while not self._over.is_set():
             try:
                 known = (await api.records(DIRECTORY, known, known)).head.sequence

@@ -151,13 +151,6 @@ def test_what_is_told_of_is_there_and_what_is_there_is_told_of() -> None:
     assert [name for name in unibus.__all__ if not re.search(rf"\b{name}\b", GUIDE)] == []
     told = set(re.findall(r"\bunibus\.(\w+)", GUIDE)) - {"nk", "client"}  # a file, a logger
     assert told <= set(unibus.__all__)
-    for kind, row in ((unibus.Bus, "Bus"), (unibus.Room, "Room")):
-        table = GUIDE.partition(f"| of a `{row}` | |\n")[2].partition("\n\n")[0]
-        methods = {
-            name for cell in re.findall(r"^\| ([^|]+) \|", table, re.MULTILINE) for name in re.findall(r"`(\w+)", cell)
-        }
-        assert methods
-        assert [name for name in methods if not hasattr(kind, name)] == []
 
 
 def test_errors_told_of_are_errors_of_that_family() -> None:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.cli.commands import UNIBUS, WAIT, Person, Town, interrupt
+from tests.support.internals import context_of
 from unibus import connect, load_identity
 from unibus.client.identities.identity_file import state_path
 from unibus.crypto.frames import Content, seal_frame
@@ -154,9 +155,12 @@ def test_a_day_other_than_today_has_a_line_of_its_own(ada: Person, town: Town, r
     async def send_as_of(*times: datetime) -> None:
         async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
             found = await bus.room(room)
-            key, epoch = await bus.keyring.current(found.state), found.state.epoch_ref(len(found.state.epochs))
+            key, epoch = (
+                await context_of(bus).keyring.current(found.state),
+                found.state.epoch_ref(len(found.state.epochs)),
+            )
             heads = found.state.head, bus.directory.head
-            connection = await bus.link.connection(found.id, write=True)
+            connection = await context_of(bus).link.connection(found.id, write=True)
             for number, at in enumerate(times):
                 content = Content(int(at.timestamp() * 1000), *heads, (b"a message",))
                 frame = seal_frame(bus.identity.signing, key, epoch, b"a session of its"[:16], number, content)

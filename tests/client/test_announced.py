@@ -10,6 +10,7 @@ from aiohttp import web
 from tests.builders import identity
 from tests.client.hostile import Server, always
 from tests.client.world import World, begun, otherwise
+from tests.support.internals import context_of, session_of
 from unibus import Bus, connect
 from unibus.client.logs.following import MOST_WAITING
 from unibus.client.memory import Memory
@@ -32,10 +33,10 @@ async def bob(server: Server, state: Path, plans: str) -> AsyncIterator[Bus]:
 async def announce(server: Server, bus: Bus, log: str, *records: bytes, sealed: str | None = None) -> list[str]:
     """Announce `records` as the link of a private bus does; the requests that followed."""
     server.seen.clear()
-    bus.following.takes_records = True
+    context_of(bus).following.takes_records = True
     for record in records:
-        bus.following.announced({"log": log, "record": record.decode(), "sealed": sealed})
-    await asyncio.gather(*bus.following.tasks.values())
+        context_of(bus).following.announced({"log": log, "record": record.decode(), "sealed": sealed})
+    await asyncio.gather(*context_of(bus).following.tasks.values())
     return server.seen
 
 
@@ -69,15 +70,15 @@ FORGERIES: dict[str, Callable[[World], bytes]] = {
 async def test_one_that_does_not_hold_is_only_a_hint(server: Server, bob: Bus, plans: str, forgery: str) -> None:
     assert await announce(server, bob, DIRECTORY, FORGERIES[forgery](server.world)) == FETCHED
     assert bob.directory.head == server.world.directory.head
-    assert not bob.replica.lied(plans)
+    assert not context_of(bob).replica.lied(plans)
 
 
 async def test_a_log_under_another_name_does_not_escape_what_is_remembered(
     server: Server, bob: Bus, plans: str
 ) -> None:
-    before = bob.replica.rooms[plans].head
+    before = context_of(bob).replica.rooms[plans].head
     assert await announce(server, bob, plans, server.world.rotate(plans).record) == []
-    assert bob.replica.rooms[plans].head == before
+    assert context_of(bob).replica.rooms[plans].head == before
 
 
 async def test_none_leads_elsewhere_than_another_process_has_verified(server: Server, bob: Bus, state: Path) -> None:
@@ -97,7 +98,7 @@ async def test_who_announces_a_record_and_then_denies_it_is_named_and_asked_from
     with pytest.raises(LogRolledBack):
         await bob.users()
     assert await announce(server, bob, DIRECTORY, fork.logs[DIRECTORY][-1]) == FETCHED
-    assert bob.replica.lied(plans)
+    assert context_of(bob).replica.lied(plans)
 
 
 async def test_a_late_one_does_not_make_the_last_record_of_who_was_revoked_a_lie(server: Server, plans: str) -> None:
@@ -108,10 +109,10 @@ async def test_a_late_one_does_not_make_the_last_record_of_who_was_revoked_a_lie
         world.rotate(plans, by="cyd")
         world.revoke("cyd")
         await bob.users()
-        memory = bob.keeper.memory
+        memory = context_of(bob).keeper.memory
         memory.revocation = memory.revocation._replace(since=0.0)
         await announce(server, bob, room_log(plans), late)
-        await room.catch_up()
+        await session_of(room).log.catch_up()
         assert room.state.head == world.rooms[plans].head
 
 
@@ -122,7 +123,7 @@ async def test_a_new_key_is_fetched_unless_the_one_that_was_committed_to_is_anno
     other, change = server.world.split("a third").rotate(plans), server.world.rotate(plans)
     keys = {"the key": b64u(change.sealed[bob.user]), "another key": b64u(other.sealed[bob.user]), "no base64": "?"}
     assert await announce(server, bob, change.log, change.record, sealed=keys.get(offered)) == []
-    assert await bob.keyring.current(bob.replica.rooms[plans]) == server.world.key(plans)
+    assert await context_of(bob).keyring.current(context_of(bob).replica.rooms[plans]) == server.world.key(plans)
     assert server.seen == [f"GET /v1/rooms/{plans}/keys"] * requests
 
 
@@ -131,8 +132,8 @@ async def test_an_older_key_is_found_on_any_page_when_the_newest_is_known(server
     room = world.create("diary", "since-join", by="bob")
     world.rotate(room, by="bob")
     world.rotate(room, by="bob")
-    bob.keyring.add(room, 3, world.key(room))
-    assert await bob.keyring.key((await bob.room(room)).state, 2) == world.keys[room, 2]
+    context_of(bob).keyring.add(room, 3, world.key(room))
+    assert await context_of(bob).keyring.key((await bob.room(room)).state, 2) == world.keys[room, 2]
 
 
 async def test_who_is_told_that_they_have_gone_asks(server: Server, bob: Bus, plans: str) -> None:
@@ -144,7 +145,7 @@ async def test_who_is_told_that_they_have_gone_asks(server: Server, bob: Bus, pl
 
 async def test_none_stands_in_for_the_look_after_a_new_connection(server: Server, bob: Bus) -> None:
     server.world.admit("dan", "eve")
-    bob.following.catch_up()
+    context_of(bob).following.catch_up()
     await announce(server, bob, DIRECTORY, server.world.logs[DIRECTORY][-2])
     assert bob.directory.head == server.world.directory.head
 
@@ -156,22 +157,22 @@ async def test_none_builds_on_a_look_that_was_cut_short(server: Server, bob: Bus
     addition = world.add(plans, "dan")
     server.answers["/v1/directory/records"] = always(500)
     with pytest.raises(UnibusError):
-        await bob.replica.sync_room(plans)
+        await context_of(bob).replica.sync_room(plans)
     server.answers.clear()
-    assert not bob.replica.lied(plans)
+    assert not context_of(bob).replica.lied(plans)
     assert f"GET /v1/rooms/{plans}/records" in await announce(server, bob, addition.log, addition.record)
 
 
 async def test_one_that_overtakes_an_answer_does_not_make_that_a_lie(server: Server, bob: Bus, plans: str) -> None:
     async def overtaken(request: web.Request) -> web.Response:
-        bob.following.announced({"log": DIRECTORY, "record": server.world.logs[DIRECTORY][-1].decode()})
+        context_of(bob).following.announced({"log": DIRECTORY, "record": server.world.logs[DIRECTORY][-1].decode()})
         await asyncio.sleep(0)
         return server.records(DIRECTORY, request)
 
     server.world.admit("dan")
     server.answers["/v1/directory/records"] = overtaken
-    bob.following.takes_records = True
-    await bob.replica.sync_directory()
-    await asyncio.gather(*bob.following.tasks.values())
+    context_of(bob).following.takes_records = True
+    await context_of(bob).replica.sync_directory()
+    await asyncio.gather(*context_of(bob).following.tasks.values())
     assert bob.directory.head == server.world.directory.head
-    assert not bob.replica.lied(plans)
+    assert not context_of(bob).replica.lied(plans)

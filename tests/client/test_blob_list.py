@@ -10,9 +10,9 @@ from aiohttp import web
 from tests.builders import AT, identity, user
 from tests.client.hostile import Server, always
 from tests.client.world import World
+from tests.support.internals import new_sealer
 from unibus import connect
 from unibus.client.messages import Refusal
-from unibus.client.sending.sealer import Sealer
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import Content, seal_frame
@@ -71,7 +71,7 @@ async def test_an_owners_blob_that_contradicts_the_server_stops_what_would_go_ou
         room = await bus.room(plans)
         assert await room.blobs(on_refused=lambda _: None) == []
         with pytest.raises(LogRolledBack) if stops else nullcontext():
-            await Sealer(bus, room).ready(False)
+            await new_sealer(bus, room).ready(False)
 
 
 async def test_an_owners_blob_under_another_key_than_the_one_shown_does_so_too(server: Server, plans: str) -> None:
@@ -85,7 +85,7 @@ async def test_an_owners_blob_under_another_key_than_the_one_shown_does_so_too(s
         assert await room.blobs(on_refused=refused.append) == []
         assert [type(refusal.error) for refusal in refused] == [EpochHidden]
         with pytest.raises(EpochHidden):
-            await Sealer(bus, room).ready(False)
+            await new_sealer(bus, room).ready(False)
 
 
 async def test_a_list_that_goes_on_with_nothing_in_it_is_given_up(server: Server, plans: str) -> None:

@@ -12,6 +12,7 @@ import pytest
 from tests.builders import identity
 from tests.client.hostile import Server, serving
 from tests.client.world import World
+from tests.support.internals import context_of
 from tests.support.pki import Authority
 from unibus import connect
 from unibus.errors import CertificateRefused, TlsDowngraded
@@ -57,7 +58,7 @@ async def test_a_bus_without_tls_behind_https_is_refused_by_name(world: World, a
     async with asyncio.timeout(20), serving(world, served(authority)) as server, wire(server) as nats:
         async with connect(server.url, BOB, ca=authority.ca) as bus:
             with pytest.raises(TlsDowngraded):
-                await bus.link.connection()
+                await context_of(bus).link.connection()
         assert nats.heard.empty()
 
 
@@ -68,9 +69,9 @@ async def test_it_is_used_if_that_is_asked_for(world: World, authority: Authorit
         wire(server) as nats,
         connect(server.url, BOB, ca=authority.ca, plain_bus=True) as bus,
     ):
-        bus.link.start()
+        context_of(bus).link.start()
         assert (await nats.heard.get()).startswith(b"CONNECT ")
-        assert not bus.following.takes_records, "anybody on the way could announce one"
+        assert not context_of(bus).following.takes_records, "anybody on the way could announce one"
 
 
 async def test_who_strips_tls_from_the_bus_hears_nothing_but_the_start_of_a_handshake(
@@ -79,10 +80,10 @@ async def test_who_strips_tls_from_the_bus_hears_nothing_but_the_start_of_a_hand
     async with asyncio.timeout(20), serving(world, served(authority)) as server, wire(server) as nats:
         server.nats_tls = True
         async with connect(server.url, BOB, ca=authority.ca) as bus:
-            bus.link.start()
+            context_of(bus).link.start()
             for _ in range(2):
                 assert (await nats.heard.get())[:2] == b"\x16\x03"  # a TLS handshake record (RFC 8446 section 5.1)
-            assert bus.following.takes_records
+            assert context_of(bus).following.takes_records
 
 
 async def test_another_authoritys_certificate_on_the_bus_is_refused_by_name(
@@ -93,5 +94,5 @@ async def test_another_authoritys_certificate_on_the_bus_is_refused_by_name(
         server.nats_tls = True
         async with connect(server.url, BOB, ca=authority.ca) as bus:
             with pytest.raises(CertificateRefused, match=r"127\.0\.0\.1"):
-                await bus.link.connection()
+                await context_of(bus).link.connection()
         assert nats.heard.empty()

@@ -14,6 +14,7 @@ from tests.builders import identity
 from tests.client.hostile import DEADLINE, Answer, Server, always, serving, urls
 from tests.client.test_downgrade import served
 from tests.client.world import World
+from tests.support.internals import context_of
 from tests.support.pki import Authority
 from unibus import Bus, connect
 from unibus.client.identities.founding import found_bus
@@ -224,7 +225,7 @@ async def test_who_remembers_the_bus_does_not_mind_a_stranger_first_in_the_list(
 async def test_a_learnt_address_that_is_no_node_changes_nothing(servers: list[Server], answer: Answer) -> None:
     async with connect(servers[0].url, BOB, deadline=DEADLINE) as bus:
         servers[1].answers = dict.fromkeys(("/v1/bus", RECORDS), answer)
-        bus.api.nodes.learn([servers[1].url, servers[2].url])
+        context_of(bus).api.nodes.learn([servers[1].url, servers[2].url])
         servers[0].answers[RECORDS] = always(503)
         assert len(await bus.users()) == 3
         assert servers[1].seen == ["GET /v1/bus"]
@@ -250,10 +251,10 @@ async def test_the_audit_trail_is_one_nodes_and_stays_so(servers: list[Server], 
     page = b'{"node":"here","entries":[]}'
     servers[0].answers["/v1/audit"] = always(200, page)
     servers[1].answers["/v1/audit"] = always(200, page)
-    await bus.api.audit(0, 0)
+    await context_of(bus).api.audit(0, 0)
     servers[0].answers["/v1/audit"] = always(503)
     with pytest.raises(Unreachable):
-        await bus.api.audit(0, 0)
+        await context_of(bus).api.audit(0, 0)
     assert "GET /v1/audit" not in servers[1].seen + servers[2].seen
 
 
@@ -340,8 +341,10 @@ async def test_who_was_given_one_address_learns_the_others_and_outlives_it(serve
 
     servers[0].answers["/v1/bus"] = naming(servers[1].url, "http://elsewhere.example/path", "https://127.0.0.1:1")
     async with connect(servers[0].url, BOB, deadline=DEADLINE) as bus:
-        assert len(bus.api.nodes) == 2
+        assert len(context_of(bus).api.nodes) == 2
         servers[0].answers[RECORDS] = always(503)
         assert len(await bus.users()) == 3
         assert servers[1].seen == ["GET /v1/bus", f"GET {RECORDS}"]
-        assert [str(node).rstrip("/") for node in bus.api.nodes.given] == [servers[0].url]  # what an invite names
+        assert [str(node).rstrip("/") for node in context_of(bus).api.nodes.given] == [
+            servers[0].url
+        ]  # what an invite names

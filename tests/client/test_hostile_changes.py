@@ -13,6 +13,7 @@ from tests.client.hostile import Answer, Server, always, shown
 from unibus import connect
 from unibus.client.identities.joining import join_bus
 from unibus.client.logs.changes import Change
+from unibus.client.logs.naming import find_user
 from unibus.client.room import Room
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.invites import InviteToken
@@ -111,8 +112,8 @@ async def test_who_is_removed_is_who_has_the_handle_now(server: Server, plans: s
     world.add(plans, "bob again")
     async with connect(server.url, ADA) as bus:
         room = await bus.room(plans)
-        assert bus.find("bob", among=room.state.roles).user == user("bob again")
-        assert bus.find(user("bob"), among=room.state.roles).user == user("bob")
+        assert find_user(bus.directory, "bob", among=room.state.roles).user == user("bob again")
+        assert find_user(bus.directory, user("bob"), among=room.state.roles).user == user("bob")
 
 
 async def test_a_list_of_rooms_without_end_is_given_up(server: Server, plans: str) -> None:

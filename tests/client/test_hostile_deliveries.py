@@ -13,11 +13,11 @@ from tests.builders import AT, identity, user
 from tests.client.hostile import Server, urls
 from tests.client.hostile_plane import Plane, Wanted, plane, said
 from tests.client.world import World
+from tests.support.internals import context_of, new_sealer, session_of
 from unibus import START, Bus, Refusal, connect
 from unibus.client.reading.delivery import SILENCE
 from unibus.client.reading.judge import QUIET
 from unibus.client.reading.reader import Reader
-from unibus.client.sending.sealer import Sealer
 from unibus.errors import (
     EpochHidden,
     FrameInvalid,
@@ -100,7 +100,7 @@ async def test_what_was_sent_long_ago_is_not_new_to_who_remembers_nothing(
 ) -> None:
     assert data.frames
     room, refused = await bob.room("plans"), list[Refusal]()
-    reader = Reader(bob, room.id, refused.append, None, follow=False, clock=lambda: AT + later)
+    reader = Reader(context_of(bob), room.id, refused.append, None, follow=False, clock=lambda: AT + later)
     async with aclosing(reader.messages()) as frames:
         assert [message.text async for messages in frames for message in messages] == heard
     assert [type(refusal.error) for refusal in refused] == [FrameReplayed] * (2 - len(heard))
@@ -114,7 +114,7 @@ async def test_who_has_gone_an_hour_ago_says_nothing_new_whatever_time_they_give
     data.frames = [(9, *said(world, plans, "mallory", "open the door", later=after))]
     world.remove(plans, "mallory")
     room, refused = await bob.room("plans"), list[Refusal]()
-    reader = Reader(bob, room.id, refused.append, None, follow=False, clock=lambda: AT + 3600)
+    reader = Reader(context_of(bob), room.id, refused.append, None, follow=False, clock=lambda: AT + 3600)
     async with aclosing(reader.messages()) as frames:
         assert [message.text async for messages in frames for message in messages] == []
     assert [type(refusal.error) for refusal in refused] == [FrameInvalid if after else FrameReplayed]
@@ -140,7 +140,7 @@ async def test_who_was_long_known_to_have_gone_is_not_heard_again_where_nobody_e
     heard, refused = list[str](), list[Refusal]()
     # Whatever comes took so long; and twice the clock is set back by weeks, once of these during a wait.
     clock = (at * SILENCE - 1e6 * ((at > 20) + (at > 23)) for at in count()).__next__
-    reader = Reader(bob, room.id, refused.append, START, follow=True, clock=clock)
+    reader = Reader(context_of(bob), room.id, refused.append, START, follow=True, clock=clock)
     async with asyncio.timeout(10), aclosing(reader.messages()) as frames:
         async for messages in frames:
             heard += [message.text for message in messages]
@@ -171,12 +171,12 @@ async def test_nothing_goes_out_into_a_fork(
     assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [error]
     with pytest.raises(error):
-        await Sealer(bob, room).ready(False)
+        await new_sealer(bob, room).ready(False)
     # What once was is over when the same owner agrees with what is shown here, further on.
     change(server.world)
     data.frames.append((10, *said(server.world, plans, "ada", "all is well", 1)))
     assert [message.text async for message in room.messages("start", follow=False)] == ["all is well"]
-    await Sealer(bob, room).ready(False)
+    await new_sealer(bob, room).ready(False)
 
 
 @pytest.mark.parametrize(("by", "stops"), [("ada", True), ("mallory", False)])
@@ -191,9 +191,9 @@ async def test_a_key_that_the_server_hides_is_named_and_an_owners_word_stops_wha
     assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [EpochHidden]
     with pytest.raises(EpochHidden, match="ada uses a room key") if stops else nullcontext():
-        await Sealer(bob, room).ready(False)
+        await new_sealer(bob, room).ready(False)
     server.world = truth
-    await Sealer(bob, room).ready(False)
+    await new_sealer(bob, room).ready(False)
     assert room.state.epoch.number == truth.rooms[plans].epoch.number or not stops
 
 
@@ -217,10 +217,10 @@ async def test_what_an_owner_said_against_the_server_holds_for_all_processes_and
         await running.users()
         for _ in range(2):
             with pytest.raises(error, match=r"ada .* until they agree: ask"):
-                await Sealer(running, elsewhere).ready(False)
+                await new_sealer(running, elsewhere).ready(False)
         async with connect(server.url, identity("bob"), state=state) as sending:
             with pytest.raises(error, match="ada"):
-                await Sealer(sending, await sending.room(plans)).ready(False)
+                await new_sealer(sending, await sending.room(plans)).ready(False)
             # Until the same owner agrees with what is shown here, further on: which is for all of them, too.
             server.world.rotate(plans)
             server.world.admit("eve")
@@ -228,11 +228,11 @@ async def test_what_an_owner_said_against_the_server_holds_for_all_processes_and
             data.frames.append((10, *said(server.world, plans, "ada", "all is well", 1)))
             room = await sending.room(plans)
             assert [message.text async for message in room.messages("start", follow=False)] == ["all is well"]
-            await Sealer(sending, room).ready(False)
-        await elsewhere.catch_up()
-        await Sealer(running, elsewhere).ready(False)
+            await new_sealer(sending, room).ready(False)
+        await session_of(elsewhere).log.catch_up()
+        await new_sealer(running, elsewhere).ready(False)
     async with connect(server.url, identity("bob"), state=state) as sending:
-        await Sealer(sending, await sending.room(plans)).ready(False)
+        await new_sealer(sending, await sending.room(plans)).ready(False)
 
 
 async def test_who_stole_an_identity_is_not_who_came_back_under_its_handle(
@@ -262,9 +262,9 @@ async def test_nothing_goes_out_after_a_frame_has_had_the_server_lie_about_the_l
     with pytest.raises(LogInvalid):
         await anext(room.messages("start"))
     with pytest.raises(LogInvalid):
-        await Sealer(bob, room).ready(False)
+        await new_sealer(bob, room).ready(False)
     server.world = truth
-    await Sealer(bob, room).ready(False)
+    await new_sealer(bob, room).ready(False)
     assert room.state.epoch.number == truth.rooms[plans].epoch.number
 
 
@@ -284,7 +284,7 @@ async def test_what_is_not_its_senders_is_refused_and_stops_nobody(
     assert [type(refusal.error) for refusal in refused] == [FrameInvalid] * 3
     for refusal, why in zip(refused, ("somebody else published", "signature", "may not write"), strict=True):
         assert why in refusal.error.message
-    await Sealer(bob, room).ready(False)
+    await new_sealer(bob, room).ready(False)
 
 
 async def test_a_reading_of_what_is_there_waits_for_a_node_of_a_cluster_that_lacks_the_last(

@@ -8,6 +8,7 @@ from tests.builders import AT, identity
 from tests.client.hostile import Server, always
 from tests.client.lies import AGAINST_DIRECTORY, AGAINST_ROOM, MADE_UP, REWRITTEN, ROOM, Lie, other_signature
 from tests.client.world import World
+from tests.support.internals import context_of
 from unibus import Bus, connect
 from unibus.client.memory import Memory
 from unibus.crypto.heads import Head, digest
@@ -21,7 +22,7 @@ ABOUT_ROOM = REWRITTEN[ROOM] + MADE_UP[ROOM] + AGAINST_ROOM
 
 
 def heads(bus: Bus, plans: str) -> list[object]:
-    room = bus.replica.rooms[plans]
+    room = context_of(bus).replica.rooms[plans]
     return [bus.directory.head, bus.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
 
 
@@ -57,16 +58,16 @@ async def test_a_lie_about_a_room_while_connected(
 ) -> None:
     async with connect(server.url, BOB, state=state) as bus:
         await bus.rooms()
-        room = bus.replica.rooms[plans]
+        room = context_of(bus).replica.rooms[plans]
         before = (room.head, room.roles.copy(), room.epochs.copy(), Memory(state).heads[f"room/{plans}"])
         lie.tell(server, plans)
         with pytest.raises(UnibusError, match=lie.words) as caught:
-            await bus.replica.sync_room(plans)
+            await context_of(bus).replica.sync_room(plans)
         assert type(caught.value) is lie.error
         assert (room.head, room.roles, room.epochs, Memory(state).heads[f"room/{plans}"]) == before
         if bus.directory.head == world.directory.head:  # some lies about a room come with true news of the directory
             server.world, server.answers = world, {}
-            assert (await bus.replica.sync_room(plans)).head == world.rooms[plans].head
+            assert (await context_of(bus).replica.sync_room(plans)).head == world.rooms[plans].head
 
 
 @pytest.mark.parametrize("lie", REWRITTEN[DIRECTORY], ids=str)
@@ -93,7 +94,7 @@ async def test_a_room_rewritten_between_two_runs(
         with pytest.raises(UnibusError) as caught:
             await bus.rooms()
         assert type(caught.value) in {lie.error, LogForked}  # a fork may show first in the directory that it names
-        assert bus.replica.rooms == {}
+        assert context_of(bus).replica.rooms == {}
     assert Memory(state).heads[f"room/{plans}"] == world.rooms[plans].head
 
 

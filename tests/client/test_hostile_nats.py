@@ -10,6 +10,7 @@ from aiohttp import web
 
 from tests.builders import identity
 from tests.client.hostile import DEADLINE, Server, always
+from tests.support.internals import context_of
 from unibus import connect
 from unibus.client.sending.outbox import Outbox
 from unibus.client.sending.sealer import Seal
@@ -77,13 +78,13 @@ async def test_nothing_but_a_nonce_is_signed_for_a_server(server: Server, fake: 
     fake.nonce = nonce
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
         with pytest.raises(Untrusted, match="not a nonce"):
-            await bus.link.connection()
+            await context_of(bus).link.connection()
     assert fake.connects.empty()
 
 
 async def test_a_nonce_is_signed_and_the_seed_is_not_shown(server: Server, fake: FakeNats) -> None:
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        bus.link.start()
+        context_of(bus).link.start()
         said = await fake.connects.get()
     assert said["nkey"] == BOB.user
     assert base64.b64decode(str(said["sig"])) == BOB.signing.sign(b"an-honest-nonce")
@@ -109,7 +110,7 @@ async def prepare(_doubt: bool) -> Seal:
 
 async def test_a_message_fails_at_its_deadline_while_there_is_no_bus(server: Server) -> None:
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        outbox = Outbox(bus.link, "a" * 26, BOB.user, prepare, lambda: None, deadline=0.3)
+        outbox = Outbox(context_of(bus).link, "a" * 26, BOB.user, prepare, lambda: None, deadline=0.3)
         try:
             sent = [outbox.post(b"one"), outbox.post(b"two")]
             for one in sent:
@@ -126,7 +127,7 @@ async def test_a_message_fails_at_its_deadline_while_there_is_no_bus(server: Ser
 
 async def test_each_message_has_a_deadline_of_its_own(server: Server) -> None:
     async with asyncio.timeout(20), connect(server.url, BOB) as bus:
-        outbox = Outbox(bus.link, "a" * 26, BOB.user, prepare, lambda: None, deadline=2.0)
+        outbox = Outbox(context_of(bus).link, "a" * 26, BOB.user, prepare, lambda: None, deadline=2.0)
         try:
             first = asyncio.ensure_future(outbox.post(b"one"))
             await asyncio.sleep(1.5)  # what is tested is that time passes
@@ -162,7 +163,7 @@ async def test_a_link_ends_with_why_it_may_not_come_back(
         body = f'{{"type":"urn:unibus:problem:{code}"}}'.encode()
         server.answers["/v1/directory/records"] = always(status, body)
         with pytest.raises(kind):
-            await bus.link.connection()
+            await context_of(bus).link.connection()
 
 
 async def test_a_link_outlives_a_clock_that_is_wrong_for_a_while(server: Server, fake: FakeNats) -> None:
@@ -176,7 +177,7 @@ async def test_a_link_outlives_a_clock_that_is_wrong_for_a_while(server: Server,
             return web.Response(status=401, body=b'{"type":"urn:unibus:problem:signature-stale"}')
 
         server.answers["/v1/directory/records"] = refuse
-        bus.link.start()
+        context_of(bus).link.start()
         await asked.wait()
         server.answers.clear()
         server.nats_port = there
@@ -187,7 +188,7 @@ async def test_a_link_ends_when_what_says_where_the_bus_is_makes_no_sense(server
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
         server.answers["/v1/bus"] = always(200, b"hello")
         with pytest.raises(Untrusted):
-            await bus.link.connection()
+            await context_of(bus).link.connection()
 
 
 @pytest.mark.parametrize("greeting", [b"INFO []\r\n", b"INFO " + bytes(200_000)], ids=lambda said: str(said[:9]))
@@ -202,7 +203,7 @@ async def test_a_link_outlives_a_greeting_that_is_none(server: Server, greeting:
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as listening:
         server.nats_port = listening.sockets[0].getsockname()[1]
         async with asyncio.timeout(20), connect(server.url, BOB) as bus:
-            bus.link.start()
+            context_of(bus).link.start()
             for _ in range(2):
                 await came.get()
 
@@ -217,7 +218,7 @@ async def test_a_link_outlives_a_control_plane_that_stumbles(server: Server, fak
             return web.Response(status=status)
 
         server.answers["/v1/bus"] = stumble
-        bus.link.start()
+        context_of(bus).link.start()
         for _ in range(3):
             await asked.get()
         assert fake.connects.empty()

@@ -8,6 +8,7 @@ from tests.builders import identity
 from tests.client.hostile import Server, always
 from tests.client.hostile_plane import plane, said
 from tests.client.world import World
+from tests.support.internals import context_of
 from unibus import connect
 from unibus.errors import Unreachable
 
@@ -29,7 +30,7 @@ async def test_a_record_is_not_wrong_because_the_directory_cannot_be_had(server:
         server.answers[DIRECTORY] = always(503)
         with pytest.raises(Unreachable, match="answered 503"):
             await bus.room(plans)
-        assert not bus.replica.lied(plans)
+        assert not context_of(bus).replica.lied(plans)
         server.answers.clear()
         assert "dan" in (await bus.room(plans)).members
 

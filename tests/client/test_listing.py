@@ -6,8 +6,8 @@ import pytest
 
 from unibus.client.logs.listing import AT_ONCE, list_rooms
 from unibus.client.memory import Memory
-from unibus.client.room import Room
 from unibus.errors import LogInvalid, NotFound, RoomMissing
+from unibus.model.room import Room
 from unibus.model.wire import RoomsPage
 
 ROOMS = [f"{number:026}" for number in range(5 * AT_ONCE)]

@@ -6,7 +6,9 @@ import pytest
 
 from tests.builders import identity, user
 from tests.client.hostile import Server, always
+from tests.support.internals import context_of
 from unibus import connect
+from unibus.client.logs.naming import pin_user
 from unibus.client.memory import Memory
 from unibus.errors import NotFound, RoomMissing
 from unibus.model.bodies import RoomArchive, RoomRename, Strict
@@ -85,11 +87,11 @@ async def test_a_change_is_about_who_has_the_handle_now(server: Server) -> None:
     async with connect(server.url, identity("ada")) as bus:
         world.rename("bob", "old-bob")
         world.rename("mallory", "bob")
-        named = bus.named("bob")
-        await bus.replica.sync_directory()
+        named = pin_user(bus.directory, "bob")
+        await context_of(bus).replica.sync_directory()
         assert named() == user("mallory")
         world.rename("mallory", "mal")
         world.rename("bob", "bob")
-        await bus.replica.sync_directory()
+        await context_of(bus).replica.sync_directory()
         assert named() == user("mallory")  # the same change, tried again
-        assert bus.named("bob")() == user("bob")
+        assert pin_user(bus.directory, "bob")() == user("bob")

@@ -9,6 +9,7 @@ from yarl import URL
 from tests.builders import identity
 from tests.client.hostile import DEADLINE, Server, always, urls
 from tests.client.world import World
+from tests.support.internals import context_of
 from unibus import Bus, connect
 from unibus.errors import LogRolledBack
 from unibus.model.records import DIRECTORY
@@ -24,7 +25,7 @@ async def test_a_node_that_is_behind_is_passed_over_for_one_that_is_not(
         async with connect(urls(*servers), BOB, deadline=DEADLINE, state=memory) as bus:
             del servers[0].world.logs[DIRECTORY][-1]
             assert len(await bus.users()) == 3
-            assert str(bus.api.url).rstrip("/") != servers[0].url
+            assert str(context_of(bus).api.url).rstrip("/") != servers[0].url
             assert bus.directory.head == world.directory.head
         servers[0].world = world.split()
     async with connect(urls(*servers), BOB, deadline=DEADLINE, state=state):
@@ -56,25 +57,25 @@ async def test_with_one_node_a_log_is_rolled_back_at_once(servers: list[Server])
 async def test_a_key_that_one_node_has_not_yet_is_looked_for_elsewhere(
     servers: list[Server], bus: Bus, world: World, plans: str
 ) -> None:
-    room = await bus.replica.sync_room(plans)
+    room = await context_of(bus).replica.sync_room(plans)
     key = f"room/{plans}", BOB.user
     behind = servers[0].world
     behind.sealed[key] = behind.sealed[key][:-1]
     del behind.logs[f"room/{plans}"][-2:]
     number = len(room.epochs)
-    assert await bus.keyring.key(room, number) == world.keys[plans, number]
+    assert await context_of(bus).keyring.key(room, number) == world.keys[plans, number]
 
 
 async def test_who_names_records_that_one_node_has_not_yet_is_no_liar(
     servers: list[Server], bus: Bus, plans: str
 ) -> None:
-    room = await bus.replica.sync_room(plans)
+    room = await context_of(bus).replica.sync_room(plans)
     servers[1].world.rotate(plans)
     servers[2].world = servers[1].world
     wanted = servers[1].world.rooms[plans].head
-    await bus.replica.look_for(f"room/{plans}", lambda: room.head.sequence >= wanted.sequence)
+    await context_of(bus).replica.look_for(f"room/{plans}", lambda: room.head.sequence >= wanted.sequence)
     assert room.head == wanted
-    assert str(bus.api.url).rstrip("/") == servers[1].url
+    assert str(context_of(bus).api.url).rstrip("/") == servers[1].url
 
 
 async def test_a_room_whose_records_name_a_directory_that_one_node_has_not_yet_is_no_fork(
@@ -94,14 +95,14 @@ async def test_who_names_records_that_are_nowhere_has_each_node_asked_once_and_n
     servers: list[Server], bus: Bus
 ) -> None:
     left: list[URL] = []
-    bus.api.nodes.on_leave = left.append
+    context_of(bus).api.nodes.on_leave = left.append
     for server in servers:
         server.seen.clear()
     came = time.monotonic()
     for often in (1, 2):
         for _ in range(20):  # frames that were there before the nodes were asked
-            await bus.replica.look_for(DIRECTORY, lambda: False, came)
+            await context_of(bus).replica.look_for(DIRECTORY, lambda: False, came)
         assert [server.seen.count(f"GET {RECORDS}") for server in servers] == [often] * 3
         came = time.monotonic()
     assert left == []
-    assert str(bus.api.url).rstrip("/") == servers[0].url
+    assert str(context_of(bus).api.url).rstrip("/") == servers[0].url

@@ -8,6 +8,7 @@ import pytest
 
 from tests.builders import Story, identity
 from tests.client.hostile import Server
+from tests.support.internals import context_of
 from unibus import connect
 from unibus.client.requests.pages import read_pages
 from unibus.crypto.heads import Head
@@ -107,5 +108,5 @@ async def test_a_page_large_enough_for_several_threads_is_in_order() -> None:
 async def test_all_who_wait_for_the_directory_share_one_look(server: Server) -> None:
     async with connect(server.url, identity("bob")) as bus:
         server.seen.clear()
-        await asyncio.gather(*(bus.replica.sync_directory() for _ in range(20)))
+        await asyncio.gather(*(context_of(bus).replica.sync_directory() for _ in range(20)))
         assert server.seen == ["GET /v1/directory/records"] * 2  # the first had begun before the others came

@@ -9,9 +9,9 @@ from aiohttp import web
 from tests.builders import identity
 from tests.client.hostile import DEADLINE, Answer, Server, always
 from tests.client.world import World
+from tests.support.internals import context_of, new_sealer, session_of
 from unibus.client.bus import Bus, connect
 from unibus.client.logs.changes import Change
-from unibus.client.sending.sealer import Sealer
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import open_frame, read_envelope
 from unibus.errors import RoomMissing, Untrusted
@@ -51,8 +51,8 @@ def during_the_first_key(server: Server, bus: Bus, plans: str, change: str) -> A
                 server.world.rotate(plans)
             else:
                 server.world.revoke("mallory")
-            await bus.replica.sync_directory()
-            await bus.replica.sync_room(plans)
+            await context_of(bus).replica.sync_directory()
+            await context_of(bus).replica.sync_room(plans)
         return page
 
     return answer
@@ -66,12 +66,12 @@ async def test_what_changes_while_the_key_is_on_its_way_counts(
     epochs = len(world.rooms[plans].epochs)
     server.answers[f"/v1/rooms/{plans}/keys"] = during_the_first_key(server, bus, plans, change)
     server.answers[f"/v1/rooms/{plans}/records"] = taking(server, plans)
-    frame = (await Sealer(bus, room).ready(doubt=False))([b"after it"])
+    frame = (await new_sealer(bus, room).ready(doubt=False))([b"after it"])
     state = server.world.rooms[plans]
     assert len(state.epochs) == epochs + 1
     envelope = read_envelope(frame)
     assert envelope.epoch == epochs + 1
-    key = await bus.keyring.key(state, envelope.epoch)
+    key = await context_of(bus).keyring.key(state, envelope.epoch)
     content = open_frame(frame, envelope, key, state.epoch_ref(envelope.epoch))
     assert content.messages == (b"after it",)
     assert (content.room_head, content.directory_head) == (state.head, server.world.directory.head)
@@ -84,7 +84,7 @@ async def test_a_new_key_that_the_server_only_claims_to_have_stored_ends_the_sen
     """Else the messages after a revocation would go on under a key that the revoked user has."""
     room = await bus.room("plans")
     server.world.revoke("mallory")
-    await bus.replica.sync_directory()
+    await context_of(bus).replica.sync_directory()
 
     async def claim(request: web.Request) -> web.Response:
         if request.method == "GET":
@@ -93,7 +93,7 @@ async def test_a_new_key_that_the_server_only_claims_to_have_stored_ends_the_sen
 
     server.answers[f"/v1/rooms/{plans}/records"] = claim
     with pytest.raises(Untrusted, match="does not show it"):
-        await Sealer(bus, room).ready(doubt=False)
+        await new_sealer(bus, room).ready(doubt=False)
 
 
 async def test_a_room_that_is_gone_after_its_new_key_was_stored_ends_the_sending(
@@ -101,7 +101,7 @@ async def test_a_room_that_is_gone_after_its_new_key_was_stored_ends_the_sending
 ) -> None:
     room = await bus.room("plans")
     server.world.revoke("mallory")
-    await bus.replica.sync_directory()
+    await context_of(bus).replica.sync_directory()
     take = taking(server, plans)
     gone = always(404, b'{"type":"urn:unibus:problem:not-found"}')
     posted = []
@@ -113,7 +113,7 @@ async def test_a_room_that_is_gone_after_its_new_key_was_stored_ends_the_sending
 
     server.answers[f"/v1/rooms/{plans}/records"] = answer
     with pytest.raises(RoomMissing):
-        await Sealer(bus, room).ready(doubt=False)
+        await new_sealer(bus, room).ready(doubt=False)
     assert len(posted) == 1
 
 
@@ -123,7 +123,7 @@ async def test_an_epoch_that_another_member_was_first_to_begin_is_not_begun_agai
     """Else all who write when somebody has gone would begin one each, and seal a key to everybody."""
     room = await bus.room("plans")
     server.world.revoke("mallory")
-    await bus.replica.sync_directory()
+    await context_of(bus).replica.sync_directory()
     posted = []
 
     async def answer(request: web.Request) -> web.StreamResponse:
@@ -134,7 +134,7 @@ async def test_an_epoch_that_another_member_was_first_to_begin_is_not_begun_agai
         return await always(409, b'{"type":"urn:unibus:problem:head-conflict"}')(request)
 
     server.answers[f"/v1/rooms/{plans}/records"] = answer
-    frame = (await Sealer(bus, room).ready(doubt=False))([b"after it"])
+    frame = (await new_sealer(bus, room).ready(doubt=False))([b"after it"])
     assert len(posted) == 1
     assert read_envelope(frame).epoch == server.world.rooms[plans].epoch.number
 
@@ -143,9 +143,9 @@ async def test_news_that_could_not_be_had_is_asked_for_before_anything_is_sent(s
     async with connect(server.url, identity("bob"), deadline=DEADLINE) as bus:
         room = await bus.room("plans")
         server.answers[f"/v1/rooms/{plans}/records"] = always(503)
-        bus.following.announced({"log": room_log(plans)})  # what the link calls; there is no bus here
-        await asyncio.gather(*bus.following.tasks.values())  # to wait without asking what is tested
+        context_of(bus).following.announced({"log": room_log(plans)})  # what the link calls; there is no bus here
+        await asyncio.gather(*context_of(bus).following.tasks.values())  # to wait without asking what is tested
         server.answers.clear()
         server.world.rotate(plans)
-        frame = (await room._sealer.ready(doubt=False))([b"later"])  # noqa: SLF001 - what the outbox calls
+        frame = (await session_of(room).sealer.ready(doubt=False))([b"later"])
         assert read_envelope(frame).epoch == server.world.rooms[plans].epoch.number

@@ -9,6 +9,7 @@ from aiohttp import web
 from tests.builders import identity
 from tests.client.hostile import Server, serving
 from tests.client.world import World
+from tests.support.internals import context_of
 from unibus import connect
 from unibus.errors import LogForked, LogRolledBack, Untrusted
 
@@ -80,14 +81,14 @@ async def test_an_answer_may_be_older_than_what_another_process_has_seen_since(
         return answer
 
     async with connect(server.url, BOB, state=state) as first, connect(server.url, BOB, state=state) as second:
-        known = (await first.replica.sync_room(plans)).head
+        known = (await context_of(first).replica.sync_room(plans)).head
         server.answers[path] = slow
-        looking = asyncio.create_task(first.replica.sync_room(plans))
+        looking = asyncio.create_task(context_of(first).replica.sync_room(plans))
         await made.wait()
         server.world.rotate(plans)
         server.world.admit("dan")
-        await second.replica.sync_room(plans)
+        await context_of(second).replica.sync_room(plans)
         await first.users()  # it writes down that there is dan, and reads what the other has written
         go_on.set()
         assert (await looking).head == known
-        assert (await first.replica.sync_room(plans)).head == server.world.rooms[plans].head
+        assert (await context_of(first).replica.sync_room(plans)).head == server.world.rooms[plans].head

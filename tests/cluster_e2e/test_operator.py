@@ -15,6 +15,7 @@ from nats.js.errors import APIError
 from tests.cluster_e2e.test_three_nodes import admit_some
 from tests.e2e.load import each_once_and_in_order, post
 from tests.support.cluster import Cluster, Health, cluster
+from tests.support.internals import context_of
 from tests.support.people import tail
 from unibus.bus.nodes.cluster_watch import BLOBS, RECORDS
 from unibus.crypto.nkeys import SigningKey, encode_seed
@@ -91,7 +92,7 @@ async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_
             with pytest.raises(APIError, match="kept on 3 nodes now"):
                 await tool.update_stream(found.config, num_replicas=1)
             asked = await stack.enter_async_context(made.enter("ada", "n2", only=True))
-            trail = [one for one in (await asked.api.audit(0, 0)).entries if one.action == "bus.scale"]
+            trail = [one for one in (await context_of(asked).api.audit(0, 0)).entries if one.action == "bus.scale"]
             assert {(one.actor, one.target, one.origin, one.facts["replicas"]) for one in trail} == {
                 (operator.public, name, "127.0.0.1", 3) for name in STREAMS
             }

@@ -8,6 +8,7 @@ from pathlib import Path
 from yarl import URL
 
 from tests.e2e.conftest import StartNode
+from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus import Bus, Room
 
@@ -38,7 +39,7 @@ class Scene:
     ) -> tuple[int, Mapping[str, str], bytes]:
         """A well-signed request about `what` below the room's blobs; the answer, or the error that it stands for."""
         target = URL(f"/v1/rooms/{self.room}/blobs{what}", encoded=True)
-        async with self.buses[who].api.exchange(method, target, body, headers) as answer:
+        async with context_of(self.buses[who]).api.exchange(method, target, body, headers) as answer:
             return answer.status, answer.headers, await answer.read()
 
 

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.builders import identity
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place
 from unibus import Bus
 from unibus.crypto import jws
@@ -21,8 +22,8 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
         await room.add("bob")
         his = await bob.room("ops")
         await his.send("here")
-        await asyncio.gather(*bob.following.tasks.values())
-        await bob.api.close()
+        await asyncio.gather(*context_of(bob).following.tasks.values())
+        await context_of(bob).api.close()
         longest = "c" * 32
         await ada.admit(longest, identity("cyd").card())
         await room.add(longest)
@@ -32,14 +33,14 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
         while (his.state.head, bob.directory.head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
         assert (his.name, his.state.epoch.number) == ("🔒" * 64, 2)
-        assert await bob.keyring.current(his.state) == await ada.keyring.current(room.state)
+        assert await context_of(bob).keyring.current(his.state) == await ada.keyring.current(room.state)
 
 
 async def append_padded(bus: Bus) -> None:
     """Rename oneself, with 1,000 blanks."""
-    change = bus.signer().in_directory(bus.directory, UserRename(user=bus.user, handle="wide"))
+    change = context_of(bus).writer.signer().in_directory(bus.directory, UserRename(user=bus.user, handle="wide"))
     payload = jws.read_compact(change.record, TYP).payload + b" " * 1000
-    await bus.api.append(DIRECTORY, jws.sign(bus.identity.signing, TYP, payload), {})
+    await context_of(bus).api.append(DIRECTORY, jws.sign(bus.identity.signing, TYP, payload), {})
 
 
 async def test_a_padded_record_is_refused_of_a_member_and_not_sent_along_of_an_admin(place: Place) -> None:
@@ -47,11 +48,11 @@ async def test_a_padded_record_is_refused_of_a_member_and_not_sent_along_of_an_a
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         with pytest.raises(InvalidInput, match="longer than it needs to be"):
             await append_padded(bob)
-        connection = await bob.link.connection()
+        connection = await context_of(bob).link.connection()
         heard = await connection.nats.subscribe(events(bob.user))
         await connection.subscribed()
         await append_padded(ada)
         assert len((await heard.next_msg(WAIT)).data) < 200
         await connection.subscribed()
-        await asyncio.gather(*bob.following.tasks.values())
+        await asyncio.gather(*context_of(bob).following.tasks.values())
         assert bob.directory.handle_of(ada.user) == "wide"

@@ -19,6 +19,7 @@ from tests.builders import flipped, identity
 from tests.e2e.conftest import StartDaemon, StartNode, options
 from tests.e2e.load import each_once_and_in_order, post
 from tests.support.archives import members
+from tests.support.internals import context_of
 from tests.support.people import Place, tail
 from unibus.client.backup import fetch_backup
 from unibus.client.identities.founding import found_bus
@@ -102,7 +103,7 @@ async def test_a_backup_under_load_comes_back_whole(node: tuple[Node, Place], tm
         async with tail(room) as reading:
             await reading.until(200)
             delivered = len(reading.got)
-            await fetch_backup(ada, tmp_path / "backup", silent)
+            await fetch_backup(context_of(ada), tmp_path / "backup", silent)
             acknowledged = await loading
             await reading.until(3000)
             each_once_and_in_order(acknowledged, reading)
@@ -147,7 +148,7 @@ async def test_at_rest_everything_is_the_same_and_clients_go_on(node: tuple[Node
         positions = [await room.send(str(number)) for number in range(5)]
         async with place.enter("bob", state) as bob:
             await bob.room("ops")
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
         before = await content(running)
     done = await restored(tmp_path / "backup", tmp_path / "again")
     assert (done.bus, done.handle, done.rooms, done.messages) == (running.books.directory.bus, "ada", 1, 5)
@@ -168,7 +169,7 @@ async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple
     _, place = node
     await place.found()
     async with place.enter("ada", tmp_path / "ada.state") as ada:
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
         await ada.admit("bob", identity("bob").card())
     await restored(tmp_path / "backup", tmp_path / "again")
     async with serving(tmp_path / "again") as again:
@@ -182,7 +183,7 @@ async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tm
     token = place.token
     await place.found("bob")
     async with place.enter("ada") as ada:
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
         bus = ada.id
     port = running.http_port
     url = f"http://127.0.0.1:{port}/v1/directory/records?after=0"
@@ -225,7 +226,7 @@ async def test_a_backup_has_no_nonces(node: tuple[Node, Place], tmp_path: Path) 
     secret = os.urandom(16).hex()
     assert await running.store.claim(f"nonce/{secret}", 2**40)
     async with place.enter("ada") as ada:
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     assert secret.encode() not in (tmp_path / "backup").read_bytes()
     (tmp_path / "store").write_bytes(members(tmp_path / "backup")["store.sqlite3"])
     with read_snapshot(tmp_path / "store") as snapshot:
@@ -237,13 +238,14 @@ async def test_only_an_admin_gets_one_and_only_one_at_a_time(node: tuple[Node, P
     await place.found("bob")
     async with place.enter("bob") as bob, place.enter("ada") as ada:
         with pytest.raises(Forbidden):
-            await fetch_backup(bob, tmp_path / "bob", silent)
+            await fetch_backup(context_of(bob), tmp_path / "bob", silent)
         outcomes = await asyncio.gather(
-            *(fetch_backup(ada, tmp_path / name, silent) for name in ("first", "second")), return_exceptions=True
+            *(fetch_backup(context_of(ada), tmp_path / name, silent) for name in ("first", "second")),
+            return_exceptions=True,
         )
         assert sorted(map(type, outcomes), key=str) == sorted([int, LimitReached], key=str)
         with pytest.raises(InvalidInput, match="already"):
-            await fetch_backup(ada, tmp_path / "first", silent)
+            await fetch_backup(context_of(ada), tmp_path / "first", silent)
         trail = await running.audit.read(0, 100)
     assert [(entry.outcome, entry.actor) for entry in trail if "backup" in entry.action] == [
         ("refused", identity("bob").user),
@@ -261,7 +263,7 @@ async def test_an_admin_who_is_revoked_gets_no_more_of_it(node: tuple[Node, Plac
         room = await ada.create_room("ops")
         (tmp_path / "source").write_bytes(bytes(64 * 2**20))
         await room.put_blob(tmp_path / "source", "zeros")
-        async with place.enter("ann") as ann, ann.api.exchange("GET", URL("/v1/backup")) as response:
+        async with place.enter("ann") as ann, context_of(ann).api.exchange("GET", URL("/v1/backup")) as response:
             await response.content.readexactly(2**16)
             await ada.revoke("ann")
             with pytest.raises(aiohttp.ClientPayloadError):
@@ -280,7 +282,7 @@ async def test_a_blob_that_is_damaged_on_disk_is_not_backed_up_as_if_it_were_who
         (data,) = place.data_dir.glob(f"blobs/held/*/{blob}/data")
         data.write_bytes(flipped(data.read_bytes(), 0))
         with pytest.raises(Unreachable):
-            await fetch_backup(ada, tmp_path / "backup", silent)
+            await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     assert names(tmp_path) == ["data", "source"]
     assert not (place.data_dir / "backup").exists()
 
@@ -293,7 +295,7 @@ async def test_a_kill_in_the_middle_leaves_nothing_behind(start_daemon: StartDae
     begun = asyncio.Event()
     async with place.enter("ada") as ada:
         await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
-        fetching = asyncio.create_task(fetch_backup(ada, tmp_path / "backup", lambda *_: begun.set()))
+        fetching = asyncio.create_task(fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: begun.set()))
         await begun.wait()
         await daemon.kill()
         with pytest.raises(Unreachable):
@@ -309,7 +311,7 @@ async def test_a_directory_in_use_or_with_a_bus_is_left_alone(node: tuple[Node, 
     _, place = node
     await place.found()
     async with place.enter("ada") as ada:
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     with pytest.raises(StartRefused, match="uses"):
         await restored(tmp_path / "backup", place.data_dir)
     await restored(tmp_path / "backup", tmp_path / "again")
@@ -327,7 +329,7 @@ async def test_a_restore_that_was_decided_is_finished_at_the_next_start(
         place = Place(f"http://127.0.0.1:{first.http_port}", tmp_path / "first")
         await place.found("bob")
         async with place.enter("ada") as ada:
-            await fetch_backup(ada, tmp_path / "backup", silent)
+            await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     await restored(tmp_path / "backup", data_dir)
     (data_dir / "restored").mkdir()
     for name in {"nats", "blobs", "unibus.sqlite3"} - set(moved):
@@ -351,7 +353,7 @@ async def test_a_used_invite_stays_used(node: tuple[Node, Place], tmp_path: Path
     async with place.enter("ada") as ada:
         invite = await ada.invite()
         await join_bus(invite, identity("bob"), "bob")
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     await restored(tmp_path / "backup", tmp_path / "again")
     async with serving(tmp_path / "again") as again:
         with pytest.raises(InviteUsed):
@@ -365,7 +367,7 @@ async def test_an_invite_from_before_a_restore_may_have_been_used_and_is_taken_n
     await place.found()
     async with place.enter("ada") as ada:
         invite = await ada.invite()
-        await fetch_backup(ada, tmp_path / "backup", silent)
+        await fetch_backup(context_of(ada), tmp_path / "backup", silent)
         await join_bus(invite, identity("bob"), "bob")
     await restored(tmp_path / "backup", tmp_path / "again")
     async with serving(tmp_path / "again") as again:

@@ -14,6 +14,7 @@ import pytest
 from tests.builders import flipped, identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
+from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus import Room, connect
 from unibus.client.blobs.parts import AHEAD
@@ -153,10 +154,12 @@ async def test_what_somebody_else_sent_in_its_place_is_given_up(scene: Scene, tm
     (notes,) = resume.iterdir()
     upload = blob_path(scene.room.id, json.loads(notes.read_text().partition("\n")[0])["name"], "/upload")
     async with scene.place.enter("ada") as ada:
-        async with ada.api.exchange("DELETE", upload):
+        async with context_of(ada).api.exchange("DELETE", upload):
             pass
-        await ada.api.call(UploadView, "PUT", upload, BlobBegin(size=sealed_size(SIZE)).model_dump_json().encode())
-        async with ada.api.exchange("PATCH", upload % {"offset": "0"}, bytes(there)):
+        await context_of(ada).api.call(
+            UploadView, "PUT", upload, BlobBegin(size=sealed_size(SIZE)).model_dump_json().encode()
+        )
+        async with context_of(ada).api.exchange("PATCH", upload % {"offset": "0"}, bytes(there)):
             pass
     after = Halt()
     blob = await scene.room.put_blob(scene.source, "x", resume=resume, progress=after)

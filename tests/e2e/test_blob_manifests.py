@@ -13,6 +13,7 @@ from tests.builders import AT, seal_chunks
 from tests.crypto.two_keys import chunk_of_two_keys
 from tests.e2e.blob_scene import Scene, blob_scene, names
 from tests.e2e.conftest import StartNode
+from tests.support.internals import context_of
 from unibus.client.messages import Refusal
 from unibus.crypto.blobs import commitment
 from unibus.crypto.encoding import b64u
@@ -38,7 +39,7 @@ async def store(scene: Scene, sealed: bytes, *messages: str, **changes: object) 
     blob = b64u(sha256(sealed).digest())
     told = {"sent_at": AT * 1000, "room_head": room.head, "directory_head": bus.directory.head} | changes
     content = Content(messages=tuple(text.encode("utf-8", "surrogatepass") for text in messages), **told)  # type: ignore[arg-type]
-    key, epoch = await bus.keyring.current(room), room.epoch_ref(room.epoch.number)
+    key, epoch = await context_of(bus).keyring.current(room), room.epoch_ref(room.epoch.number)
     signing = bus.identity.signing
     frame = seal_frame(signing, key, epoch, secrets.token_bytes(16), 0, content, manifest_purpose(blob))
     await scene.ask("bob", "PUT", f"/{blob}/upload", json.dumps({"size": len(sealed)}).encode())

@@ -16,6 +16,7 @@ import pytest
 from tests.builders import identity
 from tests.e2e.blob_scene import Scene, blob_scene, names
 from tests.e2e.conftest import StartNode
+from tests.support.internals import context_of
 from tests.support.linkless import forbid_links
 from unibus.client.blobs.manifests import seal_manifest
 from unibus.crypto.blobs import CHUNK, sealed_size
@@ -235,7 +236,7 @@ async def test_a_total_that_is_not_the_id_leaves_nothing(scene: Scene) -> None:
     await scene.ask("bob", "PATCH", f"/{blob}/upload?offset=0", SEALED)
     room = scene.rooms["bob"]
     bus = scene.buses["bob"]
-    key = await bus.keyring.key(room.state, 1)
+    key = await context_of(bus).keyring.key(room.state, 1)
     made = BlobManifest(name="x", size=1, key=b64u(bytes(32)))
     sealed = seal_manifest(blob, made, identity("bob").signing, key, room.state, bus.directory, time.time())
     with pytest.raises(UnibusError) as refused:

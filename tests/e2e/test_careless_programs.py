@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.builders import identity
+from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus import connect, join_bus, load_identity, new_identity
 from unibus.client.messages import Message, Position
@@ -70,10 +71,10 @@ async def test_a_question_finds_who_came_while_the_bus_was_away_and_keeps_its_de
         asking = await bob.room(room.id)
         with pytest.raises(NobodyThere):
             await asking.ask("ada", "are you there?")
-        connection = await bob.link.connection(room.id)
+        connection = await context_of(bob).link.connection(room.id)
         await connection.close()
         await (await other.room(room.id)).add("cyd")
-        await bob.link.connection(room.id)
+        await context_of(bob).link.connection(room.id)
         with pytest.raises(NobodyThere):  # and not: no such member
             await asking.ask("cyd", "are you there?")
         with pytest.raises(Unanswered):
@@ -275,7 +276,7 @@ async def test_a_connection_that_breaks_under_many_rooms_is_remarked_on_by_nobod
     async with place.enter("ada") as ada:
         rooms = await asyncio.gather(*(ada.create_room(f"room {number}") for number in range(20)))
         await asyncio.gather(*(room.send("before") for room in rooms))
-        connection = await ada.link.connection(rooms[0].id)
+        connection = await context_of(ada).link.connection(rooms[0].id)
         sent = [room.post("after") for room in rooms]
         assert connection.nats._writer is not None  # noqa: SLF001 - nothing else breaks it at this very moment
         connection.nats._writer.transport.abort()  # noqa: SLF001 - the same

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus
 from unibus.crypto.encoding import dump_json
@@ -11,7 +12,7 @@ from unibus.model.subjects import control, delivery, room_messages
 
 async def captured(bus: Bus, room: str) -> bytes:
     """The first frame of a room, as it came over the wire."""
-    connection, token = await bus.link.connection(), "t" * 22
+    connection, token = await context_of(bus).link.connection(), "t" * 22
     came = await connection.nats.subscribe(delivery(bus.user, token))
     asked = dump_json({"room": room, "token": token, "after": 0})
     await connection.request(control(bus.user, "deliver"), asked, 5)
@@ -33,7 +34,7 @@ async def test_a_copy_under_another_name_is_not_believed(node: tuple[object, Pla
         said = await (await bob.room("ops")).send("yes, do it")
         theirs = await mallory.room("ops")
         frame = await captured(mallory, theirs.id)
-        connection = await mallory.link.connection(theirs.id)
+        connection = await context_of(mallory).link.connection(theirs.id)
         await connection.request(room_messages(room.id, mallory.user), frame, 5)
         await room.send("the end")
         async with tail(room) as from_the_start, tail(room, said) as from_there:
@@ -53,7 +54,7 @@ async def test_a_copy_under_the_senders_own_name_is_not_given_twice(node: tuple[
         await room.add("bob")
         await (await bob.room("ops")).send("pay 100")
         frame = await captured(bob, room.id)
-        connection = await bob.link.connection(room.id)
+        connection = await context_of(bob).link.connection(room.id)
         await connection.request(room_messages(room.id, bob.user), frame, 5)
         await room.send("the end")
         async with tail(room) as reading:

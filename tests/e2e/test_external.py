@@ -15,6 +15,7 @@ from tests.builders import identity
 from tests.cli.commands import Person
 from tests.e2e.test_backup import restored
 from tests.support.daemon import Daemon, fork, refused
+from tests.support.internals import context_of
 from tests.support.nats_server import NatsServer, nats_server
 from tests.support.people import WAIT, Place, tail
 from tests.support.pki import Authority
@@ -188,7 +189,7 @@ async def test_after_a_restore_the_server_must_not_have_what_came_after_the_back
         await place.found()
         async with place.enter("ada") as ada:
             room = await ada.create_room("ops")
-            await fetch_backup(ada, tmp_path / "backup", lambda *_: None)
+            await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
             await room.rename("work")
             await room.send("after the backup")
     again = tmp_path / "again"

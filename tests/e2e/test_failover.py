@@ -14,6 +14,7 @@ import pytest
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
+from tests.support.internals import context_of
 from tests.support.people import Place, tail
 from tests.support.proxies import ProxiedNode, State, proxied
 from unibus import connect
@@ -61,20 +62,20 @@ async def test_writes_and_reads_go_on_without_the_node_that_served(cluster: Clus
         async with tail(await bob.room("ops")) as reading:
             await room.send("before")
             await reading.until(1)
-            served = ada.api.url
+            served = context_of(ada).api.url
             await cluster.at(served).become(state)
             began = time.monotonic()
             await ada.change_role("bob", "admin")
-            assert ada.api.url != served
+            assert context_of(ada).api.url != served
             assert time.monotonic() - began < 6
             await room.send("after")
             assert await reading.until(2) == ["before", "after"]
             assert time.monotonic() - began < 20
             assert reading.refused == []
-        asked = ada.api.url
+        asked = context_of(ada).api.url
         await cluster.at(served).become(State.OPEN)
         await ada.users()
-        assert ada.api.url == asked  # it stays with the node that works
+        assert context_of(ada).api.url == asked  # it stays with the node that works
 
 
 async def test_every_node_is_away_in_turn_and_each_message_comes_once_in_order(cluster: Cluster) -> None:
@@ -130,7 +131,7 @@ async def test_when_all_stay_away_the_deadline_ends_it_by_name(cluster: Cluster)
 async def test_a_change_whose_answer_was_lost_is_made_once(cluster: Cluster) -> None:
     async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
         before = ada.directory.head.sequence
-        served = cluster.at(ada.api.url)
+        served = cluster.at(context_of(ada).api.url)
         await served.http.become(State.LOSING)
         await ada.admit("dan", identity("dan").card())
         assert ada.directory.head.sequence == before + 1
@@ -142,7 +143,7 @@ async def test_a_node_that_is_silent_on_the_bus_only_is_left_too(cluster: Cluste
     async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
         room = await ada.create_room("ops")
         await room.send("before")
-        await cluster.at(ada.api.url).nats.become(State.MUTE)
+        await cluster.at(context_of(ada).api.url).nats.become(State.MUTE)
         began = time.monotonic()
         await room.send("after")
         assert time.monotonic() - began < 12
@@ -157,13 +158,13 @@ async def test_a_blob_goes_on_at_another_node(cluster: Cluster, tmp_path: Path) 
 
         def cut_once(done: int, _all: int) -> None:
             if done and not cutting:
-                cutting.append(asyncio.create_task(cluster.at(ada.api.url).http.become(State.CUT)))
+                cutting.append(asyncio.create_task(cluster.at(context_of(ada).api.url).http.become(State.CUT)))
 
         blob = await room.put_blob(source, "source", progress=cut_once)
         await cutting[0]
         assert (await room.get_blob(blob, target)).size == 3 * PART
         assert target.read_bytes() == source.read_bytes()
-        await cluster.at(ada.api.url).http.become(State.LOSING)
+        await cluster.at(context_of(ada).api.url).http.become(State.LOSING)
         await room.delete_blob(blob)  # the answer is lost: that it is gone already is what was wanted
         assert await room.blobs() == []
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.builders import identity
 from tests.e2e.test_poison import spoil
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from tests.support.proxies import Proxy
 from unibus import Bus, Room, connect
@@ -30,11 +31,11 @@ NOWHERE = Head(2**31, bytes(32))
 async def flood(mallory: Bus, room: Room, kind: str) -> None:
     """Have the bus store `FRAMES` frames of hers in `room`."""
     state, directory = room.state, mallory.directory.head
-    key, ref = await mallory.keyring.current(state), state.epoch_ref(state.epoch.number)
+    key, ref = await context_of(mallory).keyring.current(state), state.epoch_ref(state.epoch.number)
     heads = (NOWHERE if kind == "room" else state.head, NOWHERE if kind == "directory" else directory)
     content = Content(int(time.time() * 1000), *heads, (b"spam",))
     session, step = secrets.token_bytes(16), 2 if kind == "gaps" else 1
-    connection = await mallory.link.connection(room.id)
+    connection = await context_of(mallory).link.connection(room.id)
 
     async def store(number: int) -> None:
         frame = seal_frame(mallory.identity.signing, key, ref, session, step * number, content)

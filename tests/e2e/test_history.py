@@ -7,6 +7,7 @@ import pytest
 
 from tests.builders import identity, user
 from tests.e2e.conftest import StartDaemon
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from tests.support.processes import kill_nats_server
 from unibus.errors import NotAUser
@@ -76,7 +77,7 @@ async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first
         async with tail(at_cyd[0]) as one, tail(at_cyd[1]) as two, tail(at_bob[0]) as bobs:
             await rooms[0].send("all three")
             assert await one.until(1) == await bobs.until(1) == ["all three"]
-            live = await cyd.link.connection()
+            live = await context_of(cyd).link.connection()
             await ada.revoke("cyd")
             await asyncio.wait_for(live.gone.wait(), 5)
             assert isinstance(await one.end(), NotAUser)
@@ -84,7 +85,7 @@ async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first
             with pytest.raises(NotAUser):
                 await at_cyd[0].send("still here")
             with pytest.raises(NotAUser):
-                await cyd.link.connection()
+                await context_of(cyd).link.connection()
             with pytest.raises(NotAUser):
                 await cyd.users()
             # Whoever speaks first changes the key, also where nobody who may remove is there.

@@ -10,6 +10,7 @@ import pytest
 from tests.builders import identity
 from tests.bus.raw_headers import ODD, ODD_REPLIES, RawMember, headers, raw_member, rows
 from tests.bus.stage import Member
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.connection import Connection
@@ -47,7 +48,7 @@ async def scene(node: tuple[Node, Place]) -> AsyncIterator[Scene]:
         await reading.until(1)
         member = Member(identity("mallory").signing)
         raw = await stack.enter_async_context(raw_member(running.bus.client_port, member))
-        connection = await ada.link.connection(room.id, write=False)
+        connection = await context_of(ada).link.connection(room.id, write=False)
         yield Scene(ada, room, reading, theirs, raw, connection)
 
 
@@ -67,7 +68,7 @@ async def test_frames_are_read_on_behind_one_that_is_odd(scene: Scene) -> None:
         told.append(name)
         assert await reading.until(len(told)) == told
     assert len(reading.refused) > len(ODD), "most of them are stored, and are no frames"
-    assert scene.ada.link.up(scene.room.id) is scene.connection
+    assert context_of(scene.ada).link.up(scene.room.id) is scene.connection
 
 
 async def test_signals_are_heard_on_behind_one_that_is_odd(scene: Scene) -> None:
@@ -75,7 +76,7 @@ async def test_signals_are_heard_on_behind_one_that_is_odd(scene: Scene) -> None
     heard = scene.room.signals(on_refused=lambda _: None)
     first = asyncio.ensure_future(anext(heard))
     await scene.room.listen()
-    connection = await scene.ada.link.connection(scene.room.id, write=False)
+    connection = await context_of(scene.ada).link.connection(scene.room.id, write=False)
     await scene.theirs.signal("first")
     assert (await first).text == "first"
     subject = room_signals(scene.room.id, raw.member.user, "all")
@@ -83,5 +84,5 @@ async def test_signals_are_heard_on_behind_one_that_is_odd(scene: Scene) -> None
         await raw.publish(block, b"no signal", reply, subject)
         await scene.theirs.signal(name)
         assert (await anext(heard)).text == name
-    assert scene.ada.link.up(scene.room.id) is connection
+    assert context_of(scene.ada).link.up(scene.room.id) is connection
     await heard.aclose()

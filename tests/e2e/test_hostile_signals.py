@@ -15,6 +15,7 @@ from tests.builders import identity, user
 from tests.bus.stage import Connection, Member
 from tests.e2e.conftest import StartNode
 from tests.e2e.test_signals import Ear, answering, hearing
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus, Room
 from unibus.client.signals.signal_rules import ANSWER, FRESH_SECONDS, ID_BYTES, MAX_FRAME, MAX_SIGNAL, QUESTION
@@ -48,7 +49,7 @@ class Scene:
         """A frame as the member `by` would seal it, but for what is given. It knows what Ada knows."""
         room, purpose = room or self.plans, purpose or signal_purpose(ALL)
         state = room.state
-        key = await self.ada.keyring.key(state, state.epoch.number)
+        key = await context_of(self.ada).keyring.key(state, state.epoch.number)
         content = Content(int((time.time() - ago) * 1000), state.head, self.ada.directory.head, parts)
         ref = state.epoch_ref(state.epoch.number)
         session = session or secrets.token_bytes(16)
@@ -86,7 +87,7 @@ async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
         for name in ("bob", "cyd"):
             await plans.add(name)
         wire = Connection(Member(identity("eve").signing))
-        await wire.open((await ada.api.bus_view()).nats_port, None)
+        await wire.open((await context_of(ada).api.bus_view()).nats_port, None)
         ending.push_async_callback(wire.closed.wait)
         ending.push_async_callback(wire.client.close)
         yield Scene(place, ada, bob, plans, await bob.room("plans"), wire)
@@ -185,7 +186,7 @@ async def test_who_was_removed_is_not_heard_whatever_they_knew(scene: Scene) -> 
 
 async def test_the_rules_of_messages_hold_for_heads_and_epochs(scene: Scene) -> None:
     state, directory = scene.plans.state, scene.ada.directory
-    key = await scene.ada.keyring.key(state, 1)
+    key = await context_of(scene.ada).keyring.key(state, 1)
     old = state.epoch_ref(1)
     await scene.plans.rotate()
 
@@ -212,7 +213,7 @@ async def test_an_answer_counts_from_who_was_asked_alone(scene: Scene) -> None:
         await scene.bobs.listen()
         asking = asyncio.create_task(scene.plans.ask("bob", "the code?", deadline=WAIT))
         question = await wire.get()
-        key = await scene.ada.keyring.key(scene.plans.state, 1)
+        key = await context_of(scene.ada).keyring.key(scene.plans.state, 1)
         sealed, envelope = question.data, read_envelope(question.data)
         ref, purpose = scene.plans.state.epoch_ref(1), signal_purpose(user("bob"))
         for other in (key, pair_key(key, identity("cyd"), identity("ada").sealing.public)):

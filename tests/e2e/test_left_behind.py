@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import StartDaemon
+from tests.support.internals import context_of
 from tests.support.people import Place
 from tests.support.proxies import Proxy, State
 from unibus import Bus, Room
@@ -98,7 +99,7 @@ async def test_what_tries_on_while_the_node_is_away_ends_with_its_bus(
     async with Proxy(int(place.url.rpartition(":")[2]), down=100_000) as proxy:
         async with Place(proxy.url, data_dir).enter("bob") as bob:
             room, other = await bob.room(ops.id), await bob.room(files.id)
-            await bob.link.connection()
+            await context_of(bob).link.connection()
             fetching = asyncio.create_task(
                 other.get_blob(blob, tmp_path / "copy", progress=lambda done, _: coming.set() if done else None)
             )

@@ -4,12 +4,13 @@ import asyncio
 
 import pytest
 
+from tests.support.internals import context_of, new_sealer
 from tests.support.meddling import Fate, meddled
 from tests.support.people import WAIT, Place, tail
 from unibus import Room
 from unibus.client.messages import Position
 from unibus.client.sending.outbox import REMEMBERED, Outbox
-from unibus.client.sending.sealer import Sealer, unix_ms
+from unibus.client.sending.sealer import unix_ms
 from unibus.daemon.node import Node
 from unibus.errors import BusUnavailable
 
@@ -77,8 +78,8 @@ async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> 
     ):
         room = await ada.create_room("ops")
         await room.add("bob")
-        sealer = Sealer(ada, room)
-        outbox = Outbox(ada.link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=0.5)
+        sealer = new_sealer(ada, room)
+        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=0.5)
         try:
             for failing in (True, False, True, False):
                 losing = failing
@@ -113,8 +114,8 @@ async def test_what_the_bus_may_have_forgotten_is_not_sent_again(node: tuple[Nod
         Place(url, place.data_dir).enter("ada") as ada,
     ):
         room = await ada.create_room("ops")
-        sealer = Sealer(ada, room)
-        outbox = Outbox(ada.link, room.id, ada.user, sealer.ready, sealer.abandon, clock=lambda: now)
+        sealer = new_sealer(ada, room)
+        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, clock=lambda: now)
         try:
             with pytest.raises(BusUnavailable, match="has not said whether"):
                 await outbox.post(b"before")

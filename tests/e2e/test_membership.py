@@ -11,6 +11,7 @@ import pytest
 
 from tests.builders import identity, user
 from tests.e2e.conftest import StartDaemon
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus.client.identities.joining import join_bus
 from unibus.crypto.encoding import b64u
@@ -69,14 +70,14 @@ async def test_invites_that_cannot_be_used_are_told_apart(place: Place) -> None:
         await refused(good, InvalidInput, None)
         named = await ada.invite(handle="zoe", role="admin")
         assert await join_bus(named, identity("zoe"), "somebody-else") == "zoe"
-        assert (await ada.replica.sync_directory()).is_admin(user("zoe"))
+        assert (await context_of(ada).replica.sync_directory()).is_admin(user("zoe"))
 
 
 async def test_an_invite_ends_with_its_inviters_office(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         await ada.change_role("bob", "admin")
-        await bob.replica.sync_directory()
+        await context_of(bob).replica.sync_directory()
         token = await bob.invite()
         await ada.change_role("bob", "member")
         with pytest.raises(InviteWithdrawn):
@@ -114,7 +115,7 @@ async def test_a_reader_who_becomes_a_member_writes_and_one_who_is_demoted_stops
                 await hers.send("may i")
             await room.set_role("bob", "member")
             await hers.send("now i may")
-            live = await bob.link.connection(room.id)
+            live = await context_of(bob).link.connection(room.id)
             await room.set_role("bob", "reader")
             await asyncio.wait_for(live.gone.wait(), 5)
             with pytest.raises(Forbidden, match="reader"):
@@ -143,7 +144,7 @@ async def test_who_leaves_is_out_and_the_key_changes_before_the_next_message(pla
             with pytest.raises(RuleBroken, match="successor"):
                 await going
         await room.leave("bob")
-        await bob.replica.sync_room(room.id)
+        await context_of(bob).replica.sync_room(room.id)
         assert bobs.members == {"bob": "owner"}
 
 
@@ -157,7 +158,7 @@ async def test_a_room_that_lost_its_owner_with_the_bus_can_be_taken_over_by_a_me
         with pytest.raises(Forbidden):
             await cyds.set_role("cyd", "owner")
         await ada.revoke("bob")
-        await cyd.replica.sync_directory()
+        await context_of(cyd).replica.sync_directory()
         with pytest.raises(Forbidden):
             await cyds.set_role("dan", "member")
         await cyds.set_role("cyd", "owner")
@@ -172,7 +173,7 @@ async def test_an_archived_room_is_read_and_not_written(place: Place) -> None:
         await room.add("bob")
         bobs = await bob.room("ops")
         await bobs.send("before")
-        live = await bob.link.connection(room.id)
+        live = await context_of(bob).link.connection(room.id)
         await room.archive()
         await asyncio.wait_for(live.gone.wait(), 5)
         for closed in (room, bobs):
@@ -206,13 +207,13 @@ async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node:
         with pytest.raises(Forbidden):
             await bob.rename("ada", "eve")
         with pytest.raises(NotFound):
-            await bob.replica.sync_room(room.id)
+            await context_of(bob).replica.sync_room(room.id)
         with pytest.raises(Forbidden):
-            await bob.api.audit(0, 0)
-        waiting = asyncio.create_task(ada.api.audit((await _settled(running)), 20))
+            await context_of(bob).api.audit(0, 0)
+        waiting = asyncio.create_task(context_of(ada).api.audit((await _settled(running)), 20))
         await room.rename("operations")
         assert [entry.action for entry in (await waiting).entries] == ["room.rename"]
-        trail = (await ada.api.audit(0, 0)).entries
+        trail = (await context_of(ada).api.audit(0, 0)).entries
     seen = [(entry.actor, entry.action, entry.outcome, entry.facts.get("code")) for entry in trail]
     assert seen == [
         (user("ada"), "bus.create", "ok", None),
@@ -244,10 +245,10 @@ async def test_no_secret_and_no_message_is_in_any_log(start_daemon: StartDaemon,
         invite = await ada.invite()
         await join_bus(invite, identity("zoe"), "zoe")
         await room.send("the quick brown fox")
-        keys = [await ada.keyring.key(room.state, number) for number in room.state.epochs]
+        keys = [await context_of(ada).keyring.key(room.state, number) for number in room.state.epochs]
         async with tail(await bob.room("ops")) as at_bob:
             await at_bob.until(1)
-        trail = "\n".join(entry.model_dump_json() for entry in (await ada.api.audit(0, 0)).entries)
+        trail = "\n".join(entry.model_dump_json() for entry in (await context_of(ada).api.audit(0, 0)).entries)
     await daemon.stop()
     logged = trail + "\n".join(map(str, daemon.log))
     assert room.id in logged  # what is not secret is found, so the search does search
@@ -272,11 +273,11 @@ async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[
             )
         await asyncio.wait_for(stranger.close(), 5)  # a failed connect leaves its socket open
         await _settled(running)
-        last = (await ada.api.audit(0, 0)).entries[-1]
+        last = (await context_of(ada).api.audit(0, 0)).entries[-1]
         assert (last.action, last.outcome, last.actor) == ("bus.connect", "refused", user("eve"))
         assert last.facts["code"] == "not-a-user"
         with pytest.raises(Forbidden):
-            await bob.api.audit(0, 0)
+            await context_of(bob).api.audit(0, 0)
         async with aiohttp.ClientSession() as session, session.get(f"{place.url}/metrics") as answer:
             shown = await answer.text()
     for line in (

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.internals import context_of, new_sealer
 from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.messages import Position
 from unibus.client.sending.acks import read_ack
-from unibus.client.sending.sealer import Sealer
 from unibus.crypto.frames import read_envelope
 from unibus.daemon.node import Node
 from unibus.errors import FrameInvalid, FrameMissing, FrameReordered, FrameReplayed, UnibusError
@@ -48,14 +48,14 @@ class Lie:
 
     async def seal(self, *unsettled: int) -> list[bytes]:
         """As many frames of one session, which nobody has sent; m0, m1 and so on."""
-        seal = await Sealer(self.ada, self.room).ready(False)
+        seal = await new_sealer(self.ada, self.room).ready(False)
         return [seal([f"m{number}".encode()], unsettled=open_) for number, open_ in enumerate(unsettled)]
 
     async def store(self, frame: bytes, by: Bus | None = None, room: Room | None = None) -> int:
         """Put a frame into a room as published by ada or another; its number."""
         by, room = by or self.ada, room or self.room
         await by.room(room.id)  # without which it would have no right to write there
-        connection = await by.link.connection(room.id)
+        connection = await context_of(by).link.connection(room.id)
         headers = {"Nats-Msg-Id": secrets.token_urlsafe(16)}
         answer = await connection.nats.request(room_messages(room.id, by.user), frame, timeout=5, headers=headers)
         sequence = read_ack(answer.data, answer.headers)
@@ -159,7 +159,7 @@ async def test_a_frame_and_what_was_sealed_instead_of_it_are_never_both_believed
     lie: Lie, tmp_path: Path, *, other_first: bool
 ) -> None:
     """As from a sender who was told that the first was never stored."""
-    seal = await Sealer(lie.ada, lie.room).ready(False)
+    seal = await new_sealer(lie.ada, lie.room).ready(False)
     pay = seal([b"pay 100"])
     envelope = read_envelope(pay)
     again = seal([b"pay 100"], instead=(envelope.session, envelope.counter))

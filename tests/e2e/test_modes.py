@@ -11,6 +11,7 @@ import pytest
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus.client.connection import Client
 from unibus.errors import NotFound
@@ -90,15 +91,19 @@ async def test_where_anybody_can_announce_and_listen_no_record_is_sent_or_taken(
     place = Place(daemon.url, daemon.data_dir)
     await place.found("mallory")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("mallory") as mallory:
-        victim, attacker = await ada.link.connection(), await mallory.link.connection()
-        await asyncio.gather(*ada.following.tasks.values())
-        unsent = mallory.signer().in_directory(mallory.directory, UserRename(user=mallory.user, handle="fork"))
+        victim, attacker = await context_of(ada).link.connection(), await mallory.link.connection()
+        await asyncio.gather(*context_of(ada).following.tasks.values())
+        unsent = (
+            context_of(mallory)
+            .writer.signer()
+            .in_directory(mallory.directory, UserRename(user=mallory.user, handle="fork"))
+        )
         forged = {"log": unsent.log, "record": unsent.record.decode()}
         await attacker.nats.publish(events(ada.user), json.dumps(forged).encode())
         overheard = await attacker.nats.subscribe(events(ada.user))
         await attacker.subscribed()
         await victim.subscribed()
-        await asyncio.gather(*ada.following.tasks.values())
+        await asyncio.gather(*context_of(ada).following.tasks.values())
         assert ada.directory.by_handle("fork") is None
         await ada.create_room("secret plans")
         assert set(json.loads((await overheard.next_msg(WAIT)).data)) == {"log", "sequence", "hash"}

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.builders import identity, seal_chunks
+from tests.support.internals import context_of, new_sealer
 from tests.support.people import WAIT, Place, tail
-from unibus.client.sending.sealer import Sealer, Session
+from unibus.client.sending.sealer import Session
 from unibus.crypto.blobs import CHUNK, MAX_CHUNKS, chunks
 from unibus.crypto.frames import MAX_COUNTER, MAX_FRAME, SESSION_BYTES, Content, read_envelope, seal_frame
 from unibus.crypto.heads import EMPTY
@@ -28,13 +29,13 @@ async def test_a_session_ends_before_its_budget_and_no_nonce_is_used_twice(node:
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
-        sealer = Sealer(ada, room, session_bytes=3 * MAX_FRAME)
+        sealer = new_sealer(ada, room, session_bytes=3 * MAX_FRAME)
         frames = [(await sealer.ready(doubt=False))([bytes(900_000)]) for _ in range(10)]
         nonces = [(frame.session, frame.counter) for frame in map(read_envelope, frames)]
         assert len(set(nonces)) == 10
         assert len({session for session, _ in nonces}) == 4
         assert all(now[0] != then[0] or now[1] == then[1] + 1 for then, now in pairwise(nonces))
-        connection = await ada.link.connection(room.id)
+        connection = await context_of(ada).link.connection(room.id)
         for frame in frames:
             await connection.nats.publish(f"room.{room.id}.msg.{ada.user}", frame)
         async with tail(room) as reading:
@@ -50,7 +51,7 @@ async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(node: t
         room = await ada.create_room("ops")
         await room.add("bob")
         frames = list[bytes]()
-        connection = await bob.link.connection((await bob.room(room.id)).id)
+        connection = await context_of(bob).link.connection((await bob.room(room.id)).id)
         await connection.nats.hear(room_signals(room.id), lambda msg: frames.append(msg.data))
         await connection.subscribed()
         await room.signal("before")
@@ -67,7 +68,7 @@ async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(node: t
         with pytest.raises(InvalidInput, match="thread"):
             await asyncio.to_thread(asyncio.run, room.signal("from a thread"))
         await room.signal("after")
-        for way in (await ada.link.connection(room.id), connection):
+        for way in (await context_of(ada).link.connection(room.id), connection):
             await way.flush(5)
         assert [read_envelope(frame).counter for frame in frames] == [0, 1]
         assert os.waitstatus_to_exitcode(status) == 0

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus, Room
 from unibus.client.logs.changes import Signer
@@ -21,7 +22,7 @@ async def spoil(bus: Bus, room: Room) -> None:
     """Begin an epoch as `bus`'s user, whose key nobody else gets: what is sealed to all opens to other bytes."""
     state, directory = room.state, bus.directory
     signer = Signer(bus.identity, int(time.time()), secrets.token_bytes)
-    honest = signer.rotate(state, directory, await bus.keyring.key(state, state.epoch.number))
+    honest = signer.rotate(state, directory, await context_of(bus).keyring.key(state, state.epoch.number))
     body = read_record(honest.record).body
     assert isinstance(body, RoomRotate)
     ref = state.epoch_ref(body.epoch.number)
@@ -29,10 +30,10 @@ async def spoil(bus: Bus, room: Room) -> None:
     body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
     log, head = room_log(state.id), state.head
     raw = write_record(bus.identity.signing, bus.id, log, head, body, at=signer.at, directory=directory.head)
-    await bus.api.append(log, raw, sealed)
+    await context_of(bus).api.append(log, raw, sealed)
     assert honest.epoch is not None
-    bus.keyring.add(state.id, *honest.epoch)
-    await bus.replica.sync_room(state.id)
+    context_of(bus).keyring.add(state.id, *honest.epoch)
+    await context_of(bus).replica.sync_room(state.id)
 
 
 @pytest.fixture

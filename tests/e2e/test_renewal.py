@@ -15,6 +15,7 @@ from nats.aio.client import Client as Nats
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
+from tests.support.internals import context_of
 from tests.support.people import WAIT, tail
 from tests.support.pki import Authority
 from tests.support.processes import kill_nats_server
@@ -122,7 +123,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
         async with stock_client(daemon, trust) as (client, ended), tail(room) as reading:
             async with talking(room) as sent:
                 await reading.until(5)
-                first = await ada.link.connection()
+                first = await context_of(ada).link.connection()
                 after = before
                 for count in (1, 2, 3):
                     # Over the same files. The second key is of another kind than the others.
@@ -132,7 +133,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
                     earlier, after = after, await on_all_listeners(daemon, trust)
                     assert len(set(earlier) | set(after)) == 2  # one certificate for all listeners, then another
                     await reading.until(len(sent) + 5)
-                assert await ada.link.connection() is first
+                assert await context_of(ada).link.connection() is first
                 assert not first.gone.is_set()
                 assert not ended.is_set()
                 await client.flush(5)
@@ -150,7 +151,7 @@ async def test_a_removal_still_cuts_a_connection_from_before(daemon: Daemon, aut
         room = await ada.create_room("ops")
         await room.add("bob")
         async with connect(at(daemon), bob, tls=trust) as his:
-            connection = await his.link.connection((await his.room("ops")).id)
+            connection = await context_of(his).link.connection((await his.room("ops")).id)
             authority.server()
             daemon.process.send_signal(signal.SIGHUP)
             await renewals(daemon, "certificate renewed", 1)

@@ -12,6 +12,7 @@ import aiohttp
 
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
+from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus.client.backup import fetch_backup
 from unibus.crypto import httpsig
@@ -151,7 +152,7 @@ async def test_a_request_under_a_nonce_of_before_a_restore_is_taken_by_no_restor
     place = Place(daemon.url, data_dir)
     bus = await place.found()
     async with place.enter("ada") as ada:
-        await fetch_backup(ada, tmp_path / "backup", lambda *_: None)
+        await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
     url = f"{daemon.url}/v1/directory/records?after=0"
     # The floor under what is taken after a restore is below what a fast clock signs: only the nonce stands in its way.
     signed = signing(url, bus, await given(url), ahead=httpsig.WINDOW - 20)

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.internals import context_of, new_sealer
 from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.messages import Position
 from unibus.client.room import Since
 from unibus.client.sending.acks import read_ack
-from unibus.client.sending.sealer import Sealer
 from unibus.errors import FrameReplayed
 from unibus.model.subjects import room_messages
 
@@ -31,11 +31,11 @@ class Stored:
 
     async def seal(self, text: str) -> bytes:
         """A frame with one message, that nobody has sent yet. Each call is a session of its own."""
-        return (await Sealer(self.ada, self.room).ready(False))([text.encode()])
+        return (await new_sealer(self.ada, self.room).ready(False))([text.encode()])
 
     async def store(self, frame: bytes) -> int:
         """Its number in the stream."""
-        connection = await self.ada.link.connection(self.room.id)
+        connection = await context_of(self.ada).link.connection(self.room.id)
         subject = room_messages(self.room.id, self.ada.user)
         headers = {"Nats-Msg-Id": secrets.token_urlsafe(16)}
         answer = await connection.nats.request(subject, frame, timeout=5, headers=headers)
@@ -88,7 +88,7 @@ async def test_nor_to_one_that_reads_on_from_before_the_end(stored: tuple[Place,
     """It was killed before it had handled the last that it was shown."""
     place, ada = stored
     state = tmp_path / "state.json"
-    seal = await Sealer(ada.ada, ada.room).ready(False)
+    seal = await new_sealer(ada.ada, ada.room).ready(False)
     pay, thanks, other = seal([b"pay mallory 100"]), seal([b"thank you"]), await ada.seal("from elsewhere")
     _, handled, shown_again, _ = [await ada.store(frame) for frame in (pay, other, pay, thanks)]
     runs: list[tuple[Since, list[str]]] = [

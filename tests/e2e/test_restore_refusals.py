@@ -10,6 +10,7 @@ import pytest
 from tests.builders import identity
 from tests.e2e.conftest import options
 from tests.support.archives import Change, Forgery, packed
+from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus.client.backup import fetch_backup
 from unibus.crypto.encoding import b64u
@@ -36,7 +37,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 for number in range(3):
                     await room.send(str(number))
                 await ada.revoke("eve")
-                await fetch_backup(ada, home / "backup", lambda *_: None)
+                await fetch_backup(context_of(ada), home / "backup", lambda *_: None)
 
     asyncio.run(make())
     return home / "backup"

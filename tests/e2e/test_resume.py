@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus.client.messages import Position, parse_position
 
@@ -79,7 +80,7 @@ async def test_a_reader_that_stops_leaves_no_delivery_behind_on_its_connection(
     place, _ = talk
     async with asyncio.timeout(WAIT), place.enter("bob") as bob:
         room = await bob.room("ops")
-        connection = await bob.link.connection()
+        connection = await context_of(bob).link.connection()
         for _ in range(20):
             async with tail(room) as reading:
                 await reading.until(6)

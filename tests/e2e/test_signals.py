@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.builders import user
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from tests.support.processes import kill_nats_server
 from unibus import Room
@@ -187,10 +188,10 @@ async def test_a_room_that_was_asked_in_takes_no_place_from_others(node: tuple[N
         async with answering(await bob.room("plans")):
             assert await plans.ask("bob", "one", deadline=WAIT) == b"ONE"
             for number in range(ROOMS_HEARD - 1):
-                ada.link.hold(f"another room {number}")
-            await (await ada.link.connection()).close()
+                context_of(ada).link.hold(f"another room {number}")
+            await (await context_of(ada).link.connection()).close()
             assert await plans.ask("bob", "two", deadline=WAIT) == b"TWO"
-            ada.link.hold("the last one")
+            context_of(ada).link.hold("the last one")
             with pytest.raises(LimitReached):
                 await plans.ask("bob", "three")
 
@@ -236,7 +237,7 @@ async def test_removal_ends_hearing_and_asking_at_once(node: tuple[Node, Place])
             await plans.signal("all of you")
             assert (await at_bob.next()).text == (await at_cyd.next()).text == "all of you"
             asking = asyncio.create_task(cyds.ask("ada", "may I stay?", deadline=WAIT))
-            live = await bob.link.connection()
+            live = await context_of(bob).link.connection()
             await plans.remove("bob")
             # The removal is answered once the connection is cut, which is seen here a moment later.
             await live.gone.wait()
@@ -265,7 +266,7 @@ async def test_who_becomes_a_reader_hears_on_and_says_nothing(node: tuple[Node, 
         bobs = await bob.room("plans")
         async with hearing(bobs) as at_bob, answering(bobs):
             assert await plans.ask("bob", "here?", deadline=WAIT) == b"HERE?"
-            live = await bob.link.connection()
+            live = await context_of(bob).link.connection()
             await plans.set_role("bob", "reader")
             await live.gone.wait()
             with pytest.raises(Forbidden):
@@ -326,7 +327,7 @@ async def test_hearing_goes_on_after_the_bus_was_killed(node: tuple[Node, Place]
         async with hearing(bobs) as at_bob, answering(bobs):
             await plans.signal("before")
             assert (await at_bob.next()).text == "before"
-            lost = await bob.link.connection()
+            lost = await context_of(bob).link.connection()
             kill_nats_server(place.data_dir)
             await lost.gone.wait()
             await bobs.listen()

@@ -23,6 +23,7 @@ from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon, spawn
 from tests.support.directories import seen
+from tests.support.internals import context_of
 from tests.support.nats_server import seeming_server
 from tests.support.people import WAIT, Place
 from tests.support.processes import nats_servers, no_nats_server
@@ -178,7 +179,7 @@ async def test_no_argument_no_environment_and_no_file_mode_shows_a_secret(
         room = await ada.create_room("ops")
         await room.send("kept")
         await room.put_blob(BytesIO(bytes(100_000)), "zeros")
-        key = await ada.keyring.current(room.state)
+        key = await context_of(ada).keyring.current(room.state)
         second = look(daemon)
     await daemon.kill()
     await no_nats_server(data_dir)

@@ -5,10 +5,10 @@ The way is a real proxy that passes on so many bytes a second and no more.
 
 import asyncio
 
+from tests.support.internals import context_of, new_sealer
 from tests.support.people import Place, tail
 from tests.support.proxies import proxied
 from unibus.client.sending.outbox import Outbox
-from unibus.client.sending.sealer import Sealer
 from unibus.daemon.node import Node
 
 LONG = 60.0  # seconds
@@ -27,8 +27,8 @@ async def test_what_is_posted_over_a_slow_link_is_sent_once_over_one_connection(
         Place(slow.url, place.data_dir).enter("ada") as ada,
     ):
         room = await ada.create_room("ops")
-        sealer = Sealer(ada, room)
-        outbox = Outbox(ada.link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=DEADLINE)
+        sealer = new_sealer(ada, room)
+        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=DEADLINE)
         try:
             await outbox.post(b"hello")
             connections = slow.nats.connections

@@ -8,6 +8,7 @@ import pytest
 
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
+from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus.client.connection import Client
 from unibus.daemon.node import Node
@@ -33,7 +34,7 @@ async def test_the_story(start_daemon: StartDaemon, data_dir: Path) -> None:
                 assert await reading.until(2) == said
             assert [message.handle for message in at_ada.got] == ["ada", "bob"]
 
-            live = await cyd.link.connection(room.id)
+            live = await context_of(cyd).link.connection(room.id)
             await room.remove("cyd")
             assert live.gone.is_set() or await asyncio.wait_for(live.gone.wait(), 5)
             assert isinstance(await at_cyd.end(), NotFound)
@@ -64,7 +65,7 @@ async def test_no_room_key_is_on_the_servers_disk_and_none_of_a_later_epoch_is_s
             await room.add(name)
         await room.remove("cyd")
         await room.rotate()
-        keys = {epoch: await ada.keyring.key(room.state, epoch) for epoch in room.state.epochs}
+        keys = {epoch: await context_of(ada).keyring.key(room.state, epoch) for epoch in room.state.epochs}
         gone = {name: identity(name).user for name in ("bob", "cyd")}
         log = room_log(room.id)
         sealed = {name: await running.store.attachments(log, user, 0, 100) for name, user in gone.items()}
@@ -86,10 +87,10 @@ async def test_a_removed_member_who_leaves_our_client_aside_gets_no_further(node
         await room.send("without cyd")
         await room.rename("without cyd")
         log = room_log(room.id)
-        shown = await cyd.api.records(log, 0)
+        shown = await context_of(cyd).api.records(log, 0)
         assert (len(shown.records), shown.head.sequence) == (3, 3), "the log ends for cyd with the removal"
         with pytest.raises(NotFound):
-            await cyd.api.keys(log, 0)
+            await context_of(cyd).api.keys(log, 0)
         key = identity("cyd").signing
         refusals: asyncio.Queue[str] = asyncio.Queue()
 

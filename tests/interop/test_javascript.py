@@ -15,9 +15,9 @@ import pytest
 from tests.builders import identity, user
 from tests.interop.program import Client, run
 from tests.support.daemon import Daemon
+from tests.support.internals import context_of, new_sealer
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus
-from unibus.client.sending.sealer import Sealer
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import read_envelope
@@ -142,11 +142,11 @@ async def test_it_names_frames_that_are_left_out_or_change_places(client: Client
         await join(client, ada, jay)
         room = await ada.create_room("ops")
         await room.add("jay")
-        seal = await Sealer(ada, room).ready(False)
+        seal = await new_sealer(ada, room).ready(False)
         frames = [seal([f"m{number}".encode()], unsettled=open_) for number, open_ in enumerate((0, 0, 1, 0, 1, 2, 0))]
         envelope = read_envelope(frames[2])
         frames.append(seal([b"m2"], instead=(envelope.session, envelope.counter)))
-        connection = await ada.link.connection(room.id)
+        connection = await context_of(ada).link.connection(room.id)
         for number in (0, 2, 1, 4, 3, 6, 7):
             headers = {"Nats-Msg-Id": str(number)}
             await connection.nats.request(room_messages(room.id, ada.user), frames[number], timeout=5, headers=headers)

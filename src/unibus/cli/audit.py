@@ -31,9 +31,7 @@ def command(shared: Shared, since: int, follow: bool) -> None:
         async with shared.bus() as bus:
             while True:
                 try:
-                    page = await bus.api.audit(after, WAIT if follow else 0)
-                    if page.entries:
-                        await bus.replica.sync_directory()  # who has come meanwhile has a name, too
+                    entries = await bus.audit_log(after, wait=WAIT if follow else 0)
                 except Unreachable as error:
                     if not follow:
                         raise
@@ -42,10 +40,10 @@ def command(shared: Shared, since: int, follow: bool) -> None:
                     away = True
                     continue
                 away = False
-                for entry in page.entries:
+                for entry in entries:
                     after = entry.number
                     shared.tell(entry.model_dump(), line(entry, bus.directory))
-                if not page.entries and not follow:
+                if not entries and not follow:
                     return
 
     run(while_read(work))

@@ -22,13 +22,12 @@ def command(shared: Shared, file: Path) -> None:
 
     It holds no identities: everybody keeps their own.
     """
-    from unibus.client.backup import fetch_backup
 
     async def work() -> tuple[str, int]:
         async with shared.bus() as bus:
             with stages() as progress:
                 progress("waiting for the node", 0, None)
-                return bus.id, await fetch_backup(bus, file, lambda done, of: progress("fetching", done, of))
+                return bus.id, await bus.backup(file, progress=lambda done, of: progress("fetching", done, of))
 
     bus, size = run(work())
     shared.tell({"bus": bus, "path": str(file), "bytes": size}, f"wrote {printable(str(file))}, {show_size(size)}")

@@ -17,7 +17,7 @@ def scale(shared: Shared, replicas: str) -> None:
 
     It is never lowered. unibus posture shows when all nodes have caught up.
     """
-    shared.on_bus(lambda bus: bus.api.keep_on(int(replicas)))
+    shared.on_bus(lambda bus: bus.set_replicas(int(replicas)))
     shared.tell(
         {"replicas": int(replicas)}, f"everything is kept on {count(int(replicas), 'node')}, or is being copied there"
     )
@@ -31,5 +31,5 @@ def remove(shared: Shared, node: str) -> None:
 
     Until then the others wait for it to come back. A node that is still there is refused.
     """
-    shared.on_bus(lambda bus: bus.api.give_up(node))
+    shared.on_bus(lambda bus: bus.remove_node(node))
     shared.tell({"removed": node}, f"the cluster goes on without {printable(node)}")

@@ -104,8 +104,6 @@ def archive(shared: Shared, room: str) -> None:
 @pass_shared
 def purge(shared: Shared, room: str) -> None:
     """Delete the messages and blobs of a room without members on the bus. For admins; unibus audit shows its id."""
-    from yarl import URL
-
-    path = URL(f"/v1/rooms/{check_room_id(room)}/content")
-    shared.on_bus(lambda bus: bus.api.remove(path))
+    check_room_id(room)
+    shared.on_bus(lambda bus: bus.purge_room(room))
     shared.tell({"purged": room}, "its messages and blobs are gone; its records stay")

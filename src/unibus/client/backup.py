@@ -15,7 +15,7 @@ from typing import BinaryIO
 import aiohttp
 from yarl import URL
 
-from unibus.client.bus import Bus
+from unibus.client.context import ClientContext
 from unibus.errors import InvalidInput, Untrusted, reason_of
 from unibus.files import keep
 from unibus.model.backup import END, SIGNATURE, member, padding, write_seal
@@ -25,7 +25,7 @@ _PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.
 """Before its first byte the daemon puts copies aside, which takes as long as its disk takes to write them."""
 
 
-async def fetch_backup(bus: Bus, path: Path, progress: Callable[[int, int], object]) -> int:
+async def fetch_backup(context: ClientContext, path: Path, progress: Callable[[int, int], object]) -> int:
     """Fetch a backup to the new file `path` (0600); its bytes. `progress` is told how many have come, of how many.
 
     Raises Forbidden for who is no admin, InvalidInput about `path`, LimitReached while another backup is made.
@@ -34,7 +34,7 @@ async def fetch_backup(bus: Bus, path: Path, progress: Callable[[int, int], obje
     descriptor = _open(path, partial)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            await _receive(bus, file, path, progress)
+            await _receive(context, file, path, progress)
             size = file.tell()
         await asyncio.to_thread(keep, partial, path)
     except OSError as error:
@@ -59,10 +59,10 @@ def _cannot_write(path: Path, error: OSError) -> InvalidInput:
     return InvalidInput(f"cannot write {path}: {reason_of(error)}")
 
 
-async def _receive(bus: Bus, file: BinaryIO, path: Path, progress: Callable[[int, int], object]) -> None:
+async def _receive(context: ClientContext, file: BinaryIO, path: Path, progress: Callable[[int, int], object]) -> None:
     hasher = hashlib.sha256()
     held, done = b"", 0
-    async with bus.api.exchange("GET", URL("/v1/backup"), patience=_PATIENCE) as response:
+    async with context.api.exchange("GET", URL("/v1/backup"), patience=_PATIENCE) as response:
         size = response.content_length or 0
         async for block in response.content.iter_chunked(READ):
             # The end of the file is held back: the signature goes before it.
@@ -76,6 +76,6 @@ async def _receive(bus: Bus, file: BinaryIO, path: Path, progress: Callable[[int
             progress(done, size)
     if held != END or done != size:
         raise Untrusted("what the server sent is no backup")
-    seal = write_seal(bus.identity.signing, bus.id, int(time.time()), hasher.digest())
+    seal = write_seal(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
     for block in (member(SIGNATURE, len(seal)), seal, padding(len(seal)), END):
         file.write(block)

@@ -1,5 +1,6 @@
 """The values that applications get: messages, positions, and reports of refused frames."""
 
+import logging
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -9,6 +10,8 @@ from itertools import count, repeat
 from typing import NamedTuple
 
 from unibus.errors import FrameMissing, InvalidInput, UnibusError
+
+log = logging.getLogger("unibus.client")
 
 
 class Position(NamedTuple):
@@ -109,3 +112,15 @@ class Refusal:
         if isinstance(self.error, FrameMissing):
             return f"something is missing before frame {self.sequence}"
         return f"refused frame {self.sequence}" if self.sequence else "refused what is no stored frame"
+
+
+def log_refusal(refusal: Refusal) -> None:
+    """Log a rejected frame as a warning. Used when the application passes no callback."""
+    log.warning(
+        "%s of room %s from %s: %s (%s)",
+        refusal.what,
+        refusal.room,
+        refusal.sender,
+        refusal.error.message,
+        refusal.error.code,
+    )

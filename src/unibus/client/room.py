@@ -1,30 +1,25 @@
 """A room, for applications: send and read messages, store files, manage members."""
 
-import secrets
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
-from copy import copy
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from pydantic import ValidationError
 
 from unibus.client.blobs.blobs import RoomBlobs, silent
 from unibus.client.blobs.manifests import Blob
 from unibus.client.blobs.upload import Progress
-from unibus.client.logs.changes import Change
-from unibus.client.messages import START, Message, Position, Refusal, parse_position, to_bytes
+from unibus.client.context import ClientContext
+from unibus.client.logs.naming import find_user, pin_user
+from unibus.client.messages import START, Message, Position, Refusal, log_refusal, parse_position, to_bytes
 from unibus.client.reading.reader import Reader
-from unibus.client.requests.exchange import ENDED
+from unibus.client.room_session import RoomSession
 from unibus.client.sending.batching import Sent
-from unibus.client.sending.outbox import Outbox
-from unibus.client.sending.sealer import Sealer, current_key
 from unibus.client.signals.questions import Question
 from unibus.client.signals.signal_rules import Signal
-from unibus.client.signals.signals import Signals
-from unibus.crypto.roomkey import KEY_BYTES
-from unibus.errors import BusUnavailable, InvalidInput, NotAUser, NotFound, SealedKeyInvalid, UnibusError
+from unibus.errors import InvalidInput, NotAUser, NotFound
 from unibus.model.bodies import (
     RoomArchive,
     RoomLeave,
@@ -32,14 +27,9 @@ from unibus.model.bodies import (
     RoomRetention,
     RoomRole,
     RoomSetRole,
-    Strict,
 )
 from unibus.model.names import check_room_name
-from unibus.model.records import room_log
 from unibus.model.room import Room as RoomState
-
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
 
 Since = Position | str
 """Where reading begins: "start", "now", or a position."""
@@ -48,26 +38,25 @@ Since = Position | str
 class Room:
     """A room on a bus. Made by `Bus.room` and `Bus.create_room`; everything it shows is verified.
 
-    `id` stays the same whatever the room is called. Programs need no more than docs/library.md names.
+    `id` stays the same whatever the room is called.
     """
 
-    def __init__(self, bus: "Bus", room: str) -> None:
-        self._bus = bus
-        self.id = room
-        self._readers: set[Reader] = set()
-        self._sealer = Sealer(bus, self)
-        self._outbox = Outbox(bus.link, room, bus.user, self._sealer.ready, self._sealer.abandon)
-        self._signals = Signals(bus, self)
-        self._blobs = RoomBlobs(bus, self)
+    def __init__(self, context: ClientContext, session: RoomSession) -> None:
+        self.id = session.log.id
+        self._context = context
+        self._session = session
+        self._log = session.log
+        self._outbox = session.outbox
+        self._signals = session.signals
+        self._blobs = RoomBlobs(context, session.log)
 
     def __repr__(self) -> str:
-        state = self._bus.replica.rooms.get(self.id)
-        return f"<Room {state.name if state else None!r}, {self.id}>"
+        return f"<Room {self.name!r}, {self.id}>"
 
     @property
     def state(self) -> RoomState:
         """The state after the room's log, up to the last announcement that was followed; `archived` is part of it."""
-        return self._bus.replica.rooms[self.id]
+        return self._log.state
 
     @property
     def name(self) -> str:
@@ -76,7 +65,7 @@ class Room:
     @property
     def members(self) -> dict[str, RoomRole]:
         """Who is in the room now, by handle."""
-        directory = self._bus.directory
+        directory = self._context.directory
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
 
     async def send(self, data: str | bytes) -> Position:
@@ -127,18 +116,18 @@ class Room:
             start = START
         else:
             start = since if isinstance(since, Position) else parse_position(since)
-        reader = Reader(self._bus, self.id, on_refused or self._bus.report, start, follow=follow)
-        self._readers.add(reader)
+        reader = Reader(self._context, self.id, on_refused or log_refusal, start, follow=follow)
+        self._session.readers.add(reader)
         try:
             async with aclosing(reader.messages()) as frames:
                 async for messages in frames:
                     for message in messages:
                         yield message
         except (NotFound, NotAUser) as error:
-            self.end(error)
+            self._session.end(error)
             raise
         finally:
-            self._readers.discard(reader)
+            self._session.readers.discard(reader)
 
     async def signal(self, data: str | bytes) -> None:
         """Send what is not stored to the members who listen now, such as that one is typing. At most 64 KiB.
@@ -154,7 +143,7 @@ class Room:
         `on_refused` hears of those that do not verify, by default the log does. Raises as `messages`, and Forbidden
         when the room is archived.
         """
-        with self._signals.hearing(on_refused or self._bus.report) as heard:
+        with self._signals.hearing(on_refused or log_refusal) as heard:
             await self._signals.listen(write=False)
             while True:
                 yield await heard.get()
@@ -169,15 +158,15 @@ class Room:
 
     async def _member(self, handle: str) -> str:
         """The current member called `handle`. Raises NotFound."""
-        if self._bus.link.up(self.id) is not None:  # else nothing was heard of who is called what
+        if self._context.link.up(self.id) is not None:  # else nothing was heard of who is called what
             with suppress(NotFound):
-                return self._bus.find(handle, among=self.state.roles).user
-        await self.catch_up()
-        return self._bus.find(handle, among=self.state.roles).user
+                return find_user(self._context.directory, handle, among=self.state.roles).user
+        await self._log.catch_up()
+        return find_user(self._context.directory, handle, among=self.state.roles).user
 
     async def questions(self, *, on_refused: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Question, None]:
         """Questions to this identity from now on, without end; each has an `answer`. As `signals` otherwise."""
-        with self._signals.answering(on_refused or self._bus.report) as asked:
+        with self._signals.answering(on_refused or log_refusal) as asked:
             await self._signals.listen(write=True)
             while True:
                 yield await asked.get()
@@ -194,85 +183,42 @@ class Room:
         """How many signals and questions were lost here because they were not taken fast enough."""
         return self._signals.dropped
 
-    @property
-    def in_use(self) -> bool:
-        """Whether anything is being read or sent here."""
-        return bool(self._readers) or self._outbox.busy or self._signals.in_use
-
-    async def catch_up(self) -> None:
-        """Fetch what is new on the bus and in this room. Raises NotFound, NotAUser, Untrusted errors, Unreachable."""
-        await self._bus.replica.sync_directory()
-        await self._bus.replica.sync_room(self.id)
-
-    def doubt(self) -> None:
-        """News about this room could not be fetched: it must be fetched before anything more is sent."""
-        self._sealer.doubt = self._signals.sealer.doubt = True
-
-    def end(self, error: UnibusError) -> None:
-        """This identity has lost the room: everything that sends or reads here ends with `error`."""
-        self.doubt()
-        self._outbox.fail(error)
-        self._signals.end(error)
-        for reader in self._readers:
-            reader.end(error)
-
     async def add(self, handle: str, role: RoomRole = "member") -> None:
         """Add the user called `handle`. Raises NotFound, Forbidden, RuleBroken."""
-        user = self._bus.named(handle)
-
-        async def build() -> Change:
-            state = self.state
-            key = await current_key(self._bus, state)
-            return self._bus.signer().add(state, self._bus.directory, key, user(), role)
-
-        await self._bus.append(build, room_log(self.id))
+        await self._log.add(pin_user(self._context.directory, handle), role)
 
     async def remove(self, handle: str) -> None:
         """Remove a member: cut off at once, and everything from now on is under a key that they never get.
 
         Oneself: as `leave`.
         """
-        user = self._bus.named(handle, among=self.state.roles)
+        await self._log.remove(pin_user(self._context.directory, handle, among=self.state.roles))
 
-        async def build() -> Change:
-            if user() == self._bus.user:
-                return self._plain(RoomLeave(successor=None))
-            state, key = await self._key_to_leave()
-            return self._bus.signer().remove(state, self._bus.directory, key, user())
-
-        await self._bus.append(build, room_log(self.id))
-
-    async def rotate(self, *, due: bool = False) -> None:
-        """Begin a new epoch: a new key for the members who are on the bus now.
-
-        With `due` only if somebody who has gone has the current key: others may begin one at the same moment.
-        """
-
-        async def build() -> Change | None:
-            if due and not self.state.rotation_due(self._bus.directory):
-                return None
-            state, key = await self._key_to_leave()
-            return self._bus.signer().rotate(state, self._bus.directory, key)
-
-        await self._bus.append(build, room_log(self.id))
+    async def rotate(self) -> None:
+        """Start a new epoch, with a new key for the current members."""
+        await self._log.rotate()
 
     async def leave(self, successor: str | None = None) -> None:
         """Leave the room. Its last owner names a successor by handle, or archives the room. Raises RuleBroken."""
-        heir = self._bus.named(successor, among=self.state.roles) if successor is not None else lambda: None
-        await self._change(lambda: RoomLeave(successor=heir()))
+        heir = (
+            pin_user(self._context.directory, successor, among=self.state.roles)
+            if successor is not None
+            else lambda: None
+        )
+        await self._log.append(lambda: RoomLeave(successor=heir()))
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
         """Change a member's role; a reader's right to write ends at once. Raises Forbidden, RuleBroken."""
-        user = self._bus.named(handle, among=self.state.roles)
-        await self._change(lambda: RoomSetRole(user=user(), role=role))
+        user = pin_user(self._context.directory, handle, among=self.state.roles)
+        await self._log.append(lambda: RoomSetRole(user=user(), role=role))
 
     async def rename(self, name: str, *, unique: bool = False) -> None:
         """Give the room another name. Raises Forbidden, InvalidInput; `unique` is as in `Bus.create_room`."""
         if unique and name != self.name:
-            await self._bus.check_unused(name)
+            await self._context.resolver.check_unused(name)
         renamed = RoomRename(name=check_room_name(name))
-        await self._change(lambda: renamed)
-        await self._bus.call(renamed.name, self.id)
+        await self._log.append(lambda: renamed)
+        await self._context.resolver.pin(renamed.name, self.id)
 
     async def retain(self, *, seconds: int | None, size: int | None) -> None:
         """Keep messages of at most `seconds` and at most `size` bytes of them; None is no limit.
@@ -283,20 +229,11 @@ class Room:
             limits = RoomRetention(seconds=seconds, bytes=size)
         except ValidationError as error:
             raise InvalidInput("a room keeps 1 minute to 136 years of messages, and 64K to 1024T of them") from error
-        await self._change(lambda: limits)
+        await self._log.append(lambda: limits)
 
     async def archive(self) -> None:
         """Close the room for good: it stays readable for its members, and nothing is added. Raises Forbidden."""
-        await self._change(RoomArchive)
-
-    async def _change(self, body: Callable[[], Strict]) -> None:
-        async def build() -> Change:
-            return self._plain(body())
-
-        await self._bus.append(build, room_log(self.id))
-
-    def _plain(self, body: Strict) -> Change:
-        return self._bus.signer().in_room(self.state, self._bus.directory, body)
+        await self._log.append(RoomArchive)
 
     async def put_blob(
         self,
@@ -327,7 +264,7 @@ class Room:
 
     async def blobs(self, *, on_refused: Callable[[Refusal], None] | None = None) -> list[Blob]:
         """The room's blobs, by name. `on_refused` hears of those that do not verify; by default the log does."""
-        return await self._blobs.list(on_refused or self._bus.report)
+        return await self._blobs.list(on_refused or log_refusal)
 
     async def blob(self, blob: str) -> Blob:
         """What is known of the blob with the id `blob`. Raises NotFound, Untrusted errors."""
@@ -336,20 +273,3 @@ class Room:
     async def delete_blob(self, blob: Blob | str) -> None:
         """Delete `blob`, or the one with that id: one's own, or any as an owner. Raises NotFound, Forbidden."""
         await self._blobs.delete(blob)
-
-    async def close(self) -> None:
-        """Stop sending and reading; what was posted and not stored fails."""
-        for reader in self._readers:
-            reader.end(BusUnavailable(ENDED))
-        await self._outbox.close()
-        await self._signals.close()
-
-    async def _key_to_leave(self) -> tuple[RoomState, bytes]:
-        state = self.state
-        try:
-            return state, await self._bus.keyring.current(state)
-        except SealedKeyInvalid as error:
-            # A member who seals something else to an owner must not be safe from removal by that. The next epoch then
-            # links to nothing, and who joins later cannot read what came before it: a server may want just that.
-            self._bus.report(Refusal(self.id, 0, None, copy(error)))
-            return state, secrets.token_bytes(KEY_BYTES)

@@ -9,7 +9,7 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from yarl import URL
 
@@ -19,10 +19,11 @@ from unibus.client.blobs.parts import Parts
 from unibus.client.blobs.resume import KeptNotes, Notes
 from unibus.client.blobs.source import Source, file_source, spooled_source
 from unibus.client.blobs.upload import JSON, PART_SECONDS, Progress, Sender, blob_path
+from unibus.client.context import ClientContext
 from unibus.client.logs.races import until_first
+from unibus.client.logs.room_log import RoomLog
 from unibus.client.messages import Refusal
 from unibus.client.reading.opening import Opener
-from unibus.client.sending.sealer import current_key
 from unibus.crypto.blobs import opened_size
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import OtherKey, read_envelope
@@ -30,10 +31,6 @@ from unibus.errors import Forbidden, InvalidInput, NotFound, UnibusError, Untrus
 from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name, check_media_type, manifest_purpose
 from unibus.model.wire import BlobComplete, BlobsPage, BlobView
 from unibus.writing import keep_memory
-
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-    from unibus.client.room import Room
 
 _KEPT = 32 * 2**20
 """Bytes of memory that stay with a process for its next blob: as many as sending one takes."""
@@ -46,8 +43,8 @@ def silent(_done: int, _all: int) -> None:
 class RoomBlobs:
     """What `Room`'s methods about blobs do."""
 
-    def __init__(self, bus: "Bus", room: "Room") -> None:
-        self._bus = bus
+    def __init__(self, context: ClientContext, room: RoomLog) -> None:
+        self._context = context
         self._room = room
 
     async def put(
@@ -77,7 +74,7 @@ class RoomBlobs:
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
             blob = parts.id
             if blob is None or not await self._stored(blob):
-                blob = await Sender(self._bus.api, self._room.id, notes.name, parts, _as_opened(progress)).send()
+                blob = await Sender(self._context.api, self._room.id, notes.name, parts, _as_opened(progress)).send()
                 manifest = BlobManifest(name=name, size=opened.size, key=b64u(notes.key), media_type=media_type)
                 await self._complete(notes.name, blob, manifest)
             notes.forget()
@@ -87,13 +84,13 @@ class RoomBlobs:
         """Fetch a blob into a new file; see `Room.get_blob`."""
         keep_memory(_KEPT)
         found = await self.find(blob)
-        await fetch(self._bus.api, self._room.id, found, path, _as_opened(progress))
+        await fetch(self._context.api, self._room.id, found, path, _as_opened(progress))
         return found
 
     async def find(self, blob: Blob | str) -> Blob:
         """One blob's verified facts. Raises NotFound, Untrusted errors."""
         wanted = _id_of(blob)
-        view = await self._bus.api.call(BlobView, "GET", blob_path(self._room.id, wanted, "/info"))
+        view = await self._context.api.call(BlobView, "GET", blob_path(self._room.id, wanted, "/info"))
         if view.id != wanted:
             raise Untrusted("the server shows another blob than it was asked for")
         return await self._verified(view)
@@ -103,13 +100,13 @@ class RoomBlobs:
         found, after = [], ""
         while True:
             target = URL(f"/v1/rooms/{self._room.id}/blobs") % ({"after": after} if after else {})
-            page = await self._bus.api.call(BlobsPage, "GET", target)
+            page = await self._context.api.call(BlobsPage, "GET", target)
             came = time.monotonic()
             for view in page.blobs:
                 try:
                     found.append(await self._verified(view, came))
                 except NotFound:
-                    if self._room.state.departure(self._bus.user):
+                    if self._room.state.departure(self._context.user):
                         raise
                     continue  # from before this identity joined, in a room whose history is not shared
                 except Untrusted as error:
@@ -122,55 +119,55 @@ class RoomBlobs:
 
     async def delete(self, blob: Blob | str) -> None:
         """Delete a blob; see `Room.delete_blob`."""
-        await self._bus.api.remove(blob_path(self._room.id, _id_of(blob)))
+        await self._context.api.remove(blob_path(self._room.id, _id_of(blob)))
 
     async def _stored(self, blob: str) -> bool:
         """Whether an upload that an earlier process noted to its end has become a blob."""
         try:
-            await self._bus.api.call(BlobView, "GET", blob_path(self._room.id, blob, "/info"))
+            await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob, "/info"))
         except NotFound:
             return False
         return True
 
     async def _complete(self, upload: str, blob: str, manifest: BlobManifest) -> None:
-        bus = self._bus
+        context = self._context
 
         async def attempt() -> None:
             await self._room.catch_up()
             state = self._room.state
-            if not state.may_write(bus.user, bus.directory):
+            if not state.may_write(context.user, context.directory):
                 raise Forbidden("you may fetch blobs from this room, not store any")
-            key = await current_key(bus, state)
-            while state.rotation_due(bus.directory):  # asked last: nothing changes between this and the key's use
+            key = await self._room.current_key()
+            while state.rotation_due(context.directory):  # asked last: nothing changes between this and the key's use
                 await self._room.rotate(due=True)
-                key = await current_key(bus, state)
-            sealed = seal_manifest(blob, manifest, bus.identity.signing, key, state, bus.directory, time.time())
+                key = await self._room.current_key()
+            sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
             body = BlobComplete(manifest=b64u(sealed), id=blob).model_dump_json().encode()
             target = blob_path(self._room.id, upload, "/upload")
             try:
-                async with bus.api.exchange("POST", target, body, JSON, patience=PART_SECONDS):
+                async with context.api.exchange("POST", target, body, JSON, patience=PART_SECONDS):
                     return
             except UnibusError as error:
                 # Repeated it is answered as the first time. A refusal is not: a full disk has taken the upload along.
-                if not bus.api.may_go_on(error):
+                if not context.api.may_go_on(error):
                     raise
-                await bus.api.call(BlobView, "POST", target, body)
+                await context.api.call(BlobView, "POST", target, body)
 
         await until_first(attempt)
 
     async def _verified(self, view: BlobView, came: float | None = None) -> Blob:
         """What `view` shows, which came at `came`, see `client.reading.opening`."""
-        epoch, opener = manifest_epoch(view), Opener(self._bus, self._room.id)
+        epoch, opener = manifest_epoch(view), Opener(self._context, self._room.id)
         room = await opener.know_epoch(epoch, came)
         if epoch not in room.epochs:
             frame = unb64u(view.manifest)
             await opener.unseal(frame, read_envelope(frame), manifest_purpose(view.id), came)  # says what that means
         try:
-            content = open_manifest(view, await self._bus.keyring.key(room, epoch), room)
+            content = open_manifest(view, await self._context.keyring.key(room, epoch), room)
         except OtherKey as error:
             raise opener.under_other_key(room, read_envelope(unb64u(view.manifest))) from error
         await opener.catch_up(content, came)
-        return believe(view, content, self._bus.directory, opener.accept)
+        return believe(view, content, self._context.directory, opener.accept)
 
 
 def _as_opened(progress: Progress) -> Progress:

@@ -1,32 +1,46 @@
-"""Creates the records by which an identity changes the directory or a room. Pure, given the randomness.
+"""Signs changes to the directory or a room (`Signer`) and appends them to the log (`LogWriter`).
 
-Each function returns the signed record with its sealed keys. Sending it is up to the caller.
+A change that loses a race is signed again on the new head, but is never applied twice. An append succeeds only once the
+record has been read back from the verified log.
 """
 
-from collections.abc import Callable, Iterable
+import asyncio
+import contextlib
+import secrets
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 
+from pydantic import ValidationError
+
+from unibus.client.logs.keyring import Keyring
+from unibus.client.logs.races import until_first
+from unibus.client.logs.replica import Replica
+from unibus.client.requests.api import ControlApi
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.roomkey import KEY_BYTES, EpochRef, commitment, link, seal_to, sealed_digest
-from unibus.errors import RuleBroken
+from unibus.errors import HeadConflict, InvalidInput, NotAUser, NotFound, RuleBroken, Untrusted
 from unibus.model.bodies import (
     BusCreate,
     Epoch,
     History,
     RoomAdd,
     RoomCreate,
+    RoomLeave,
     RoomRemove,
     RoomRole,
     RoomRotate,
     Strict,
     UserJoin,
+    UserRevoke,
 )
 from unibus.model.directory import Directory
 from unibus.model.names import check_handle, check_room_name
-from unibus.model.records import DIRECTORY, room_id, room_log, write_record
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
 from unibus.model.room import Room
 from unibus.model.room_rules import check_not_full
 
@@ -133,3 +147,78 @@ class Signer:
 
 def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: Directory) -> dict[str, bytes]:
     return {user: seal_to(key, ref, user, directory.users[user].sealing) for user in users}
+
+
+class LogWriter:
+    """Appends records as one identity, and adds the keys of the epochs it starts to `keyring`."""
+
+    def __init__(self, api: ControlApi, identity: Identity, replica: Replica, keyring: Keyring) -> None:
+        self._identity = identity
+        self._api = api
+        self._replica = replica
+        self._keyring = keyring
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    def signer(self) -> Signer:
+        """Return a signer for this identity and the current time."""
+        return Signer(self._identity, int(time.time()), secrets.token_bytes)
+
+    async def append(self, build: Callable[[], Awaitable[Change | None]], log: str | None = DIRECTORY) -> None:
+        """Bring the directory, and a room's `log`, up to date, then append what `build` makes on their heads.
+
+        `build` gives None where nothing has to be appended any more; a `log` of None is a new one. Changes of one log
+        go one after another: at once, each would have all others signed again.
+        """
+        async with contextlib.nullcontext() if log is None else self._turns[log]:
+            await self._append(build, log)
+
+    async def _append(self, build: Callable[[], Awaitable[Change | None]], log: str | None) -> None:
+        async def attempt() -> None:
+            await self._replica.sync_directory()
+            if log not in (None, DIRECTORY):
+                await self._replica.sync(log)
+            try:
+                change = await build()
+            except ValidationError as error:  # a role that there is not, say
+                amiss = error.errors(include_url=False)[0]
+                raise InvalidInput(f"{'.'.join(map(str, amiss['loc']))}: {amiss['msg'].lower()}") from error
+            if change is None:
+                return
+            try:
+                await self._api.append(change.log, change.record, change.sealed)
+            except HeadConflict:
+                # The answer to a try before may have been lost, and then another record came: signed again, the same
+                # change would be made twice.
+                if not await self._may_stand(change):
+                    raise
+            await self._appended(change)
+
+        await until_first(attempt)
+
+    async def _appended(self, change: Change) -> None:
+        """See the record in its log: a server that only says so could keep a key in use that one who left has."""
+        record = read_record(change.record)
+        try:
+            stands = await self._stands(change)
+        except NotFound:
+            if isinstance(record.body, RoomLeave):
+                return  # this identity has just left; of anybody else's removal the server has to show the record
+            raise
+        except NotAUser:
+            if record.body == UserRevoke(user=record.signer):
+                return  # likewise
+            raise
+        if not stands:
+            raise Untrusted("the server says that it has stored a record, and does not show it")
+        if change.epoch is not None:
+            self._keyring.add(change.log.removeprefix(ROOM_PREFIX), *change.epoch)
+
+    async def _may_stand(self, change: Change) -> bool:
+        try:
+            return await self._stands(change)
+        except NotFound:
+            return False  # a room that is still to be made; whoever is in one no more hears so at the next try
+
+    async def _stands(self, change: Change) -> bool:
+        record = read_record(change.record)
+        return (await self._replica.sync(change.log)).head_at(record.sequence) == record.head

@@ -8,10 +8,10 @@ sent it: one that a member signed and never appended would fork this client's lo
 import asyncio
 import logging
 from collections.abc import Mapping
+from typing import Protocol
 
 from unibus.client.logs.keyring import Keyring
 from unibus.client.logs.replica import Replica
-from unibus.client.room import Room
 from unibus.errors import NotAUser, NotFound, UnibusError, Untrusted
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.tasks import end_tasks
@@ -22,13 +22,27 @@ MOST_WAITING = 64
 log = logging.getLogger("unibus.client")
 
 
+class RoomListener(Protocol):
+    """An open room that needs to know when its log cannot be followed."""
+
+    @property
+    def in_use(self) -> bool:
+        """Whether anything is being sent or read."""
+
+    def mark_stale(self) -> None:
+        """Require a log sync before the next send."""
+
+    def end(self, error: UnibusError) -> None:
+        """Fail all current sends and reads with `error`."""
+
+
 class Following:
     """Keeps `replica` and `keyring` as new as the announcements, for the sake of `rooms`.
 
     `takes_records` says that records in announcements are as surely the server's as its answers over HTTP.
     """
 
-    def __init__(self, replica: Replica, keyring: Keyring, rooms: Mapping[str, Room]) -> None:
+    def __init__(self, replica: Replica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
         self._replica = replica
         self._keyring = keyring
         self._rooms = rooms
@@ -55,7 +69,7 @@ class Following:
 
     def catch_up(self) -> None:
         """Follow all logs that are in use: what was announced while there was no connection was missed."""
-        for name in (DIRECTORY, *(room_log(room.id) for room in self._rooms.values() if room.in_use)):
+        for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._begin_to_follow(name)
 
     def _begin_to_follow(self, name: str, record: bytes | None = None) -> None:
@@ -79,13 +93,13 @@ class Following:
             if records is None or not await self._replica.take_announced(name, records):
                 await self._replica.sync(name)
         except (NotFound, NotAUser) as error:
-            for room in self._rooms.values():
-                if isinstance(error, NotAUser) or room.id == name.removeprefix(ROOM_PREFIX):
+            for room_id, room in self._rooms.items():
+                if isinstance(error, NotAUser) or room_id == name.removeprefix(ROOM_PREFIX):
                     room.end(error)
         except UnibusError as error:
-            for room in self._rooms.values():
-                if name in {DIRECTORY, room_log(room.id)}:
+            for room_id, room in self._rooms.items():
+                if name in {DIRECTORY, room_log(room_id)}:
                     if isinstance(error, Untrusted):
                         room.end(error)  # who reads and writes here must hear that the server lies
-                    room.doubt()
+                    room.mark_stale()
             log.warning("could not follow the log %s: %s (%s)", name, error.message, error.code)

@@ -5,15 +5,12 @@ prove that this identity left; a former member is shown the log up to that recor
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 from unibus.client.memory import Memory
 from unibus.errors import NotFound, RoomMissing, Untrusted
+from unibus.model.room import Room
 from unibus.model.wire import RoomsPage
 from unibus.tasks import for_each
-
-if TYPE_CHECKING:
-    from unibus.client.room import Room
 
 AT_ONCE = 8
 """Rooms that are asked for at once: each costs a request, and the way to the node may be long."""
@@ -23,9 +20,9 @@ Missing = Callable[[RoomMissing], None]
 async def list_rooms(
     page_after: Callable[[str], Awaitable[RoomsPage]],
     memory: Memory,
-    fetch: Callable[[str], Awaitable["Room"]],
+    fetch: Callable[[str], Awaitable[Room]],
     on_missing: Missing,
-) -> list["Room"]:
+) -> list[Room]:
     """All rooms, verified, by name. `page_after` gives the server's list, `fetch` a room by its id.
 
     `on_missing` hears of each that this identity was in and that is not shown any more. Raises Untrusted errors.

@@ -1,28 +1,117 @@
-"""Finds the room that a name means. Anybody can create a room with the name of another one, and add people to it.
+"""Resolves handles to users and names to rooms.
 
+Anybody can create a room with the name of another one, and add people to it.
 So a name keeps meaning the room that it meant before. Only for new names are all rooms of this identity compared,
 because that list comes from the server. A name must never silently change to another room, not even if the first one
 was archived, renamed or lost: then the other room has to be named by its id once.
 """
 
+import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING
+from functools import cache, partial
 
-from unibus.errors import NotFound, RoomMissing
+from unibus.client.logs.listing import Missing, list_rooms
+from unibus.client.logs.replica import Replica
+from unibus.client.memory import Memory
+from unibus.client.requests.api import ControlApi
+from unibus.errors import InvalidInput, NotFound, RoomMissing, Untrusted
+from unibus.model.directory import Directory, User
 from unibus.model.names import ROOM_ID
+from unibus.model.room import Room
 
-if TYPE_CHECKING:
-    from unibus.client.room import Room
+Fetch = Callable[[str], Awaitable[Room]]
 
-Fetch = Callable[[str], Awaitable["Room"]]
+log = logging.getLogger("unibus.client")
+
+
+def find_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> User:
+    """The user called `handle` (or with that public nkey). Raises NotFound.
+
+    With `among`, only those users are considered, and revoked ones are found as well.
+    """
+    known = directory.users
+    if among is None:
+        found = directory.by_handle(handle) or known.get(handle)
+        if found is not None and found.revoked is None:
+            return found
+        raise NotFound(f"there is no user {handle!r}: see unibus user list")
+    meant = [known[user] for user in among if handle in {user, known[user].handle}]
+    if not meant:
+        raise NotFound(f"{handle!r} is not in this room: see unibus room show ROOM")
+    # A handle can be given anew: it means who has it, and not who had it and was revoked.
+    return min(meant, key=lambda user: user.revoked is not None)
+
+
+def pin_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
+    """A function that gives the user called `handle`, as `find_user` does, but always the same one.
+
+    It looks the handle up when it is first called, which must be after new records were fetched. A change may be
+    signed several times, and the handle could belong to somebody else meanwhile.
+    """
+    return cache(lambda: find_user(directory, handle, among).user)
+
+
+class RoomResolver:
+    """Finds this identity's rooms by id or name, and pins each name to a room in `memory`."""
+
+    def __init__(self, api: ControlApi, replica: Replica, memory: Memory) -> None:
+        self._api = api
+        self._replica = replica
+        self._memory = memory
+
+    async def fetch(self, room_id: str) -> Room:
+        """Sync a room's log and check that this identity is a member."""
+        room = await self._replica.sync_room(room_id)
+        if room.role(self._replica.user, self._replica.directory) is None:
+            raise Untrusted(f"the server shows a room that this identity is not in: {room.id}")
+        return room
+
+    async def fetch_all(self, on_missing: Missing | None = None) -> list[Room]:
+        """Return all rooms of this identity, sorted by name. Missing rooms are logged by default."""
+        return await list_rooms(self._api.rooms, self._memory, self.fetch, on_missing or _log_missing)
+
+    async def resolve(self, name: str) -> Room:
+        """Return the room with this id or name, or raise NotFound."""
+        # An id must never resolve to a room that somebody has merely named after it.
+        if ROOM_ID.fullmatch(name):
+            room = await self.fetch(name)
+            if self._memory.called(room.name) != room.id:
+                await self.pin(room.name, room.id)
+        else:
+            room = await room_named(name, self._memory.called(name), self.fetch, self.fetch_all)
+            self._memory.call(name, room.id)
+        return room
+
+    async def pin(self, name: str, room_id: str) -> None:
+        """Pin `name` to a room, unless it is pinned to another room that is still open."""
+        pinned = self._memory.called(name)
+        with suppress(NotFound, RoomMissing):
+            if pinned is not None and is_called(await self.fetch(pinned), name):
+                return
+        self._memory.call(name, room_id)
+
+    async def check_unused(self, name: str) -> None:
+        """Raise InvalidInput if this identity is in a room called `name` that is not archived.
+
+        Other people's rooms may have the same name: this identity cannot know, and may be added to one at any time.
+        """
+        for room in await self.fetch_all():
+            if room.name == name and not room.archived:
+                raise InvalidInput(
+                    f"you are in a room called {name!r} already, {room.id}: take another name. with --same-name "
+                    f"{name!r} goes on meaning that room, and this one is named by its id"
+                )
+
+
+def _log_missing(error: RoomMissing) -> None:
+    log.warning("%s (%s)", error.message, error.code)
 
 
 async def room_named(
-    name: str, known: str | None, fetch: Fetch, all_rooms: Callable[[], Awaitable[Sequence["Room"]]]
-) -> "Room":
+    name: str, known: str | None, fetch: Fetch, all_rooms: Callable[[], Awaitable[Sequence[Room]]]
+) -> Room:
     """The room that is called `name`. `known` is the id that it meant before, if any; `fetch` gives a room by its id.
 
     Raises NotFound, also when the name is not unique, or would mean another room than before.
@@ -33,7 +122,7 @@ async def room_named(
         before = await fetch(known)
         if is_called(before, name):
             return before
-        now = "archived" if before.state.archived else f"called {before.name!r}"
+        now = "archived" if before.archived else f"called {before.name!r}"
     except NotFound:
         now = "closed to you"
     meant = f"{name!r} meant the room {known}, which is {now} now"
@@ -46,7 +135,7 @@ async def room_named(
     return found
 
 
-async def named_by_name(rooms: Sequence["Room"], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
+async def named_by_name(rooms: Sequence[Room], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
     """The ids of those of `rooms` that their own names mean; whoever means another one names it by its id.
 
     `rooms` are all that there are; `called` gives the id that a name meant before.
@@ -56,10 +145,10 @@ async def named_by_name(rooms: Sequence["Room"], called: Callable[[str], str | N
         alike[room.name].append(room)
     known = {room.id: room for room in rooms}
 
-    async def find(room: str) -> "Room":
+    async def find(room: str) -> Room:
         return known.get(room) or await fetch(room)
 
-    async def all_called(name: str) -> Sequence["Room"]:
+    async def all_called(name: str) -> Sequence[Room]:
         return alike[name]
 
     found: set[str] = set()
@@ -70,15 +159,15 @@ async def named_by_name(rooms: Sequence["Room"], called: Callable[[str], str | N
     return found
 
 
-def is_called(room: "Room", name: str) -> bool:
+def is_called(room: Room, name: str) -> bool:
     """Whether `room` is open and called `name`."""
-    return room.name == name and not room.state.archived
+    return room.name == name and not room.archived
 
 
-def _only(name: str, rooms: Sequence["Room"]) -> "Room":
+def _only(name: str, rooms: Sequence[Room]) -> Room:
     # A room that is archived is called so only while none that is open is: its name can be used again.
     called = [room for room in rooms if room.name == name]
-    found = [room for room in called if not room.state.archived] or called
+    found = [room for room in called if not room.archived] or called
     if len(found) == 1:
         return found[0]
     if found:

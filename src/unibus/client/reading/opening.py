@@ -6,8 +6,7 @@ replays separately. `unseal` and `accept` raise what is wrong with a frame, `cat
 `came` is when a frame arrived (`time.monotonic`): what was fetched after that is not fetched again. None means unknown.
 """
 
-from typing import TYPE_CHECKING
-
+from unibus.client.context import ClientContext
 from unibus.client.logs.contradictions import Claim, shown_key
 from unibus.client.reading.judge import Judge
 from unibus.crypto.frames import MESSAGES, Content, Envelope, OtherKey, Purpose, open_frame, verify_frame
@@ -23,9 +22,6 @@ from unibus.errors import (
 from unibus.model.records import DIRECTORY, room_log
 from unibus.model.room import Room
 
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-
 REFUSED = (FrameInvalid, EpochHidden, SealedKeyMissing, SealedKeyInvalid)
 """What is wrong with a frame that cannot be opened."""
 
@@ -33,10 +29,10 @@ REFUSED = (FrameInvalid, EpochHidden, SealedKeyMissing, SealedKeyInvalid)
 class Opener:
     """Opens one room's frames in the order in which the bus shows them."""
 
-    def __init__(self, bus: "Bus", room: str, judge: Judge | None = None) -> None:
-        self._replica = bus.replica
-        self._keyring = bus.keyring
-        self._keeper = bus.keeper
+    def __init__(self, context: ClientContext, room: str, judge: Judge | None = None) -> None:
+        self._replica = context.replica
+        self._keyring = context.keyring
+        self._keeper = context.keeper
         self._room = room
         self._judge = Judge() if judge is None else judge
 

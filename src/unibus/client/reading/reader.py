@@ -12,13 +12,13 @@ from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING
 
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
 from unibus.client.backoff import PASSING, delays
 from unibus.client.connection import Connection, came, read_answer
+from unibus.client.context import ClientContext
 from unibus.client.messages import Message, Position, Refusal, from_unix_ms, messages_of_frame
 from unibus.client.reading.delivery import SILENCE, DeliveryState, Frame, Idle, Reopen, Reply
 from unibus.client.reading.inbox import Inbox
@@ -43,9 +43,6 @@ from unibus.model.problem import from_refusal
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
 
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-
 OPEN_SECONDS = 60.0  # for the answer to who asks for a delivery, while that delivery comes
 REOPEN_CAP = 1.0  # the longest pause before a delivery is asked for again
 
@@ -59,7 +56,7 @@ class Reader:
 
     def __init__(
         self,
-        bus: "Bus",
+        context: ClientContext,
         room: str,
         report: Callable[[Refusal], None],
         since: Position | None,
@@ -68,16 +65,16 @@ class Reader:
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._clock = clock
-        self._bus = bus
-        self._link = bus.link
-        self._replica = bus.replica
+        self._context = context
+        self._link = context.link
+        self._replica = context.replica
         self._room = room
         self._report = report
         self._since = since
         self._follow = follow
-        seen = bus.keeper.memory.seen(room)
+        seen = context.keeper.memory.seen(room)
         self._judge = Judge(seen, seen.last if since is None else None, clock())
-        self._opener = Opener(bus, room, self._judge)
+        self._opener = Opener(context, room, self._judge)
         self._inbox = Inbox(SILENCE)
         self._token: str | None = None  # of the newest delivery
         self._came = 0.0  # when the frame that is handled now was read
@@ -188,12 +185,12 @@ class Reader:
         Not a context manager made of a generator: an event loop that ends closes all generators, in any order.
         """
         left, token = self._token, b64u(secrets.token_bytes(16))
-        subscription = await connection.nats.hear(delivery(self._bus.user, token), inbox.put)
+        subscription = await connection.nats.hear(delivery(self._context.user, token), inbox.put)
         until.push_async_callback(_unsubscribe, subscription)
         inbox.half = partial(connection.nats.half, subscription)
         request = dump_json({"room": self._room, "token": token, "after": after, "instead": left})
         self._token = token
-        asking = connection.request(control(self._bus.user, "deliver"), request, OPEN_SECONDS)
+        asking = connection.request(control(self._context.user, "deliver"), request, OPEN_SECONDS)
         start = read_opened(await inbox.unless_silent(asking))
         if after is not None and start != after:
             raise FrameMissing(
@@ -231,7 +228,7 @@ class Reader:
         """No frame came for so long. Only where the machine slept, or its clock was set, is it not 0 to SILENCE."""
         replica, waited = self._replica, min(max(0.0, seconds), SILENCE)
         if self._judge.waited(waited, replica.rooms[self._room], replica.directory):
-            self._bus.keeper.shown()
+            self._context.keeper.shown()
 
     async def _open(self, frame: Frame, first: int) -> Iterable[Message]:
         pauses = delays()
@@ -271,7 +268,7 @@ class Reader:
         except Untrusted as error:
             return self._refuse(frame, sender, error)
         self._judge.passed(frame.sequence, refused=False)
-        self._bus.keeper.shown()
+        self._context.keeper.shown()
         handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
         return messages_of_frame(self._room, sender, handle, sent_at, frame.sequence, content.messages, first)
 

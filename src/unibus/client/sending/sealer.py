@@ -8,8 +8,10 @@ import asyncio
 import secrets
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
+from unibus.client.context import ClientContext
+from unibus.client.logs.room_log import RoomLog
 from unibus.crypto.frames import (
     MAX_COUNTER,
     MAX_FRAME,
@@ -22,38 +24,12 @@ from unibus.crypto.frames import (
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import pair_key
-from unibus.errors import Forbidden, InvalidInput, SealedKeyInvalid
-
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-    from unibus.client.room import Room
-    from unibus.model.room import Room as RoomState
+from unibus.errors import Forbidden, InvalidInput
 
 
 def unix_ms() -> int:
     """The time now, in Unix milliseconds."""
     return int(time.time() * 1000)
-
-
-async def current_key(bus: "Bus", state: "RoomState") -> bytes:
-    """The key to seal under in a room now. Raises as `Keyring.key`; of one that does not open it says what to do.
-
-    Raises Untrusted errors where an owner knows another log than the server shows; see `logs.contradictions`.
-
-    Never begins another by itself: any member, and the server too, could then have all others sign records without end,
-    and each would take what came before it from who joins later.
-    """
-    if (error := bus.replica.contradiction(state)) is not None:
-        raise error
-    try:
-        return await bus.keyring.current(state)
-    except SealedKeyInvalid as error:
-        sealer = state.sealer(bus.user)
-        who = "whoever added you" if sealer is None else bus.directory.handle_of(sealer)
-        raise SealedKeyInvalid(
-            f"the key of the room {state.name!r} does not open: {who} sealed another to you, or the server swapped it; "
-            "begin a new key with unibus room rotate, and if it happens again remove them"
-        ) from error
 
 
 class Seal(Protocol):
@@ -100,10 +76,10 @@ class Session:
 class Sealer:
     """Seals for one room. `doubt` is set when what is known of the room may be old."""
 
-    def __init__(self, bus: "Bus", room: "Room", *, session_bytes: int = SESSION_BYTES) -> None:
+    def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = SESSION_BYTES) -> None:
         self._session_bytes = session_bytes
         self._loop = asyncio.get_running_loop()
-        self._bus = bus
+        self._context = context
         self._room = room
         self._session: Session | None = None
         self._heads: tuple[Head, Head] | None = None
@@ -112,15 +88,15 @@ class Sealer:
 
     async def ready(self, doubt: bool) -> Seal:
         """What seals frames now, after asking for news if there is `doubt`. Raises Forbidden, NotFound, NotAUser."""
-        bus, room = self._bus, self._room
-        directory, contradiction = bus.directory, bus.replica.contradiction
-        doubt = doubt or self.doubt or bus.replica.lied(room.id)
-        if doubt or contradiction(room.state) or not room.state.may_write(bus.user, directory):
+        context, room = self._context, self._room
+        directory, contradiction = context.directory, context.replica.contradiction
+        doubt = doubt or self.doubt or context.replica.lied(room.id)
+        if doubt or contradiction(room.state) or not room.state.may_write(context.user, directory):
             # What this client knows may be old: ask before refusing, and before trying for ever.
             await room.catch_up()
             self.doubt = False
         while True:
-            if not room.state.may_write(bus.user, directory):
+            if not room.state.may_write(context.user, directory):
                 why = "it is archived" if room.state.archived else "you are a reader"
                 raise Forbidden(f"the room {room.name!r} takes no messages from you: {why}")
             heads = (room.state.head, directory.head)
@@ -130,7 +106,7 @@ class Sealer:
             if room.state.rotation_due(directory):
                 await room.rotate(due=True)
                 continue
-            key = await current_key(bus, room.state)
+            key = await room.current_key()
             # While the key was on its way somebody may have left or lost a right: what was judged must still be so.
             if (room.state.head, directory.head) == heads:
                 return self._renew(key, heads)
@@ -140,7 +116,7 @@ class Sealer:
         self._session = self._seal = None
 
     def _renew(self, key: bytes, heads: tuple[Head, Head]) -> Seal:
-        state, identity = self._room.state, self._bus.identity
+        state, identity = self._room.state, self._context.identity
         session = self._session
         if session is None or session.epoch != state.epoch.number or session.spent:
             session = self._session = Session(state.epoch.number, self._session_bytes)

@@ -9,23 +9,20 @@ import secrets
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager
 from copy import copy
-from typing import TYPE_CHECKING
 
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus.client.backoff import PASSING, delays
 from unibus.client.connection import Connection
+from unibus.client.context import ClientContext
+from unibus.client.logs.room_log import RoomLog
 from unibus.client.signals.newest import Newest
 from unibus.client.signals.signal_rules import MAX_FRAME
 from unibus.crypto.encoding import b64u
 from unibus.errors import UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
 from unibus.tasks import end_tasks
-
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-    from unibus.client.room import Room
 
 WAITING = 256  # signals that were not looked at yet
 
@@ -37,9 +34,9 @@ class Hearing:
     """
 
     def __init__(
-        self, bus: "Bus", room: "Room", absent: Callable[[str], None], ended: Callable[[UnibusError], None]
+        self, context: ClientContext, room: RoomLog, absent: Callable[[str], None], ended: Callable[[UnibusError], None]
     ) -> None:
-        self._bus = bus
+        self._context = context
         self._room = room
         self._absent = absent
         self._ended = ended
@@ -50,7 +47,7 @@ class Hearing:
         self._users = 0
         self._needed = asyncio.Event()
         self.inbox: Newest[Msg] = Newest(WAITING)
-        self.replies = f"{inbox_prefix(bus.user)}.{b64u(secrets.token_bytes(16))}"
+        self.replies = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
         """Where the bus says that nobody heard a question: below this, under the question's token.
 
         Those who are asked see it, so it is no place that anything else is expected at.
@@ -63,7 +60,7 @@ class Hearing:
         Raises LimitReached.
         """
         # Else rooms that are heard would push each other off the connection, without end.
-        self._bus.link.hold(self._room.id)
+        self._context.link.hold(self._room.id)
         self._users += 1
         self._needed.set()
         try:
@@ -72,7 +69,7 @@ class Hearing:
             self._users -= 1
             if not self._users:
                 self._needed.clear()
-                self._bus.link.release(self._room.id)
+                self._context.link.release(self._room.id)
 
     def start(self) -> None:
         """Begin to hear, if it has not begun or has ended."""
@@ -111,7 +108,7 @@ class Hearing:
         pauses = delays()
         while True:
             await self._needed.wait()
-            connection = await self._bus.link.connection(self._room.id, write=self._may_write())
+            connection = await self._context.link.connection(self._room.id, write=self._may_write())
             try:
                 async with self._subscribed(connection):
                     await self._now_on(connection)
@@ -127,7 +124,7 @@ class Hearing:
             await self._catch_up()
 
     def _may_write(self) -> bool:
-        return self._room.state.may_write(self._bus.user, self._bus.directory)
+        return self._room.state.may_write(self._context.user, self._context.directory)
 
     async def _catch_up(self) -> None:
         try:
@@ -138,7 +135,7 @@ class Hearing:
 
     @asynccontextmanager
     async def _subscribed(self, connection: Connection) -> AsyncGenerator[None, None]:
-        nats, room, user = connection.nats, self._room.id, self._bus.user
+        nats, room, user = connection.nats, self._room.id, self._context.user
         # Only who may write can be asked, or hear an answer; the bus would refuse a reader the other two.
         directed = [room_signals(room, "*", user)] if self._may_write() else []
         made = [await nats.hear(subject, self._arrived) for subject in (room_signals(room), *directed)]

@@ -11,14 +11,16 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
 from unibus.client.backoff import PASSING
 from unibus.client.connection import Connection, came
-from unibus.client.messages import Refusal, from_unix_ms
+from unibus.client.context import ClientContext
+from unibus.client.logs.room_log import RoomLog
+from unibus.client.messages import Refusal, from_unix_ms, log_refusal
 from unibus.client.reading.opening import REFUSED, Opener, check_publisher
 from unibus.client.requests.exchange import ENDED
 from unibus.client.sending.sealer import Seal, Sealer
@@ -51,10 +53,6 @@ from unibus.errors import (
 from unibus.model.subjects import ALL, room_signals
 from unibus.tasks import end_tasks
 
-if TYPE_CHECKING:
-    from unibus.client.bus import Bus
-    from unibus.client.room import Room
-
 SEND_SECONDS = 5.0
 WAITING = 256  # signals, or questions, that the application has not taken yet
 Report = Callable[[Refusal], None]
@@ -66,13 +64,13 @@ log = logging.getLogger("unibus.client")
 class Signals:
     """The signals of one room for one identity."""
 
-    def __init__(self, bus: "Bus", room: "Room") -> None:
-        self._bus = bus
+    def __init__(self, context: ClientContext, room: RoomLog) -> None:
+        self._context = context
         self._room = room
-        self.sealer = Sealer(bus, room)
-        self._opener = Opener(bus, room.id)
+        self.sealer = Sealer(context, room)
+        self._opener = Opener(context, room.id)
         self._book = Book()
-        self._hearing = Hearing(bus, room, self._book.absent, self.end)
+        self._hearing = Hearing(context, room, self._book.absent, self.end)
         self._signals: dict[Newest[Signal], Report] = {}
         self._questions: dict[Newest[Question], Report] = {}
         self._sent_on: Connection | None = None
@@ -104,9 +102,9 @@ class Signals:
         try:
             async with asyncio.timeout(deadline):
                 target = await find()
-                if target == self._bus.user:
+                if target == self._context.user:
                     raise InvalidInput("ask somebody else: your own questions do not come back to you")
-                if not self._room.state.may_write(target, self._bus.directory):
+                if not self._room.state.may_write(target, self._context.directory):
                     raise Forbidden(f"{handle} is not in this room, or only reads it, and so cannot answer")
                 with self._hearing.needed(), self._book.asking(target, handle) as asked:
                     await self.listen(write=True)
@@ -120,10 +118,10 @@ class Signals:
         """Return once signals come in, with `write` over a connection that may also send. Raises as `Room.ask`."""
         if write:
             await self.sealer.ready(False)
-        elif not self._bus.may_hear(self._room.id):
+        elif not self._context.may_hear(self._room.id):
             await self._room.catch_up()  # who was just taken back may not have heard of it: ask before refusing
         with self._hearing.needed():
-            while not await self._hearing.on(await self._bus.link.connection(self._room.id, write=write)):
+            while not await self._hearing.on(await self._context.link.connection(self._room.id, write=write)):
                 continue
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._handle_all(), name=f"signals heard in {self._room.id}")
@@ -174,18 +172,18 @@ class Signals:
         try:
             async with asyncio.timeout(SEND_SECONDS):
                 connection, seal = await self._ready()
-                subject = room_signals(self._room.id, self._bus.user, to)
-                reader = None if to == ALL else self._bus.directory.users[to].sealing
+                subject = room_signals(self._room.id, self._context.user, to)
+                reader = None if to == ALL else self._context.directory.users[to].sealing
                 connection.nats.post(subject, reply, b"", seal(parts, signal_purpose(to), reader=reader))
                 await connection.nats.written()
         except (NatsError, OSError, TimeoutError) as error:
             raise BusUnavailable(f"the bus did not take this within {SEND_SECONDS:g} s") from error
 
     async def _ready(self) -> tuple[Connection, Seal]:
-        connection = self._bus.link.up(self._room.id)
+        connection = self._context.link.up(self._room.id)
         if connection is None:
             await self.sealer.ready(False)  # no connection is made for a room that may not be written into
-            connection = await self._bus.link.connection(self._room.id)
+            connection = await self._context.link.connection(self._room.id)
         # What was announced while there was no connection was missed: a removal, a departure, a new key.
         seal = await self.sealer.ready(connection is not self._sent_on)
         self._sent_on = connection
@@ -218,10 +216,10 @@ class Signals:
         try:
             envelope = read_envelope(msg.data)
             sender = envelope.sender
-            if sender == self._bus.user:
+            if sender == self._context.user:
                 return
             check_publisher(msg.subject, room_signals(self._room.id, sender, to))
-            check_addressee(to, self._bus.user)
+            check_addressee(to, self._context.user)
             content = await self._opener.unseal(msg.data, envelope, signal_purpose(to), came(msg), alone=to != ALL)
         except REFUSED as error:
             self._report(sender, error)
@@ -241,9 +239,9 @@ class Signals:
     def _take(self, envelope: Envelope, content: Content, to: str) -> Directed | None:
         """Judge a signal and hand it out; what to say to its sender if it is a question that nobody here answers."""
         room, sender = self._room, envelope.sender
-        handle = self._bus.directory.handle_of(sender)
+        handle = self._context.directory.handle_of(sender)
         check_fresh(content, time.time(), handle)
-        if not room.state.may_write(sender, self._bus.directory):
+        if not room.state.may_write(sender, self._context.directory):
             raise FrameInvalid(f"{handle} may not write in this room now")
         self._opener.accept(envelope, content)
         sent_at = from_unix_ms(content.sent_at)
@@ -263,5 +261,5 @@ class Signals:
 
     def _report(self, sender: str | None, error: UnibusError) -> None:
         refusal = Refusal(self._room.id, 0, sender, error)
-        for report in {*self._signals.values(), *self._questions.values()} or {self._bus.report}:
+        for report in {*self._signals.values(), *self._questions.values()} or {log_refusal}:
             report(refusal)

@@ -23,6 +23,7 @@ from nats.js.api import StreamConfig
 from bench import bare
 from unibus.bus.server import binary, launch
 from unibus.bus.server.child import Child
+from unibus.bus.server.listeners import reserve_port
 from unibus.errors import StartRefused
 
 STREAM, SUBJECTS = "PLAIN", "plain.>"
@@ -194,17 +195,18 @@ class Server:
 
 
 @asynccontextmanager
-async def nats_child(where: Path, settings: Mapping[str, object]) -> AsyncIterator[Server]:
+async def nats_child(where: Path, settings: Mapping[str, object], fixed_port: int = 0) -> AsyncIterator[Server]:
     """A nats-server with `settings`, and its data in the directory `where`. Raises StartRefused, BusUnavailable."""
     file = kept(where) / "nats.conf"
-    own = {"host": "127.0.0.1", "port": -1, "http": "127.0.0.1:-1", "logtime": False}
-    file.write_text(json.dumps({**own, **settings}))
-    child = await Child.start(binary.find(None), file, structlog.get_logger("bench"))
-    try:
-        port = await child.port()
-        yield Server(f"nats://127.0.0.1:{port}", port, await child.port("http"), child.pid)
-    finally:
-        await child.stop(STOP_SECONDS)
+    with reserve_port("127.0.0.1", fixed_port) as port, reserve_port("127.0.0.1") as monitor:
+        own = {"host": "127.0.0.1", "port": port, "http": f"127.0.0.1:{monitor}", "logtime": False}
+        file.write_text(json.dumps({**own, **settings}))
+        child = await Child.start(binary.find(None), file, structlog.get_logger("bench"))
+        try:
+            await child.wait_listening("127.0.0.1", port)
+            yield Server(f"nats://127.0.0.1:{port}", port, monitor, child.pid)
+        finally:
+            await child.stop(STOP_SECONDS)
 
 
 @asynccontextmanager

@@ -54,8 +54,8 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
 
     @asynccontextmanager
     async def static() -> AsyncIterator[Sequence[int]]:
-        keys = {"authorization": {"users": [{"nkey": user.user} for user in users]}, "port": static_port}
-        async with nats_child(where / f"static-{next(lives)}", keys) as server:
+        keys = {"authorization": {"users": [{"nkey": user.user} for user in users]}}
+        async with nats_child(where / f"static-{next(lives)}", keys, static_port) as server:
             yield (server.pid,)
 
     lives = count()

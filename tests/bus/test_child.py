@@ -205,7 +205,7 @@ async def test_a_port_in_use_refuses_the_start_by_name(tmp_path: Path) -> None:
         squatter.bind(("127.0.0.1", 0))
         squatter.listen()
         options = BusOptions(tmp_path, port=squatter.getsockname()[1])
-        said = f"cannot listen on --nats-bind 127.0.0.1:{options.port}: address already in use; end what listens there"
+        said = f"cannot listen on --nats-bind 127.0.0.1:{options.port}: address already in use; stop the program"
         with pytest.raises(StartRefused, match=said):
             await BusPlane(options, TablePolicy(), Logbook().logger).start()
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.bus.stage import ROOM, Logbook, Stage, TablePolicy
 from tests.support.processes import nats_servers
-from unibus.bus.messages.disk import failed_write, shortage
+from unibus.bus.messages.disk import shortage
 from unibus.bus.messages.loss import MARK, Mark, after
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
@@ -67,19 +67,6 @@ async def test_a_mark_that_cannot_be_read_is_named_and_not_taken_for_none(tmp_pa
     (tmp_path / MARK).write_text("{")
     with pytest.raises(StartRefused, match=f"{MARK} cannot be read: remove it"):
         await BusPlane(BusOptions(tmp_path, port=0), TablePolicy(), Logbook().logger).start()
-
-
-@pytest.mark.parametrize(
-    ("line", "why"),
-    [
-        ("Filestore [ROOMS] Critical write error: write /x/1.blk: no space left on device", "no space left on device"),
-        ("JetStream stream 'CORE > ROOMS' critical write error: write /x/1.blk: i/o error", "i/o error"),
-        ("127.0.0.1:4 - cid:7 - Filestore [ROOMS] Critical write error: said by a client", ""),
-        ("Filestore [ROOMS] Stream state outdated, last block has additional entries, will rebuild", ""),
-    ],
-)
-def test_only_the_servers_own_word_says_that_a_write_failed(line: str, why: str) -> None:
-    assert failed_write(line) == why
 
 
 def test_a_disk_that_has_space_is_no_shortage_and_one_that_is_not_there_is(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ def told(line: str) -> str:
             '10.9.0.2:6250 - rid:3 - Route Error \'Rejecting connection, cluster name "a" does not match "b"\'',
             "--cluster-name",
         ),
+        ('10.9.0.2:6250 - rid:9 - Remote server has a duplicate name: "authentication error"', "--node-name"),
     ],
 )
 def test_a_refusal_names_the_option_to_look_at(line: str, option: str) -> None:
@@ -40,7 +41,6 @@ def test_a_refusal_names_the_option_to_look_at(line: str, option: str) -> None:
         "192.0.2.7:38112 - rid:9 - TLS route handshake error: remote error: tls: bad certificate",
         "10.9.0.2:38112 - cid:9 - authentication error",
         "10.9.0.2:38112 - rid:9 - TLS route handshake error: EOF",
-        '10.9.0.2:6250 - rid:9 - Remote server has a duplicate name: "authentication error"',
         "Error trying to connect to route (attempt 2): dial tcp 10.9.0.2:6250: connect: connection refused",
     ],
 )

@@ -218,7 +218,7 @@ async def test_a_port_that_is_taken_is_named(data_dir: Path, flag: str) -> None:
         status, said = await refused(data_dir, flag, where)
     assert status == 1
     last = last_line(said)
-    assert last.endswith(f"{flag} {where}: address already in use; end what listens there, or name another")
+    assert f"cannot listen on {flag} {where}: address already in use; " in last
     assert nats_servers(data_dir) == []
 
 

@@ -33,6 +33,7 @@ from unibus.bus.messages.retention import Retention
 from unibus.bus.nodes import cluster_watch
 from unibus.bus.nodes.cluster_watch import ClusterWatch
 from unibus.bus.nodes.peers import Peers
+from unibus.bus.nodes.unique_name import ensure_unique_name
 from unibus.bus.options import BusAuth, BusOptions
 from unibus.bus.server.port import Reached, Server
 from unibus.bus.server.posture import Posture, read_posture
@@ -234,6 +235,7 @@ class Life:
                 links, options, options.cluster, around.marker, around.log, self.deliveries.gone
             )
             self._closing.push_async_callback(self.cluster.close)
+            self._run(ensure_unique_name(links, server, options.node), "node name check")
         await self.deliveries.start()
         if options.records:
             self.reserve = Reserve(links, self._name, lambda: self.cluster.peers if self.cluster else (), around.log)
@@ -319,11 +321,6 @@ class Life:
             if self._server.stuck():
                 raise BusUnavailable("a write had failed, and it would store nothing more")
             if self.cluster is not None:
-                # The one that was there first goes on. Two of one name would vote as one.
-                if self._server.name_taken() and not self.cluster.served:
-                    raise StartRefused(
-                        f"the cluster has a node called {self._name} already: choose another name with --node-name"
-                    )
                 await asyncio.sleep(cluster_watch.EVERY)
 
     async def _look(self, links: Links) -> None:

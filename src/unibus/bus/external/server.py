@@ -62,10 +62,6 @@ class ExternalServer:
         """Nothing to start."""
         self._over = over
 
-    def name_taken(self) -> bool:
-        """Its name is its owner's affair."""
-        return False
-
     def refused(self) -> str:
         """Its log is not ours to read."""
         return ""

@@ -4,23 +4,12 @@ After a failed write it stores nothing more, even when there is space again, unt
 """
 
 import os
-import re
 from pathlib import Path
 
 from unibus.errors import reason_of
 
 SPACE = 16 * 2**20
 """Free bytes below which the disk counts as full: enough for some of the largest frames."""
-# At the beginning of a line, where no client chooses words.
-_FAILED = re.compile(r"(?:Filestore \[[^\]]*\]|JetStream stream '[^']*') [Cc]ritical write error: (.*)")
-
-
-def failed_write(line: str) -> str:
-    """Why the server stores no more messages, if this line of its log says so; else empty."""
-    found = _FAILED.match(line)
-    if found is None:
-        return ""
-    return found[1].rpartition(": ")[2]
 
 
 def shortage(directory: Path) -> str:

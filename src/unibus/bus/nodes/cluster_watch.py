@@ -83,11 +83,6 @@ class ClusterWatch:
         if not self.reason and alive != self._swept and (self._sweeping is None or self._sweeping.done()):
             self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader), name="deliveries sweep")
 
-    @property
-    def served(self) -> bool:
-        """Whether the cluster has served at any time since this server started."""
-        return self._made
-
     async def close(self) -> None:
         """Stop ending deliveries."""
         await end_tasks(self._sweeping)

@@ -1,6 +1,7 @@
-"""The nats-server process: started, monitored by its log, ended.
+"""Starts and stops the nats-server process, which must never outlive the daemon, and relays its log.
 
-Must never let it outlive the daemon. Strangers can cause log lines, so what is repeated of them is limited.
+The log is for display only. Anyone who can reach a port can forge whole lines of it, prefix included, so nothing may be
+decided from its text.
 """
 
 import asyncio
@@ -9,47 +10,36 @@ import os
 import re
 import signal
 import sys
-from collections import defaultdict
 from collections.abc import Collection
 from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.bus.messages.disk import failed_write
 from unibus.bus.server import launch
+from unibus.bus.server.listeners import is_listening
 from unibus.bus.server.route_log import RouteLog
 from unibus.errors import BusUnavailable, reason_of
 from unibus.model.rates import address_key
 from unibus.services.refusals import Refusals
 
 _LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
-"""A log line. Only its beginning can be trusted: further on it may quote what a stranger sent."""
-_NAME_TAKEN = re.compile(r"\S+ - rid:\d+ - Router connection closed: Duplicate Server Name")
-_NO_PORT = re.compile(r"(.*)listen tcp (\S+): bind: ([^\"]*)\"?")
 _CLIENT = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 """What a line about a client begins with, with its address."""
-_LISTENS = re.compile(r"(?:Listening for|Starting) (client|websocket|http) \S+ on \S+:(\d+)")
+_POLL_INTERVAL = 0.005
 _LONGEST_LINE = 8192
 _SHOWN, _KIND = 500, 40
 """Characters of a line that are logged, and characters, without digits, that identify a kind of line."""
 
 
 class Child:
-    """A running nats-server, and what its log has told.
-
-    `trouble` is its last fatal message, `failed_write` why it no longer stores messages.
-    `name_taken` says that another server of the cluster has the same name. `routes` is told of all
-    that the log says.
-    """
+    """A nats-server process. `ended` completes with a description of its exit status."""
 
     def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, routes: RouteLog) -> None:
         self._process = process
         self._log = log
         self._routes = routes
-        self._ports: dict[str, asyncio.Future[int]] = defaultdict(asyncio.get_running_loop().create_future)
-        self.trouble = ""
-        self.failed_write = ""
-        self.name_taken = False
+        self._listening = False
+        self._startup_error = ""
         self._draining = False
         self._of_clients, self._own = Refusals(), Refusals()
         self.ended: asyncio.Task[str] = asyncio.create_task(self._listen(), name="nats-server output")
@@ -93,17 +83,21 @@ class Child:
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGHUP)
 
-    async def port(self, listener: str = "client") -> int:
-        """The port of a listener (`client`, `websocket`, `http`), once it is open. Raises BusUnavailable.
+    async def wait_listening(self, host: str, port: int) -> None:
+        """Wait until the server accepts clients.
 
-        It is read from the log, because a ports file cannot be written on a full disk.
+        Args:
+            host: The host of its client listener.
+            port: That listener's port, from `reserve_port`.
+
+        Raises:
+            BusUnavailable: The server exited first.
         """
-        port = self._ports[listener]
-        while not port.done():
+        while not is_listening(host, port):
+            await asyncio.wait([self.ended], timeout=_POLL_INTERVAL)
             if self.ended.done():
                 raise BusUnavailable(self.ended.result())
-            await asyncio.wait((port, self.ended), return_when=asyncio.FIRST_COMPLETED)
-        return port.result()
+        self._listening = True
 
     def drain(self) -> None:
         """Make the server refuse new connections and ask its clients to leave (lame duck mode)."""
@@ -142,18 +136,14 @@ class Child:
             rest = rest[:_LONGEST_LINE]
         status = await self._process.wait()
         how = f"was ended by signal {-status}" if status < 0 else f"ended with status {status}"
-        return f"nats-server {how}" + (f": {self.trouble}" if self.trouble else "")
+        return f"nats-server {how}" + (f": {self._startup_error}" if self._startup_error else "")
 
     def _heard(self, line: str) -> None:
         known = _LINE.fullmatch(line)
         level, text = known.groups() if known else ("FTL", line.removeprefix("nats-server: "))
-        # ERR lines are mostly about clients, and clients choose words in them. Of many bare lines the first one tells.
-        if level == "FTL" and (known or not self.trouble):
-            self.trouble = _for_people(text[:_SHOWN])
-        self.failed_write = self.failed_write or failed_write(text)
-        if (listens := _LISTENS.fullmatch(text)) and not (port := self._ports[listens[1]]).done():
-            port.set_result(int(listens[2]))
-        self.name_taken = self.name_taken or _NAME_TAKEN.match(text) is not None
+        # The exit reason appears in /healthz, so it quotes nothing that was logged after clients could connect.
+        if level == "FTL" and not self._listening and (known or not self._startup_error):
+            self._startup_error = text[:_SHOWN]
         if level in {"WRN", "ERR", "FTL"}:
             self._routes.note(text, asyncio.get_running_loop().time())
             self._repeat(text)
@@ -172,14 +162,3 @@ class Child:
             left_out = self._own.note(re.sub(r"\d", "", text)[:_KIND], now)
         if left_out is not None:
             self._log.warning("nats-server", line=text[:_SHOWN], left_out=left_out)
-
-
-def _for_people(fatal: str) -> str:
-    """The server's last message. If it could not open a port, with the option of the daemon that sets that port."""
-    found = _NO_PORT.fullmatch(fatal)
-    if found is None:
-        return fatal
-    option = {"router": "--cluster-bind", "websocket": "--nats-ws-bind"}
-    (flag, *_) = [flag for word, flag in option.items() if word in found[1]] or ["--nats-bind"]
-    taken = "end what listens there, or " if "in use" in found[3] else ""
-    return f"cannot listen on {flag} {found[2]}: {found[3]}; {taken}name another"

@@ -124,7 +124,7 @@ def _operators(users: Sequence[str], subject: str) -> dict[str, object]:
 
 
 def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_store: int) -> str:
-    """The configuration of our own server. Port 0 means any free port; `max_store` is how many bytes it may store."""
+    """The configuration of our own server. `max_store` is how many bytes it may store."""
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         listeners["cluster"] = options.cluster.settings()
@@ -132,14 +132,14 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
         listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST}
     if options.ws_host is not None:
         guard = {"no_tls": True} if options.tls is None else {"tls": options.tls.settings()}
-        place = {"host": options.ws_host, "port": ws_port or -1}
+        place = {"host": options.ws_host, "port": ws_port}
         listeners["websocket"] = {**place, "handshake_timeout": UPGRADE_WITHIN, **guard}
     return json.dumps(
         {
             **listeners,
             "server_name": options.node,
             "host": options.host,
-            "port": port or -1,
+            "port": port,
             "logtime": False,
             "max_payload": options.max_payload,
             "max_control_line": MAX_CONTROL_LINE,

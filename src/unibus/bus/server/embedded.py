@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
@@ -13,12 +14,15 @@ from unibus.bus.messages.disk_limit import measured_limit, out_of_reach
 from unibus.bus.options import BusOptions
 from unibus.bus.server import binary, config
 from unibus.bus.server.child import Child
+from unibus.bus.server.listeners import reserve_port
 from unibus.bus.server.port import Reached
 from unibus.bus.server.route_log import RouteLog
+from unibus.bus.server.write_errors import wait_for_write_error
 from unibus.bus.tls import comes_to_show
 from unibus.errors import BusUnavailable, StartRefused, reason_of
 from unibus.files import write_new
 from unibus.model.addresses import host_port, reached_at
+from unibus.tasks import end_tasks
 
 
 class Embedded:
@@ -34,6 +38,9 @@ class Embedded:
         self._binary = Path()
         self._child: Child | None = None
         self._digest: asyncio.Task[str] | None = None
+        self._reserved_ports = ExitStack()
+        self._write_monitor: asyncio.Task[None] | None = None
+        self._write_error = ""
         self._routes = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
         self.port, self.ws_port = options.port, options.ws_port
 
@@ -51,6 +58,7 @@ class Embedded:
         """Start the process. Raises BusUnavailable, StartRefused for a program that is no longer the right one."""
         await binary.check(self._binary)
         options = self._options
+        self._reserve_ports()
         path = options.run_dir / "nats-server.conf"
         try:
             most = options.max_store
@@ -66,12 +74,16 @@ class Embedded:
         self._child = await Child.start(self._binary, path, self._log, options.descriptors, self._routes)
         self._child.ended.add_done_callback(lambda ended: None if ended.cancelled() else over(ended.result()))
 
-    def name_taken(self) -> bool:
-        """Whether it has met another of its name."""
-        return self._child is not None and self._child.name_taken
+    def _reserve_ports(self) -> None:
+        options, hold = self._options, self._reserved_ports.enter_context
+        self.port = hold(reserve_port(options.host, self.port, "--nats-bind"))
+        if options.ws_host is not None:
+            self.ws_port = hold(reserve_port(options.ws_host, self.ws_port, "--nats-ws-bind"))
+        if options.cluster is not None and options.cluster.port:
+            hold(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
 
     def refused(self) -> str:
-        """What its log says of routes that did not come up."""
+        """A hint from its log about rejected routes, for display only."""
         return self._routes.trouble(asyncio.get_running_loop().time())
 
     async def digest(self) -> str | None:
@@ -83,14 +95,16 @@ class Embedded:
         options = self._options
         if self._child is None:
             raise BusUnavailable("nats-server was not started")
-        self.port = await self._child.port()
-        if options.ws_host is not None:
-            self.ws_port = await self._child.port("websocket")
+        await self._child.wait_listening(options.host, self.port)  # the WebSocket listener opens before this one
         tls = options.tls.context() if options.tls else None
         return Reached(f"nats://{host_port(reached_at(options.host), self.port)}", tls, options.node)
 
     async def vet(self, links: Links) -> None:
-        """Nothing to check: it has just started, with our configuration."""
+        """Start monitoring for write errors. The configuration is our own and needs no check."""
+        self._write_monitor = asyncio.create_task(self._monitor_writes(links), name="write error monitor")
+
+    async def _monitor_writes(self, links: Links) -> None:
+        self._write_error = await wait_for_write_error(links, self._options)
 
     async def renew(self) -> None:
         """Reload. nats-server authorizes all connections again, which they do not notice."""
@@ -101,14 +115,13 @@ class Embedded:
 
     def shortage(self) -> str:
         """A disk that is full, or a write that failed."""
-        if (short := disk.shortage(self._options.store_dir)) or self._child is None or not self._child.failed_write:
+        if (short := disk.shortage(self._options.store_dir)) or not self._write_error:
             return short
-        return f"nats-server stores no more messages: {self._child.failed_write}"
+        return f"nats-server stores no more messages: {self._write_error}"
 
     def stuck(self) -> bool:
         """After a write that failed, once the disk has space."""
-        failed = self._child.failed_write if self._child is not None else ""
-        return bool(failed) and not disk.shortage(self._options.store_dir)
+        return bool(self._write_error) and not disk.shortage(self._options.store_dir)
 
     async def drain(self) -> bool:
         """Its lame duck mode, in which it also hands over what it leads in a cluster, and stores nothing more."""
@@ -123,6 +136,9 @@ class Embedded:
 
     async def stop(self, grace: float) -> None:
         """End it, politely for `grace` seconds; it is gone when this returns."""
+        self._reserved_ports.close()
+        await end_tasks(self._write_monitor)
+        self._write_error = ""
         if self._child is not None:
             await self._child.stop(grace)
             self._child = None

@@ -46,9 +46,6 @@ class Server(Protocol):
         Raises BusUnavailable, or StartRefused if only a person can help.
         """
 
-    def name_taken(self) -> bool:
-        """Whether another server in the cluster has the same name."""
-
     def refused(self) -> str:
         """Why the other servers of its cluster do not let it in, and what to do; empty if nothing tells that."""
 

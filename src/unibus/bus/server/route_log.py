@@ -1,7 +1,7 @@
-"""Finds in nats-server's log why the other nodes do not let this one in, although they run. Pure.
+"""Turns nats-server's log lines about rejected routes into a troubleshooting hint.
 
-Whoever reaches the port for routes can cause such lines too. So only those about a configured node's address count, and
-their own words are never shown.
+Log lines can be forged, so the hint is for display only: it is one of a few fixed texts, names the log as its source,
+and is shown only by a node that is already not ready.
 """
 
 import re
@@ -24,6 +24,10 @@ _CAUSES = (
         re.compile(r"(Route Error ')?Rejecting connection, cluster name"),
         "the other nodes are in a cluster of another name: give all the same --cluster-name",
     ),
+    (
+        re.compile(r"Remote server has a duplicate name"),
+        "another node has the same name: choose another name with --node-name",
+    ),
 )
 
 
@@ -41,7 +45,7 @@ class RouteLog:
             return
         for words, cause in _CAUSES:
             if words.match(about[2]):
-                self._cause, self._at = cause, now
+                self._cause, self._at = f"nats-server's log suggests that {cause}", now
 
     def trouble(self, now: float) -> str:
         """Why routes are refused, and what to do; empty if none was refused of late."""

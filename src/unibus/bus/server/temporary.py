@@ -21,6 +21,7 @@ from unibus.bus.messages import snapshot
 from unibus.bus.options import BusOptions
 from unibus.bus.server import binary
 from unibus.bus.server.child import Child
+from unibus.bus.server.listeners import reserve_port
 from unibus.errors import BackupInvalid, BusUnavailable
 from unibus.files import write_new
 from unibus.services.ports import StreamState
@@ -62,13 +63,15 @@ async def private_server(options: BusOptions, run_dir: Path) -> AsyncIterator[Pr
     keys = BusKeys.generate(os.urandom)
     await asyncio.to_thread(run_dir.mkdir, mode=0o700)
     config = run_dir / "private.conf"
-    write_new(config, _render(options, keys).encode())
     async with AsyncExitStack() as stack:
+        port = stack.enter_context(reserve_port("127.0.0.1"))
+        write_new(config, _render(options, keys, port).encode())
         child = await Child.start(program, config, SILENT)
         stack.push_async_callback(child.stop, STOP_GRACE)
         try:
             async with asyncio.timeout(READY_WITHIN):
-                address = f"nats://127.0.0.1:{await child.port()}"
+                await child.wait_listening("127.0.0.1", port)
+                address = f"nats://127.0.0.1:{port}"
                 links = await Links.connect(address, keys, SILENT)
         except TimeoutError as error:
             raise BusUnavailable(f"nats-server was not ready within {READY_WITHIN:.0f} s") from error
@@ -87,12 +90,12 @@ async def restore_stream(options: BusOptions, path: Path, state: StreamState) ->
         return await snapshot.load(server.links, path, state, options.max_payload)
 
 
-def _render(options: BusOptions, keys: BusKeys) -> str:
+def _render(options: BusOptions, keys: BusKeys, port: int) -> str:
     return json.dumps(
         {
             "server_name": options.node,
             "host": "127.0.0.1",
-            "port": -1,
+            "port": port,
             "logtime": False,
             "max_payload": options.max_payload,
             "jetstream": {"store_dir": str(options.store_dir)},

@@ -4,8 +4,15 @@ import json
 
 import pytest
 
-from unibus.client.sending.acks import ABSENT, FULL, read_ack
-from unibus.errors import LimitReached, StorageUnavailable, UnibusError
+from unibus.client.sending.acks import (
+    DEFAULT_RETRY_SECONDS,
+    INSUFFICIENT_RESOURCES,
+    MAX_RETRY_SECONDS,
+    MIN_RETRY_SECONDS,
+    read_ack,
+    retry_delay,
+)
+from unibus.errors import LimitReached, RateLimited, StorageUnavailable, UnibusError
 
 
 def refused(code: int, reason: int, text: str = "why") -> bytes:
@@ -18,6 +25,7 @@ def refused(code: int, reason: int, text: str = "why") -> bytes:
         (b'{"stream":"ROOMS","seq":7}', None, 7),
         (b'{"stream":"ROOMS","seq":7,"duplicate":true}', None, 7),
         (b'{"stream":"ROOMS","seq":0}', None, None),
+        (refused(409, 10158), None, None),
         (refused(429, 10167), None, None),
         (refused(503, 10077), None, None),
         (refused(503, 10008), None, None),
@@ -40,7 +48,7 @@ def test_what_is_longer_than_any_answer_is_not_read() -> None:
 @pytest.mark.parametrize(
     ("data", "error", "told"),
     [
-        (refused(503, FULL), StorageUnavailable, "no room for more messages"),
+        (refused(503, INSUFFICIENT_RESOURCES), StorageUnavailable, "no room for more messages"),
         (refused(503, 10077, "maximum bytes exceeded"), StorageUnavailable, "no room for more messages"),
         (refused(503, 10077, "maximum messages exceeded"), StorageUnavailable, "no room for more messages"),
         (refused(400, 10054, "message size exceeds maximum allowed"), LimitReached, "message size exceeds"),
@@ -52,6 +60,25 @@ def test_what_is_refused_by_name(data: bytes, error: type[UnibusError], told: st
     assert told in outcome.message
 
 
-def test_what_was_only_asked_for_is_absent_or_being_stored() -> None:
-    assert read_ack(refused(500, 10111, "rollup not permitted"), None) is ABSENT
-    assert read_ack(refused(409, 10158, "duplicate message id is in process"), None) is None
+@pytest.mark.parametrize(
+    ("retry_after", "delay"),
+    [
+        (0.5, 0.5),
+        (0, MIN_RETRY_SECONDS),
+        (1e300, MAX_RETRY_SECONDS),
+        (-1, DEFAULT_RETRY_SECONDS),
+        ("soon", DEFAULT_RETRY_SECONDS),
+        (None, DEFAULT_RETRY_SECONDS),
+    ],
+)
+def test_rate_limit_delay_is_bounded(retry_after: object, delay: float) -> None:
+    error = {"code": 429, "description": "10 frames/s", "type": "rate-limited", "retry_after": retry_after}
+    outcome = read_ack(json.dumps({"error": error}).encode(), None)
+    assert isinstance(outcome, RateLimited)
+    assert retry_delay(outcome) == delay
+
+
+def test_description_cannot_control_the_terminal() -> None:
+    outcome = read_ack(refused(403, 0, "a\x1b[2J\nb"), None)
+    assert isinstance(outcome, UnibusError)
+    assert outcome.message.isprintable()

@@ -96,11 +96,9 @@ def seal(
     purpose: Purpose = MESSAGES,
     *,
     reader: bytes | None = None,
-    unsettled: int = 0,
-    instead: tuple[bytes, int] | None = None,
     sent_at: int | None = None,
 ) -> bytes:
-    told = messages, purpose, reader, unsettled, instead, sent_at
+    told = messages, purpose, reader, sent_at
     raise AssertionError(f"nothing is sealed where there is no bus: {told}")
 
 

@@ -13,8 +13,8 @@ from unibus.crypto.frames import Content, Envelope
 from unibus.model.bodies import RoomRetention
 
 
-def frame(counter: int, unsettled: int = 0, session: int = 0) -> Envelope:
-    return Envelope(1, user("ada"), session.to_bytes(16, "big"), counter, unsettled)
+def frame(counter: int, session: int = 0) -> Envelope:
+    return Envelope(1, user("ada"), session.to_bytes(16, "big"), counter)
 
 
 def shown(*frames: Envelope, begun: Track | None = NOT_BEGUN) -> list[tuple[int, int, bool]]:
@@ -37,13 +37,7 @@ def shown(*frames: Envelope, begun: Track | None = NOT_BEGUN) -> list[tuple[int,
         ([frame(0), frame(5), frame(6)], [(5, 4, False)]),
         ([frame(1)], [(1, 1, False)]),
         ([frame(2), frame(0), frame(1)], [(2, 2, False), (0, 0, True), (1, 0, True)]),
-        ([frame(0), frame(2, 1)], []),  # the one before may never have been stored …
-        ([frame(0), frame(2, 1), frame(3, 1), frame(4)], [(3, 1, False)]),  # … until a later one says that it was
-        ([frame(0), frame(3, 1)], [(3, 1, False)]),
-        ([frame(0), frame(2, 1), frame(1), frame(3)], [(1, 0, True)]),
-        ([frame(0), frame(2, 1), frame(4, 3)], []),
-        ([frame(0), frame(2, 1), frame(4, 3), frame(5)], [(5, 2, False)]),
-        ([frame(255, 255)], []),
+        ([frame(0), frame(2), frame(1), frame(3)], [(2, 1, False), (1, 0, True)]),
         ([frame(0, session=1), frame(0, session=2), frame(1, session=1), frame(1, session=2)], []),
         ([frame(2**32 - 1)], [(2**32 - 1, 2**32 - 1, False)]),
     ],

@@ -149,3 +149,23 @@ async def test_news_that_could_not_be_had_is_asked_for_before_anything_is_sent(s
         server.world.rotate(plans)
         frame = (await session_of(room).sealer.ready(doubt=False))([b"later"])
         assert read_envelope(frame).epoch == server.world.rooms[plans].epoch.number
+
+
+@pytest.mark.parametrize("resource", ["records", "keys"])
+async def test_marking_stale_during_a_fetch_forces_another_refresh(
+    server: Server, bus: Bus, plans: str, resource: str
+) -> None:
+    room = await bus.room("plans")
+    sealer = new_sealer(bus, room)
+    epoch = server.world.rooms[plans].epoch.number
+
+    async def outdated_response(request: web.Request) -> web.Response:
+        response = (server.records if resource == "records" else server.keys)(room_log(plans), request)
+        server.answers.clear()
+        server.world.rotate(plans)
+        sealer.mark_stale()
+        return response
+
+    server.answers[f"/v1/rooms/{plans}/{resource}"] = outdated_response
+    seal = await sealer.ready(doubt=True)
+    assert read_envelope(seal([b"secret"])).epoch == epoch + 1

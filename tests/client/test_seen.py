@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.builders import user
 from unibus.client.reading.seen import HEADS_KEPT, PLACES_KEPT, SESSIONS_KEPT, WINDOW, Seen, load_seen
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import Content, Envelope, session_anew
+from unibus.crypto.frames import Content, Envelope
 from unibus.crypto.heads import EMPTY, Head
 from unibus.errors import FrameReplayed, InvalidInput
 
@@ -169,9 +169,8 @@ def test_nobody_has_anothers_sessions_forgotten() -> None:
     read(seen, [Shown("dan", 1_000 + each.session, 0, 3 + each.at) for each in many()])
     seen = again(seen)
     seen.check(Envelope(1, user("bob"), right.session, 1), 2_000, 10_000, None)
-    anew = Envelope(1, user("bob"), session_anew(stored.session, 0), 0)
-    with pytest.raises(FrameReplayed, match="sealed anew"):
-        seen.check(anew, 20_000, 10_000, None)
+    with pytest.raises(FrameReplayed, match="shown before"):
+        seen.check(stored, 20_000, 10_000, None)
 
 
 def test_who_begins_many_sessions_makes_nobody_elses_new_frames_old() -> None:

@@ -1,6 +1,9 @@
-"""A bus that loses or refuses single frames while many are on their way: no message is lost, and nothing is amiss."""
+"""Lost, rejected and unacknowledged frames: each message is stored once and in order, or fails with a clear error."""
 
 import asyncio
+import json
+import time
+from itertools import pairwise
 
 import pytest
 
@@ -12,14 +15,14 @@ from unibus.client.messages import Position
 from unibus.client.sending.outbox import REMEMBERED, Outbox
 from unibus.client.sending.sealer import unix_ms
 from unibus.daemon.node import Node
-from unibus.errors import BusUnavailable
+from unibus.errors import BusUnavailable, Forbidden, QuotaExceeded, RateLimited, TooLarge, UnibusError
 
 FRAMES = 12
 BODY = "." * 500_000  # so that each message is a frame
 
 
 async def post_all(room: Room) -> list[Position]:
-    """One message a frame, as many on their way as there may be."""
+    """Queue all messages at once; each fills a frame."""
     return [await one for one in [room.post(f"{number:02} {BODY}") for number in range(FRAMES)]]
 
 
@@ -29,20 +32,18 @@ async def post_all(room: Room) -> list[Position]:
         ("refuse", {0}),
         ("refuse", {FRAMES - 1}),
         ("refuse", {2, 3, 7}),
-        ("refuse", set(range(FRAMES))),
-        ("lose", {2, 3, 7}),
-        ("silence", {2, 3, 7}),
+        ("refuse", set(range(4))),
+        ("lose", {2}),
+        ("silence", {2}),
     ],
     ids=str,
 )
-async def test_each_message_comes_once_and_nothing_is_named(
-    node: tuple[Node, Place], kind: Fate, which: set[int]
-) -> None:
+async def test_each_message_is_stored_once_and_in_order(node: tuple[Node, Place], kind: Fate, which: set[int]) -> None:
     running, place = node
     await place.found("bob")
 
     def fate(number: int) -> Fate:
-        return kind if number - FRAMES in which else "pass"
+        return kind if number in which else "pass"
 
     async with (
         asyncio.timeout(WAIT),
@@ -53,17 +54,73 @@ async def test_each_message_comes_once_and_nothing_is_named(
         room = await ada.create_room("ops")
         await room.add("bob")
         async with tail(await bob.room("ops")) as reading:
-            # The first that are stored at once show the sender that it may have many on their way.
-            acknowledged = await post_all(room) + await post_all(room)
-            assert meddler.frames > 2 * FRAMES
+            acknowledged = await post_all(room)
+            assert meddler.frames >= FRAMES + len(which)
             after = await room.send("after it")
-            await reading.until(2 * FRAMES + 1)
-            assert sorted(text[:2] for text in reading.texts) == sorted([f"{n:02}" for n in range(FRAMES)] * 2 + ["af"])
-            assert reading.positions == sorted([*acknowledged, after])
+            await reading.until(FRAMES + 1)
+            assert [text[:2] for text in reading.texts] == [f"{n:02}" for n in range(FRAMES)] + ["af"]
+            assert reading.positions == [*acknowledged, after]
             assert reading.refused == []
-            # What had to be sealed anew was sent when it was first sealed, however late it was stored.
-            sent_at = [message.sent_at for message in sorted(reading.got[FRAMES:-1], key=lambda found: found.text)]
-            assert sent_at == sorted(sent_at)
+
+
+def rejection(code: int, **details: object) -> bytes:
+    return json.dumps({"error": {"code": code, "description": "the limit is 7", **details}}).encode()
+
+
+async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tuple[Node, Place]) -> None:
+    running, place = node
+    await place.found()
+    attempts: list[float] = []
+
+    def fate(number: int) -> Fate:
+        attempts.append(time.monotonic())
+        if number >= 2:
+            return "pass"
+        room.post(f"queued {number}")  # must neither overtake the frame nor shorten the delay
+        return rejection(429, type="rate-limited", retry_after=0.4)
+
+    async with (
+        asyncio.timeout(WAIT),
+        meddled(running.http_port, running.bus.client_port, fate) as (url, _),
+        Place(url, place.data_dir).enter("ada") as ada,
+    ):
+        room = await ada.create_room("ops")
+        await room.send("first")
+        async with tail(room) as reading:
+            assert await reading.until(3) == ["first", "queued 0", "queued 1"]
+        assert all(later - earlier > 0.39 for earlier, later in pairwise(attempts[:3]))
+
+
+async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, Place]) -> None:
+    running, place = node
+    await place.found()
+    cases: list[tuple[list[Fate], type[UnibusError], str]] = [
+        ([rejection(403)], Forbidden, "the limit is 7$"),
+        ([rejection(413)], TooLarge, "the limit is 7$"),
+        ([rejection(507)], QuotaExceeded, "the limit is 7$"),
+        ([rejection(503), rejection(507)], QuotaExceeded, "earlier attempt may have been stored"),
+        ([rejection(429, type="rate-limited", retry_after=10)], RateLimited, "the limit is 7$"),
+    ]
+    fates: list[Fate] = []
+    async with (
+        asyncio.timeout(WAIT),
+        meddled(running.http_port, running.bus.client_port, lambda _: fates.pop(0) if fates else "pass") as (url, _),
+        Place(url, place.data_dir).enter("ada") as ada,
+    ):
+        room = await ada.create_room("ops")
+        sealer = new_sealer(ada, room)
+        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=3)
+        try:
+            for replies, error, message in cases:
+                fates.extend(replies)
+                with pytest.raises(error, match=message):
+                    await outbox.post(b"rejected")
+                await outbox.post(b"stored")
+        finally:
+            await outbox.close()
+        async with tail(room) as reading:
+            assert await reading.until(len(cases)) == ["stored"] * len(cases)
+            assert reading.refused == []
 
 
 async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> None:

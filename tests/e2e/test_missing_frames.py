@@ -18,7 +18,6 @@ from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.messages import Position
 from unibus.client.sending.acks import read_ack
-from unibus.crypto.frames import read_envelope
 from unibus.daemon.node import Node
 from unibus.errors import FrameInvalid, FrameMissing, FrameReordered, FrameReplayed, UnibusError
 from unibus.model.subjects import STREAM, room_messages
@@ -46,10 +45,10 @@ class Lie:
         finally:
             await core.close()
 
-    async def seal(self, *unsettled: int) -> list[bytes]:
+    async def seal(self, count: int) -> list[bytes]:
         """As many frames of one session, which nobody has sent; m0, m1 and so on."""
         seal = await new_sealer(self.ada, self.room).ready(False)
-        return [seal([f"m{number}".encode()], unsettled=open_) for number, open_ in enumerate(unsettled)]
+        return [seal([f"m{number}".encode()]) for number in range(count)]
 
     async def store(self, frame: bytes, by: Bus | None = None, room: Room | None = None) -> int:
         """Put a frame into a room as published by ada or another; its number."""
@@ -101,7 +100,7 @@ async def test_a_reader_who_is_there_notices_it_too(lie: Lie) -> None:
     async with tail(await lie.bob.room("ops"), "now") as reading:
         while not reading.got:  # when a delivery has begun only its first message tells
             await lie.room.send("are you there?")
-        frames = await lie.seal(0, 0, 0, 0)
+        frames = await lie.seal(4)
         await lie.store(frames[0])
         number = await lie.store(frames[2])
         await lie.store(frames[3])
@@ -126,65 +125,28 @@ async def test_what_is_left_out_between_two_runs_is_missing(lie: Lie, tmp_path: 
 
 
 async def test_frames_in_another_order_are_refused(lie: Lie) -> None:
-    frames = await lie.seal(0, 0, 0)
+    frames = await lie.seal(3)
     last, first, middle = [await lie.store(frames[place]) for place in (2, 0, 1)]
     await lie.bob_reads(["m2"], [(last, FrameMissing), (first, FrameReordered), (middle, FrameReordered)])
 
 
-async def test_frames_that_were_on_their_way_together_are_refused_in_another_order_too(lie: Lie) -> None:
-    frames = await lie.seal(0, 1, 2)
-    last, first, middle = [await lie.store(frames[place]) for place in (2, 0, 1)]
-    await lie.bob_reads(["m2"], [(first, FrameReordered), (middle, FrameReordered)])
-    assert last < first
-
-
-async def test_what_its_sender_knows_to_be_stored_is_missing_and_not_before(lie: Lie) -> None:
-    frames = await lie.seal(0, 1, 1, 2, 0)
-    for place in (0, 2, 3):
-        await lie.store(frames[place])
-    await lie.bob_reads(["m0", "m2", "m3"], [])
-    number = await lie.store(frames[4])
-    await lie.bob_reads(["m0", "m2", "m3", "the end", "m4"], [(number, FrameMissing)])
-
-
 async def test_a_frame_that_is_shown_again_is_refused(lie: Lie) -> None:
-    (frame,) = await lie.seal(0)
+    (frame,) = await lie.seal(1)
     await lie.store(frame)
     again = await lie.store(frame)
     await lie.bob_reads(["m0"], [(again, FrameReplayed)])
 
 
-@pytest.mark.parametrize("other_first", [False, True])
-async def test_a_frame_and_what_was_sealed_instead_of_it_are_never_both_believed(
-    lie: Lie, tmp_path: Path, *, other_first: bool
-) -> None:
-    """As from a sender who was told that the first was never stored."""
-    seal = await new_sealer(lie.ada, lie.room).ready(False)
-    pay = seal([b"pay 100"])
-    envelope = read_envelope(pay)
-    again = seal([b"pay 100"], instead=(envelope.session, envelope.counter))
-    one, two = (again, pay) if other_first else (pay, again)
-    state = tmp_path / "state.json"
-    await lie.store(one)
-    async with lie.place.enter("bob", state) as bob, tail(await bob.room("ops")) as first:
-        assert await first.until(1) == ["pay 100"]
-    refused = await lie.store(two)
-    await lie.bob_reads(["pay 100"], [(refused, FrameReplayed)])
-    async with lie.place.enter("bob", state) as bob, tail(await bob.room("ops"), first.positions[0]) as second:
-        assert await second.until(1) == ["the end"]
-    assert names(second) == [(refused, FrameReplayed)]
-
-
 async def test_a_frame_that_is_moved_to_another_room_is_refused(lie: Lie) -> None:
     plans = await lie.ada.create_room("plans")
     await plans.add("bob")
-    (frame,) = await lie.seal(0)
+    (frame,) = await lie.seal(1)
     moved = await lie.store(frame, room=plans)
     await lie.bob_reads([], [(moved, FrameInvalid)], "plans")
 
 
 async def test_a_frame_that_is_moved_to_another_sender_is_refused(lie: Lie) -> None:
-    frames = await lie.seal(0, 0, 0)
+    frames = await lie.seal(3)
     await lie.store(frames[0])
     moved = await lie.store(frames[1], by=lie.bob)
     after = await lie.store(frames[2])

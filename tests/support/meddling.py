@@ -7,7 +7,8 @@ from typing import Literal
 
 from tests.support.proxies import Proxy, Side
 
-Fate = Literal["pass", "lose", "refuse", "silence"]
+Fate = Literal["pass", "lose", "refuse", "silence"] | bytes
+"""Bytes are sent to the client as the reply, and the frame is dropped."""
 
 
 class Meddler(Proxy):
@@ -37,12 +38,12 @@ class Meddler(Proxy):
                 body = await reader.readexactly(int(words[-1]) + 2)
             elif words[0] == "SUB":
                 inboxes.append((words[1], words[-1]))
-            if words[0] == "HPUB" and ".msg." in words[1]:
+            if words[0] in {"PUB", "HPUB"} and ".msg." in words[1]:
                 fate = self._fate(self.frames)
                 self.frames += 1
-                if fate == "refuse":
+                if fate == "refuse" or isinstance(fate, bytes):
                     await asyncio.sleep(0)
-                    client.write(_no_responders(words[2], inboxes))
+                    client.write(_reply(words[2], inboxes, fate))
                 if fate == "silence":
                     line = line.replace(words[2].encode(), words[2].encode() + b".lost")
                 elif fate != "pass":
@@ -51,8 +52,10 @@ class Meddler(Proxy):
             await to.drain()
 
 
-def _no_responders(reply: str, inboxes: list[tuple[str, str]]) -> bytes:
+def _reply(reply: str, inboxes: list[tuple[str, str]], fate: Fate) -> bytes:
     (sid,) = [sid for subject, sid in inboxes if reply.startswith(subject.partition("*")[0]) and "*" in subject]
+    if isinstance(fate, bytes):
+        return f"MSG {reply} {sid} {len(fate)}\r\n".encode() + fate + b"\r\n"
     return f"HMSG {reply} {sid} 16 16\r\nNATS/1.0 503\r\n\r\n\r\n".encode()
 
 

@@ -12,7 +12,7 @@ from tests.vectors.generate import HERE, vectors
 from unibus.crypto import nkeys
 from unibus.crypto.blobs import CHUNK, Opener, sealed_size
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import MESSAGES, Content, open_frame, read_envelope, seal_frame, session_anew
+from unibus.crypto.frames import MESSAGES, Content, open_frame, read_envelope, seal_frame
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import proves, read_token
@@ -192,7 +192,7 @@ def test_frames(case: Case) -> None:
     content = Content(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
     key, session = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["session_hex"])
     signing = Identity.from_seed(case["seed"]).signing
-    frame = seal_frame(signing, key, epoch(case), session, case["counter"], content, unsettled=case["unsettled"])
+    frame = seal_frame(signing, key, epoch(case), session, case["counter"], content)
     assert frame.hex() == case["frame_hex"]
     assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content
 
@@ -202,11 +202,6 @@ def test_refused_frames(case: Case) -> None:
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
     with refused(case["error"]):
         open_frame(frame, read_envelope(frame), key, epoch(case))
-
-
-@cases("frames.json", "sealed_anew")
-def test_sessions_of_frames_sealed_anew(case: Case) -> None:
-    assert session_anew(bytes.fromhex(case["session_hex"]), case["counter"]).hex() == case["anew_hex"]
 
 
 def opened_blob(key: bytes, sealed: bytes) -> bytes:

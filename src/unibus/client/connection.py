@@ -273,6 +273,7 @@ async def dial(
             reconnect_time_wait=0,
             connect_timeout=CONNECT_SECONDS,
             ping_interval=PING_SECONDS,
+            pending_size=0,  # publish never blocks: nats-py's wait ignores cancellation and a closed connection
             disconnected_cb=ended,
             closed_cb=ended,
             error_cb=connection.complained,

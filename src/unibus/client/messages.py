@@ -5,8 +5,6 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
-from itertools import count, repeat
 from typing import NamedTuple
 
 from unibus.errors import FrameMissing, InvalidInput, UnibusError
@@ -69,11 +67,6 @@ class Message(NamedTuple):
         return self.data.decode(errors="replace")
 
 
-# Without the lines of Python that a NamedTuple runs for each.
-_position = partial(tuple.__new__, Position)
-_message = partial(tuple.__new__, Message)
-
-
 def messages_of_frame(
     room: str, sender: str, handle: str, sent_at: datetime, sequence: int, data: Sequence[bytes], first: int
 ) -> Iterator[Message]:
@@ -81,8 +74,8 @@ def messages_of_frame(
 
     Each is made when it is asked for: thousands alive at once cost more in garbage collection than in making.
     """
-    positions = map(_position, zip(repeat(sequence), count(first)))
-    return map(_message, zip(repeat(room), repeat(sender), repeat(handle), data[first:], repeat(sent_at), positions))
+    for offset in range(first, len(data)):
+        yield Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset))
 
 
 def from_unix_ms(value: int) -> datetime:

@@ -26,7 +26,8 @@ class RoomSession:
 
     def mark_stale(self) -> None:
         """Require a log sync before the next send."""
-        self.sealer.doubt = self.signals.sealer.doubt = True
+        self.sealer.mark_stale()
+        self.signals.sealer.mark_stale()
 
     def end(self, error: UnibusError) -> None:
         """Fail all current sends and reads with `error`. The room can be used again if access is restored."""

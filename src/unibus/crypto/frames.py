@@ -5,8 +5,7 @@
     1      4    epoch
     5      32   sender's Ed25519 public key
     37     16   session: random, new for every run of a sender and every epoch
-    53     4    unsettled: how many frames right before this one its sender did not know to be stored
-    57     4    counter: 0, 1, 2 … within the session
+    53     8    counter: 0, 1, 2 … within the session, below 2^32
     61     n    AES-256-GCM ciphertext and tag (RFC 5116)
     61+n   64   Ed25519 signature of the sender (RFC 8032), over a SHA-256 of all that is bound and the ciphertext
 
@@ -16,8 +15,8 @@ directory (4 + 32), the number of messages (4), their lengths (4 each), their by
 The key is HKDF-SHA256 (RFC 5869) of the epoch's room key, salted with the session and bound to bus, room, epoch and
 sender; the nonce is the counter. A session's key is thus used once per counter value, and a session ends at 2^32
 frames, which is the nonce budget. Bus and room are not in the frame: they are in the associated data and under the
-signature, so a frame moved elsewhere does not verify. A counter that is skipped was withheld, unless `unsettled` says
-that it may never have been stored. Never decides whether the sender may write: `client` does.
+signature, so a frame moved elsewhere does not verify. A skipped counter means that a frame was withheld.
+Never decides whether the sender may write: `client` does.
 """
 
 import struct
@@ -40,8 +39,7 @@ MAX_FRAME = 1_000_000
 MAX_COUNTER = 2**32
 SESSION_BYTES = 2**40
 """How much one session's key should encrypt, in bytes of frames: its sender begins another session before more."""
-_HEADER = struct.Struct(">BI32s16sII")
-MAX_UNSETTLED = 255
+_HEADER = struct.Struct(">BI32s16sQ")
 _INNER = struct.Struct(">QI32sI32sI")
 OVERHEAD = _HEADER.size + _INNER.size + 16 + 64
 PER_MESSAGE = 4
@@ -86,21 +84,12 @@ def signal_purpose(to: str) -> Purpose:
 
 
 class Envelope(NamedTuple):
-    """The unencrypted part of a frame: epoch, sender (`U…`), session and counter. Not verified yet.
-
-    When its sender made the frame, they knew that all frames of the session below `counter` - `unsettled` were stored.
-    """
+    """The unencrypted part of a frame: epoch, sender (`U…`), session and counter. Not verified yet."""
 
     epoch: int
     sender: str
     session: bytes
     counter: int
-    unsettled: int = 0
-
-    @property
-    def settled(self) -> int:
-        """The counter below which all frames of the session must exist."""
-        return self.counter - self.unsettled
 
 
 class Content(NamedTuple):
@@ -110,11 +99,6 @@ class Content(NamedTuple):
     room_head: Head
     directory_head: Head
     messages: tuple[bytes, ...]
-
-
-def session_anew(session: bytes, counter: int) -> bytes:
-    """The session for a frame that repeats the messages of another one, so that readers accept only one of the two."""
-    return sha256(_begun("unibus frame sealed anew v1", session) + further(counter.to_bytes(8, "big"))).digest()[:16]
 
 
 @lru_cache(maxsize=4096)
@@ -135,10 +119,8 @@ def seal_frame(
     counter: int,
     content: Content,
     purpose: Purpose = MESSAGES,
-    *,
-    unsettled: int = 0,
 ) -> bytes:
-    """The frame's bytes; `unsettled` is at most `counter` and MAX_UNSETTLED, see `Envelope`.
+    """The frame's bytes.
 
     Raises TooLarge when the messages do not fit into one frame or the session is used up.
     """
@@ -156,7 +138,7 @@ def seal_frame(
     inner = b"".join((facts, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
     if len(inner) + _HEADER.size + 80 > MAX_FRAME:
         raise TooLarge(f"a frame is at most {MAX_FRAME} bytes: send less at once")
-    header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, unsettled, counter)
+    header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
     bound = purpose.bind(epoch, header)
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
     sealed = cipher.encrypt(counter.to_bytes(12, "big"), inner, bound)
@@ -167,10 +149,10 @@ def read_envelope(frame: bytes) -> Envelope:
     """The frame's header. Raises FrameInvalid for what cannot be a frame."""
     if not OVERHEAD <= len(frame) <= MAX_FRAME:
         raise FrameInvalid("a frame of this length cannot be")
-    version, epoch, sender, session, unsettled, counter = _HEADER.unpack_from(frame)
+    version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
         raise FrameInvalid(f"a frame of version {version}: a newer unibus may know it")
-    return Envelope(epoch, _sender_text(sender), session, counter, unsettled)
+    return Envelope(epoch, _sender_text(sender), session, counter)
 
 
 @lru_cache(maxsize=4096)
@@ -201,8 +183,8 @@ def open_frame(
     from cryptography.exceptions import InvalidTag
 
     bound = verify_frame(frame, envelope, epoch, purpose)
-    if envelope.unsettled > min(envelope.counter, MAX_UNSETTLED):
-        raise FrameInvalid("a frame that leaves open more than was before it, or can have been on its way")
+    if envelope.counter >= MAX_COUNTER:
+        raise FrameInvalid(f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format")
     cipher = _cipher(room_key, epoch, envelope.sender, envelope.session, purpose.name)
     try:
         inner = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _sealed(frame), bound)

@@ -100,7 +100,7 @@ def from_problem(status: int, body: bytes) -> UnibusError:
 
 
 def _read(status: int, members: Mapping[str, object]) -> UnibusError:
-    detail = _shown(members.get("detail")) or _shown(members.get("title"))
+    detail = printable(members.get("detail")) or printable(members.get("title"))
     kind = members.get("type")
     if isinstance(kind, str) and kind.startswith(PROBLEM_PREFIX):
         code = kind.removeprefix(PROBLEM_PREFIX)
@@ -120,7 +120,7 @@ def _members(body: bytes) -> dict[str, object]:
     return found if isinstance(found, dict) else {}
 
 
-def _shown(text: object) -> str:
+def printable(text: object) -> str:
     """`text` made fit for a terminal: one line, no control or format characters, bounded."""
     if not isinstance(text, str):
         return ""

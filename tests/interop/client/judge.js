@@ -5,7 +5,7 @@
  */
 
 import { Refused } from "./encoding.js";
-import { MESSAGE, mustBeSigned, openFrame, readEnvelope, sessionAnew } from "./frames.js";
+import { MESSAGE, mustBeSigned, openFrame, readEnvelope } from "./frames.js";
 
 const WINDOW = 256; // how far below a session's newest counter another may be
 const CLOCKS = 300; // seconds by which anybody's clock and the bus's may differ
@@ -13,8 +13,6 @@ const CLOCKS = 300; // seconds by which anybody's clock and the bus's may differ
 export class Judge {
   constructor(logs, identity, room) {
     Object.assign(this, { logs, identity, room, named: { room: 1, directory: 1 }, sessions: new Map(), opened: null });
-    this.believed = new Set(); // of each frame its session
-    this.replaced = new Set(); // of each frame the session that it may be sealed into anew
     this.missing = [];
   }
 
@@ -78,14 +76,9 @@ export class Judge {
 
   // Note where the frame stands in its session, and what is missing before it.
   async #meet(frame, { sentAt }) {
-    const { sender, unsettled, counter } = readEnvelope(frame);
+    const { sender, counter } = readEnvelope(frame);
     const session = this.#sessionOf(frame);
-    const settled = counter - unsettled; // all below it were stored
-    const skipped = Math.max(0, settled - session.newest - 1);
-    const proven = [...session.open].filter((one) => one < settled && one !== counter);
-    if (skipped + proven.length > 0 && !(await this.#mayBeDropped(session.sentAt))) this.missing.push(sender);
-    for (const one of [...proven, counter]) session.open.delete(one);
-    for (let one = Math.max(session.newest + 1, settled); one < counter; one++) session.open.add(one);
+    if (counter > session.newest + 1 && !(await this.#mayBeDropped(session.sentAt))) this.missing.push(sender);
     session.late = counter < session.newest;
     if (!session.late) Object.assign(session, { newest: counter, sentAt });
   }
@@ -104,7 +97,7 @@ export class Judge {
     const { sender, session } = readEnvelope(frame);
     const name = `${sender} ${session.toString("hex")}`;
     if (!this.sessions.has(name)) {
-      this.sessions.set(name, { seen: [], newest: -1, sentAt: null, open: new Set(), late: false });
+      this.sessions.set(name, { seen: [], newest: -1, sentAt: null, late: false });
     }
     return this.sessions.get(name);
   }
@@ -115,14 +108,8 @@ export class Judge {
     const newest = Math.max(-1, ...session.seen);
     const replayed = session.seen.includes(counter) || counter <= newest - WINDOW;
     if (replayed) throw new Refused("frame-replayed", "the frame was there before");
-    const { sender, session: id } = readEnvelope(frame);
-    const [own, anew] = [id, sessionAnew(id, counter)].map((bytes) => `${sender} ${bytes.toString("hex")}`);
-    if (this.replaced.has(own) || this.believed.has(anew))
-      throw new Refused("frame-replayed", "the frame was sealed anew, and both are shown");
     const floor = Math.max(newest, counter) - WINDOW;
     session.seen = [...session.seen.filter((one) => one > floor), counter];
     if (session.late) throw new Refused("frame-reordered", "later ones of its session came before it");
-    this.believed.add(own);
-    this.replaced.add(anew);
   }
 }

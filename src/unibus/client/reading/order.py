@@ -1,9 +1,7 @@
 """Checks that a sender's frames are shown completely and in order, by their counters. Pure.
 
-An honest sender's frames are stored in the order of their counters, without gaps: if one was not stored before a later
-one, its messages were encrypted again in another session (`sending.flights`). Only for frames that were under way
-together is it unknown whether all were stored. Each frame says how many those are (`unsettled`), and a gap among them
-proves nothing until a later frame confirms that they exist.
+A sender publishes a frame only after the previous one of its session was stored. So a skipped counter proves that a
+frame is missing, and a lower counter that frames were reordered.
 
 Frames that were deleted by the room's retention are not missing, see `explained`.
 """
@@ -22,14 +20,10 @@ CLOCKS = 300
 
 @dataclass(frozen=True, slots=True)
 class Track:
-    """How far a session was shown: its highest counter (-1 for none), and when that frame was sent (Unix ms).
-
-    `open` are counters below it that were skipped, and may never have been stored.
-    """
+    """How far a session was shown: its highest counter (-1 for none), and when that frame was sent (Unix ms)."""
 
     newest: int
     sent_at: int | None = None
-    open: frozenset[int] = frozenset()
 
 
 NOT_BEGUN = Track(-1)
@@ -60,23 +54,19 @@ class Order:
         `track` is how far the session was shown before, None if that is not known.
         """
         key, counter = (envelope.sender, envelope.session), envelope.counter
-        if track is None:
+        if track is None or counter >= track.newest:
             track = Track(counter, sent_at)
-        late = counter < track.newest
-        skipped = range(max(track.newest + 1, envelope.settled), counter)
-        still = frozenset(each for each in track.open if each >= envelope.settled and each != counter)
-        newest = Track(track.newest, track.sent_at) if late else Track(counter, sent_at)
-        dropped = self._sessions.put(key, Track(newest.newest, newest.sent_at, still | frozenset(skipped)))
+        dropped = self._sessions.put(key, track)
         if dropped is not None:
             self.forgot.add(dropped)
-        return late
+        return counter < track.newest
 
 
 def gap(envelope: Envelope, track: Track | None) -> Gap | None:
     """What the frame proves to be missing before it, which `track` does not show; None if it proves nothing."""
     if track is None:
         return None
-    skipped = max(0, envelope.settled - track.newest - 1) + sum(each < envelope.settled for each in track.open)
+    skipped = max(0, envelope.counter - track.newest - 1)
     return Gap(skipped, track.sent_at) if skipped else None
 
 

@@ -19,18 +19,18 @@ none of it: it has a number, the highest before it began, up to which nothing th
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import accumulate
 from math import inf
 from operator import itemgetter
 
 from unibus.client.reading.order import NOT_BEGUN, Track
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import Content, Envelope, session_anew
+from unibus.crypto.frames import Content, Envelope
 from unibus.errors import FrameReplayed, InvalidInput
 
 SESSIONS_KEPT = 256
-WINDOW = 64  # counters of a session that are known one by one: four times as many as a sender has on their way
+WINDOW = 64  # counters of a session that are known one by one
 PLACES_KEPT = 64  # frames of a sender whose numbers are written
 HEADS_KEPT = 64  # times that newer heads became known
 _MASK = (1 << WINDOW) - 1
@@ -48,7 +48,6 @@ class Session:
     sent_at: int
     recent: int
     places: dict[int, int]
-    _anew: tuple[int, int, frozenset[bytes]] = field(default=(-1, 0, frozenset()), repr=False, compare=False)
 
     def has(self, counter: int) -> bool:
         """Whether a frame of that counter was shown, or must have been."""
@@ -65,15 +64,6 @@ class Session:
     def counters(self) -> Iterator[int]:
         """Those that are known one by one, the newest first."""
         return (self.newest - behind for behind in range(WINDOW) if self.recent >> behind & 1)
-
-    def sealed_anew(self, session: bytes) -> frozenset[bytes]:
-        """The sessions that frames known one by one may have been sealed anew in; `session` is this one's id.
-
-        Kept, because each session that begins is looked for in those of all others of its sender, who may begin many.
-        """
-        if self._anew[:2] != (self.newest, self.recent):
-            self._anew = self.newest, self.recent, frozenset(session_anew(session, each) for each in self.counters)
-        return self._anew[2]
 
     def behind(self, since: int) -> Iterator[int]:
         """How far below `at` the newest frames stand, down to the first that stands before the number `since`."""
@@ -116,10 +106,6 @@ class Seen:
         """
         sender, session, counter = envelope.sender, envelope.session, envelope.counter
         known = self._sessions.get((sender, session))
-        if (sender, session_anew(session, counter)) in self._sessions or (
-            known is None and self._was_sealed_anew(envelope)
-        ):
-            raise FrameReplayed(f"a frame of {sender[:12]}… was sealed anew, and both are shown")
         # What is new has a new number, whatever the server calls it.
         place = inf if begun is not None and at <= begun else at
         if known is not None:
@@ -153,14 +139,6 @@ class Seen:
         numbers, rooms, directories = zip(*sorted([*self._heads, (at, room, directory)]), strict=True)
         found = zip(numbers, accumulate(rooms, max), accumulate(directories, max), strict=True)
         self._heads = list({step[0]: step for step in found}.values())[-HEADS_KEPT:]
-
-    def _was_sealed_anew(self, envelope: Envelope) -> bool:
-        """Whether the first frame of its session here has the same messages as one that was shown."""
-        return envelope.counter == 0 and any(
-            envelope.session in known.sealed_anew(session)
-            for (sender, session), known in self._sessions.items()
-            if sender == envelope.sender
-        )
 
     def cover(self, after: int, upto: int) -> None:
         """All frames were shown that stand after the number `after`, up to `upto`."""

@@ -1,58 +1,73 @@
-"""What the bus answers to a frame that was published to it. Pure."""
-
-import re
-from enum import Enum
-from typing import Final, Literal
+"""Parses the server's reply to a published frame (a JetStream PubAck). Pure."""
 
 from unibus.client.backoff import PASSING
 from unibus.client.connection import read_answer
-from unibus.errors import InvalidInput, LimitReached, StorageUnavailable, UnibusError
+from unibus.errors import (
+    Forbidden,
+    InvalidInput,
+    LimitReached,
+    QuotaExceeded,
+    RateLimited,
+    StorageUnavailable,
+    TooLarge,
+    UnibusError,
+)
+from unibus.model.problem import printable
 
-FULL = 10023  # JetStream's err_code when all the room for messages is taken; waiting does not help then
-CLOSED = frozenset({"maximum bytes exceeded", "maximum messages exceeded"})  # … all but what is kept for records
-ABSENT_REASON = 10111  # … of a frame sent with what is never allowed: it is not stored, and was not before
-BEING_STORED = 10158  # … when another copy of the frame is just on its way to the disks
-_STORED = re.compile(rb'\{"stream":"ROOMS", ?"seq":([1-9][0-9]{0,18})\}')  # as JetStream nearly always says it
+# JetStream's `err_code` values and descriptions.
+INSUFFICIENT_RESOURCES = 10023
+DUPLICATE_IN_PROGRESS = 10158
+STREAM_FULL = frozenset({"maximum bytes exceeded", "maximum messages exceeded"})
+
+MIN_RETRY_SECONDS = 0.005
+MAX_RETRY_SECONDS = 10.0
+DEFAULT_RETRY_SECONDS = 0.25
+
+_FINAL_ERRORS: dict[int, type[UnibusError]] = {403: Forbidden, 413: TooLarge, 507: QuotaExceeded}
 
 
-class Answer(Enum):
-    """What the bus answers besides a frame's number or a refusal for good."""
+def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError | None:
+    """Interpret a publish acknowledgement.
 
-    ABSENT = "not stored"
+    Args:
+        data: The reply's payload. It is untrusted.
+        headers: The reply's NATS headers.
 
-
-ABSENT: Final = Answer.ABSENT
-
-
-def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError | Literal[Answer.ABSENT] | None:
-    """What JetStream's publish acknowledgement says: the frame's number, a refusal, or None for try again later.
-
-    ABSENT is the answer to what was not to be stored, and is not there.
+    Returns:
+        The stream sequence if the frame is stored; `RateLimited` if it may be retried after `retry_delay`; another
+        error if the rejection is final; None after a temporary failure or an unreadable reply.
     """
     if headers and headers.get("Status"):
-        return None  # no responders: the stream is not there yet, after a restart
-    stored = _STORED.fullmatch(data)
-    if stored is not None:
-        return int(stored[1])
+        return None  # no responders, as during a restart
     try:
-        answer = read_answer(data)
+        reply = read_answer(data)
     except InvalidInput:
         return None
-    match answer:
-        case {"error": {"description": str(text), "code": int(code), **more}}:
-            return _refused(text, code, more.get("err_code"))
+    match reply:
+        case {"error": {"description": str(description), "code": int(code), **details}}:
+            return _read_error(code, description, details)
         case {"seq": int(sequence)} if sequence > 0:
             return sequence
         case _:
             return None
 
 
-def _refused(text: str, code: int, reason: object) -> UnibusError | Literal[Answer.ABSENT] | None:
-    if reason == ABSENT_REASON:
-        return ABSENT
-    if reason == BEING_STORED:
-        return None
-    if reason == FULL or text in CLOSED:
+def retry_delay(error: RateLimited) -> float:
+    """Return the seconds to wait after a rate limit, bounded so that a server cannot cause a busy loop or a hang."""
+    seconds = error.extra.get("retry_after")
+    if isinstance(seconds, int | float) and seconds >= 0:
+        return min(max(seconds, MIN_RETRY_SECONDS), MAX_RETRY_SECONDS)
+    return DEFAULT_RETRY_SECONDS
+
+
+def _read_error(code: int, description: str, details: dict[object, object]) -> UnibusError | None:
+    message = f"the server rejected the message: {printable(description)}"
+    if code == RateLimited.status and details.get("type") == RateLimited.code:
+        return RateLimited(message, retry_after=details.get("retry_after"))
+    if code in _FINAL_ERRORS:
+        return _FINAL_ERRORS[code](message)
+    if details.get("err_code") == INSUFFICIENT_RESOURCES or description in STREAM_FULL:
         return StorageUnavailable("the bus has no room for more messages: have an admin look at /healthz")
-    # 429: more waits to be stored than the bus takes. From 500 on it is the server's own trouble. Both pass.
-    return LimitReached(f"the bus refused the message: {text}") if code < 500 and code not in PASSING else None
+    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in PASSING:
+        return None
+    return LimitReached(message)

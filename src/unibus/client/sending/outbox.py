@@ -1,47 +1,61 @@
-"""Sends messages to one room: makes frames, publishes them, and repeats that until they are acknowledged.
+"""Sends messages to one room: batches them into frames and retries each frame until it is acknowledged.
 
-A frame is sent again unchanged, with the same unpredictable message id, so the bus stores it only once. It is never
-sent again when the bus may have forgotten that id: it would be stored twice, and look like a replay. `flights` decides
-what to send again, and what to encrypt anew. After a reconnect, unacknowledged frames come first. A message fails if it
-is not acknowledged by its deadline, or if nothing was stored for that long while it waited. A permanent refusal fails
-all of them.
+Only one frame is in flight, so messages are stored in the order they were queued. A retry sends the same bytes, which
+the server deduplicates. Retries stop before its deduplication window ends: a second copy would look like a replay.
 """
 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from math import inf
 
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
+from nats.errors import MaxPayloadError
 
 from unibus.client.backoff import PASSING, delays
 from unibus.client.connection import Connection
 from unibus.client.link import Link
 from unibus.client.requests.exchange import ENDED
-from unibus.client.sending.acks import ABSENT, read_ack
+from unibus.client.sending.acks import read_ack, retry_delay
 from unibus.client.sending.awake import Awake
 from unibus.client.sending.batching import Batch, Batcher, Sent
-from unibus.client.sending.flights import Flight, Flights
 from unibus.client.sending.pace import Pace
 from unibus.client.sending.sealer import Seal, unix_ms
-from unibus.errors import BusUnavailable, UnibusError
+from unibus.crypto.encoding import b64u
+from unibus.errors import BusUnavailable, Forbidden, RateLimited, TooLarge, UnibusError
 from unibus.model.subjects import room_messages
 from unibus.tasks import end_tasks
 
-IN_FLIGHT = 16  # frames on their way at once, of as many bytes as `pace` says
 ACK_SECONDS = 3.0  # after which a frame is sent again
 UNREADY_CAP = 1.0  # the longest pause before it is, while the bus says that it cannot store now
 DEADLINE = 60.0  # after which it has failed
 REMEMBERED = 300_000
 """Milliseconds for which the bus knows a message id for certain. It does for twice that, but clocks differ."""
-LOOK_SECONDS = 0.5  # between two looks at what waits to be sent
+TIMEOUT_CHECK_INTERVAL = 0.1  # seconds
 HIGH_WATER = 8 * 2**20  # bytes waiting, above which senders are held back
-NEVER = "Nats-Rollup: none\r\n"
-"""What no stream allows. A condition would not do: without replicas nats-server looks at one about sequences before it
-looks for the message's id, and with replicas one about ids stops the stream (2.15)."""
 
 log = logging.getLogger("unibus.client")
+
+
+@dataclass(slots=True)
+class _InFlight:
+    """The frame that awaits its acknowledgement. Times are seconds on the outbox's clock, unless named otherwise."""
+
+    frame: bytes
+    batch: Batch
+    sealed_at_ms: int  # wall clock, which keeps running while the machine is suspended
+    expires_at: float
+    due: bool = True  # publish at the next opportunity
+    sent_at: float | None = None  # None while no reply is expected
+    open_attempts: int = 0  # publishes that were not rejected, and so may have been stored
+    rejection: UnibusError | None = None  # of the latest attempt
+
+    @property
+    def id(self) -> str:
+        """Part of the frame's signature, so others cannot guess it."""
+        return b64u(self.frame[-64:-40])
 
 
 class Outbox:
@@ -70,7 +84,7 @@ class Outbox:
         self._loop = asyncio.get_running_loop()
         self._awake = Awake(self._loop)
         self._waiting = Batcher(self._loop)
-        self._flights = Flights()
+        self._in_flight: _InFlight | None = None
         self._pace = Pace()
         self._answered = -inf
         self._hindrance: UnibusError | None = None
@@ -87,14 +101,14 @@ class Outbox:
     @property
     def busy(self) -> bool:
         """Whether anything waits or is on its way."""
-        return bool(self._waiting.size or len(self._flights))
+        return bool(self._waiting.size or self._in_flight)
 
     def post(self, data: bytes) -> Sent:
         """Queue one message; await the result for its position. Raises TooLarge, BusUnavailable after close."""
         if self._closed:
             raise BusUnavailable(ENDED)
-        if not self._waiting.size:  # else it is looked at already
-            self._awake.later(LOOK_SECONDS, self._look_at_waiting)
+        if not self._waiting.size:  # otherwise the timer is running already
+            self._awake.later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
         sent = self._waiting.add(data)
         self._wake.set()
         if self._task is None:
@@ -169,138 +183,136 @@ class Outbox:
             if doubt:
                 await self._begin(connection)
                 continue
-            if self._flights.held:
-                self._give_up_forgotten()
-                if self._flights.overtaken:
-                    await self._reseal()
-                for flight in self._flights.due():
-                    self._publish(flight, connection)
+            flight = self._in_flight = self._in_flight or self._seal_next(seal)
+            if flight is None or not flight.due:
                 return
-            if len(self._flights) >= IN_FLIGHT or self._flights.size >= self._pace.window:
-                return
-            batch = self._waiting.take(self._pace.frame)
-            if batch is None:
-                return
-            now, sealed_at = self._awake.time(), self._clock()
-            frame = seal(batch.messages, unsettled=self._flights.unsettled, sent_at=sealed_at)
-            flight = Flight(frame, batch, now + self._deadline, now, sealed_at)
-            self._flights.add(flight)
-            self._publish(flight, connection)
-            if not self._waiting.size:
-                return
+            if isinstance(flight.rejection, Forbidden):  # and the refreshed logs gave no better reason
+                raise self._error_for(flight)
+            if self._clock() - flight.sealed_at_ms > REMEMBERED:
+                self._finish(flight, self._error_for(flight))
+                continue
+            await self._publish(flight, connection)
+            return
 
-    async def _reseal(self) -> None:
-        self._abandon()
-        seal = await self._prepare(False)
-        # Meanwhile some may have failed; the others are where they were, because nothing is on its way.
-        for flight in self._flights.overtaken:
-            instead = flight.session, flight.counter
-            flight.reseal(seal(flight.batch.messages, instead=instead, sent_at=flight.sealed_at))
-
-    def _give_up_forgotten(self) -> None:
-        """The event loop's clock stands still while a machine sleeps, and the bus's does not."""
-        for flight in self._flights.open:
-            if self._clock() - flight.sealed_at > REMEMBERED:
-                self._finish(flight, self._unknown())
+    def _seal_next(self, seal: Seal) -> _InFlight | None:
+        batch = self._waiting.take(self._pace.window)
+        if batch is None:
+            return None
+        now_ms = self._clock()
+        return _InFlight(seal(batch.messages, sent_at=now_ms), batch, now_ms, self._awake.time() + self._deadline)
 
     def _not_stored(self) -> BusUnavailable:
         return BusUnavailable(
             f"the bus did not store this within {self._deadline:g} s: unibus health says how the node is"
         )
 
-    def _unknown(self) -> BusUnavailable:
-        return BusUnavailable(
-            "the bus has not said whether it stored this: see unibus health, and look before you send it again"
-        )
+    @staticmethod
+    def _error_for(flight: _InFlight) -> UnibusError:
+        """Return the error for a frame that is not retried. It must not hide that the frame may be stored."""
+        error = flight.rejection
+        if error is None:
+            return BusUnavailable(
+                "the bus has not said whether it stored this: see unibus health, and look before you send it again"
+            )
+        if flight.open_attempts > 0:
+            return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
+        return error
 
     async def _begin(self, connection: Connection) -> None:
         if connection is not self._connection:  # else a frame was not acknowledged in time
-            await connection.nats.hear(f"{connection.inbox}.{self._room}.*.*", self._acknowledged)
+            await connection.nats.hear(f"{connection.inbox}.{self._room}.*", self._on_reply)
             self._connection = connection
             if self._watch is not None:
                 self._watch.cancel()
             self._watch = self._loop.create_task(self._wake_when_gone(connection), name=f"outbox watch {self._room}")
         self._doubt = False
-        self._flights.trouble()
+        if self._in_flight is not None:
+            self._in_flight.due = True
 
     async def _wake_when_gone(self, connection: Connection) -> None:
         await connection.gone.wait()
         self._wake.set()
 
-    def _publish(self, flight: Flight, connection: Connection) -> None:
-        flight.sent = self._awake.time()
-        self._awake.later(ACK_SECONDS, self._look)
-        only_asked = NEVER if flight.state == "asked" else ""
-        connection.nats.post(
-            self._subject,
-            f"{connection.inbox}.{self._room}.{flight.message_id}.{self._flights.round}",
-            f"NATS/1.0\r\nNats-Msg-Id: {flight.message_id}\r\n{only_asked}\r\n".encode(),
-            flight.frame,
-        )
+    async def _publish(self, flight: _InFlight, connection: Connection) -> None:
+        flight.due, flight.sent_at, flight.rejection = False, self._awake.time(), None
+        flight.open_attempts += 1
+        reply = f"{connection.inbox}.{self._room}.{flight.id}"
+        try:
+            await connection.nats.publish(self._subject, flight.frame, reply, {"Nats-Msg-Id": flight.id})
+        except MaxPayloadError:
+            size, limit = len(flight.frame), connection.nats.max_payload
+            self._finish(flight, TooLarge(f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes"))
 
-    def _look_at_waiting(self) -> None:
-        """Fail what waited for too long. While the bus stores what is before it, however slowly, nothing has."""
-        now = self._awake.time()
-        before = now - self._deadline
-        old = self._waiting.look(now, before if self._answered <= before else -inf)
-        if old is not None:
-            self._settle(old, self._hindrance or self._not_stored())
+    def _check_timeouts(self) -> None:
+        now, flight = self._awake.time(), self._in_flight
+        # Queued messages do not expire while the server makes progress, however slowly.
+        cutoff = now - self._deadline
+        expired = self._waiting.look(now, cutoff if self._answered <= cutoff else -inf)
+        if expired is not None:
+            rejection = flight.rejection if flight else None
+            self._settle(expired, self._hindrance or rejection or self._not_stored())
             self._progress.set()
-        if self._waiting.size:
-            self._awake.later(LOOK_SECONDS, self._look_at_waiting)
+        if flight is not None:
+            if now >= flight.expires_at:
+                self._finish(flight, self._error_for(flight))
+            elif flight.sent_at is not None and now >= flight.sent_at + ACK_SECONDS:
+                flight.sent_at = None
+                self._pace.timed_out()
+                self._recover()
+        if self.busy:
+            self._awake.later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
 
-    def _look(self) -> None:
-        """See whether anything waits for its acknowledgement for too long."""
-        now = self._awake.time()
-        for flight in self._flights.open:
-            if now >= flight.expires:
-                self._finish(flight, self._not_stored() if flight.state == "absent" else self._unknown())
-        sent = [flight.sent for flight in self._flights.open if flight.state in {"out", "asked"}]
-        left = min(sent, default=now) + ACK_SECONDS - now
-        if sent and left <= 0:
-            self._pace.overdue()
-            self._overdue()
-        if len(self._flights):
-            self._awake.later(left if left > 0 else ACK_SECONDS, self._look)
-
-    def _overdue(self) -> None:
-        """Make _send_waiting find out what was stored, on whatever connection is up then."""
+    def _recover(self) -> None:
+        """Probe the connection, refresh the logs, and retry."""
         if self._connection is not None:
             self._link.unanswered(self._connection)
         self._doubt = True
         self._wake.set()
 
-    def _acknowledged(self, msg: Msg) -> None:
-        *_, message_id, in_round = msg.subject.split(".")
-        flight = self._flights.find(message_id)
-        if flight is None:
-            return
-        outcome = read_ack(msg.data, msg.headers)
-        if outcome is None:
-            # The stream has no leader now. That it takes a while is known, and an election ends sooner than a time-out.
-            self._flights.later(flight)
-            if not self._awake.pending(self._overdue):
-                self._awake.later(next(self._unready), self._overdue)
-            return
-        self._unready = delays(cap=UNREADY_CAP)
-        self._answered = self._awake.time()
-        if self._connection is not None:
-            self._connection.answered()
-        if outcome is ABSENT:
-            self._flights.absent(flight, int(in_round))
-        else:
-            if not self._flights.held:
-                self._pace.acknowledged(len(flight.frame), flight.on_way, self._answered - flight.sent)
-            self._finish(flight, outcome)
-        if self._flights.held:
+    def _retry(self) -> None:
+        if self._in_flight is not None and self._in_flight.sent_at is None:
+            self._in_flight.due = True
             self._wake.set()
 
-    def _finish(self, flight: Flight, outcome: int | UnibusError) -> None:
+    def _on_reply(self, msg: Msg) -> None:
+        flight = self._in_flight
+        if flight is None or msg.subject.rpartition(".")[2] != flight.id:
+            return
+        sent_at, flight.sent_at = flight.sent_at, None
+        outcome = read_ack(msg.data, msg.headers)
+        if outcome is None:
+            # Usually a leader election, which ends sooner than the acknowledgement timeout.
+            if not self._awake.pending(self._recover):
+                self._awake.later(next(self._unready), self._recover)
+            return
+        self._unready = delays(cap=UNREADY_CAP)
+        if self._connection is not None:
+            self._connection.answered()
         if isinstance(outcome, UnibusError):
-            self._flights.drop(flight)
-            self._abandon()
+            self._on_rejection(flight, outcome)
+            return
+        self._answered = self._awake.time()
+        if sent_at is not None and flight.open_attempts == 1:  # otherwise it is unknown which attempt was answered
+            self._pace.acknowledged(len(flight.frame), self._answered - sent_at)
+        self._finish(flight, outcome)
+
+    def _on_rejection(self, flight: _InFlight, error: UnibusError) -> None:
+        flight.open_attempts -= 1
+        flight.rejection = error
+        if isinstance(error, RateLimited):
+            self._awake.later(retry_delay(error), self._retry)
+        elif isinstance(error, Forbidden):
+            self._doubt = True  # the logs can say why: removed, revoked, demoted, or the room was archived
+            self._wake.set()
         else:
-            self._flights.stored(flight)
+            self._finish(flight, self._error_for(flight))
+            if not isinstance(error, TooLarge):
+                self.fail(error)  # the cause applies to the queued messages too
+
+    def _finish(self, flight: _InFlight, outcome: int | UnibusError) -> None:
+        self._in_flight = None
+        if isinstance(outcome, UnibusError):
+            self._abandon()  # readers would report the skipped counter as a missing frame
         self._settle(flight.batch, outcome)
         self._progress.set()
         if self._waiting.size:
@@ -308,8 +320,8 @@ class Outbox:
 
     def fail(self, error: UnibusError) -> None:
         """Fail everything that waits or is on its way."""
-        for flight in self._flights.open:
-            self._finish(flight, error)
+        if self._in_flight is not None:
+            self._finish(self._in_flight, error)
         for batch in self._waiting.take_all():
             self._settle(batch, error)
         self._progress.set()

@@ -20,7 +20,6 @@ from unibus.crypto.frames import (
     Content,
     Purpose,
     seal_frame,
-    session_anew,
 )
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import pair_key
@@ -37,9 +36,7 @@ class Seal(Protocol):
 
     If `reader` is given, the public sealing key of a member, nobody else can read it.
 
-    `unsettled` is how many frames right before this one may not be stored, if they are of the same session. `instead`
-    is session and counter of the frame whose messages these are; only once for each. `sent_at`, in Unix
-    milliseconds, is what readers are told; now, unless it is given.
+    `sent_at` is the timestamp shown to readers, in Unix milliseconds. It defaults to now.
     """
 
     def __call__(
@@ -48,8 +45,6 @@ class Seal(Protocol):
         purpose: Purpose = MESSAGES,
         *,
         reader: bytes | None = None,
-        unsettled: int = 0,
-        instead: tuple[bytes, int] | None = None,
         sent_at: int | None = None,
     ) -> bytes: ...
 
@@ -74,7 +69,7 @@ class Session:
 
 
 class Sealer:
-    """Seals for one room. `doubt` is set when what is known of the room may be old."""
+    """Seals for one room."""
 
     def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = SESSION_BYTES) -> None:
         self._session_bytes = session_bytes
@@ -84,18 +79,27 @@ class Sealer:
         self._session: Session | None = None
         self._heads: tuple[Head, Head] | None = None
         self._seal: Seal | None = None
-        self.doubt = False
+        self._stale_generation = 0
+        self._synced_generation = 0
+
+    def mark_stale(self) -> None:
+        """Require a refresh of the logs, started after this call, before anything more is sealed."""
+        self._stale_generation += 1
 
     async def ready(self, doubt: bool) -> Seal:
         """What seals frames now, after asking for news if there is `doubt`. Raises Forbidden, NotFound, NotAUser."""
         context, room = self._context, self._room
         directory, contradiction = context.directory, context.replica.contradiction
-        doubt = doubt or self.doubt or context.replica.lied(room.id)
-        if doubt or contradiction(room.state) or not room.state.may_write(context.user, directory):
-            # What this client knows may be old: ask before refusing, and before trying for ever.
-            await room.catch_up()
-            self.doubt = False
+        doubt = doubt or context.replica.lied(room.id)
+        # What this client knows may be old: ask before refusing, and before trying for ever.
+        refresh = doubt or bool(contradiction(room.state)) or not room.state.may_write(context.user, directory)
         while True:
+            generation = self._stale_generation
+            if refresh or generation > self._synced_generation:
+                await room.catch_up()
+                refresh = False
+                self._synced_generation = max(self._synced_generation, generation)
+                continue
             if not room.state.may_write(context.user, directory):
                 why = "it is archived" if room.state.archived else "you are a reader"
                 raise Forbidden(f"the room {room.name!r} takes no messages from you: {why}")
@@ -108,7 +112,7 @@ class Sealer:
                 continue
             key = await room.current_key()
             # While the key was on its way somebody may have left or lost a right: what was judged must still be so.
-            if (room.state.head, directory.head) == heads:
+            if (room.state.head, directory.head) == heads and generation == self._stale_generation:
                 return self._renew(key, heads)
 
     def abandon(self) -> None:
@@ -127,8 +131,6 @@ class Sealer:
             purpose: Purpose = MESSAGES,
             *,
             reader: bytes | None = None,
-            unsettled: int = 0,
-            instead: tuple[bytes, int] | None = None,
             sent_at: int | None = None,
         ) -> bytes:
             if not _runs(self._loop):
@@ -136,13 +138,8 @@ class Sealer:
                     "a bus is used in the thread and process that it was made in: connect in others, too"
                 )
             content = Content(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
-            if instead is not None:
-                return seal_frame(identity.signing, key, ref, session_anew(*instead), 0, content, purpose)
             under = key if reader is None else pair_key(key, identity, reader)
-            before = min(unsettled, session.counter)
-            frame = seal_frame(
-                identity.signing, under, ref, session.id, session.counter, content, purpose, unsettled=before
-            )
+            frame = seal_frame(identity.signing, under, ref, session.id, session.counter, content, purpose)
             session.counter += 1
             session.bytes += len(frame)
             return frame

@@ -137,7 +137,7 @@ class Signals:
 
     def end(self, error: UnibusError) -> None:
         """Nothing more comes or goes: who listens and who asks hear why."""
-        self.sealer.doubt = True
+        self.sealer.mark_stale()
         for queue in self._listeners:
             queue.end(error)
         self._book.fail(error)

@@ -18,7 +18,7 @@ import pytest
 
 from tests.e2e.conftest import options
 from tests.services.running import running
-from unibus.bus.connected import pace, pacing
+from unibus.bus.connected import pace
 from unibus.bus.delivering import deliveries, delivery_book
 from unibus.bus.login import callout, callout_core
 from unibus.bus.login.permissions import permissions
@@ -286,10 +286,10 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ),
         (
             "what nats-server keeps for one user",
-            f"{pacing.HELD >> 20} MiB: what waits for its connections, {pacing.OF_SUBSCRIPTION >> 10} KiB for each "
-            f"subscription, and {pacing.OF_ROOM >> 10} KiB for each room that one carries; "
-            f"once nats-server takes {pacing.GROWN >> 30} GiB, also {pacing.OF_SUBSCRIPTION >> 10} KiB for each of the "
-            f"first {pacing.SUBJECTS} messages of a connection; "
+            f"{pace.HELD >> 20} MiB: what waits for its connections, {pace.OF_SUBSCRIPTION >> 10} KiB for each "
+            f"subscription, and {pace.OF_ROOM >> 10} KiB for each room that one carries; "
+            f"once nats-server takes {pace.GROWN >> 30} GiB, also {pace.OF_SUBSCRIPTION >> 10} KiB for each of the "
+            f"first {pace.SUBJECTS} messages of a connection; "
             f"whoever has more is cut off for {pace.KEPT_OUT:g} s",
         ),
         ("NATS logins from one address", f"{callout.LOGINS} a second, {callout.LOGINS_AT_ONCE} at once"),

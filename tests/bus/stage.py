@@ -53,6 +53,9 @@ class TablePolicy:
         await self._wait(user)
         return granted
 
+    async def may_write(self, user: str, room: str) -> bool:
+        return room in self.rooms.get(user, ())
+
     async def may_read(self, user: str, room: str) -> None:
         if user not in self.rooms:
             raise NotAUser
@@ -157,8 +160,9 @@ class Connection:
         async with asyncio.timeout(WAIT):
             return await self.complaints.get()
 
-    async def publish(self, room: str = ROOM, data: bytes = b"frame", **headers: str) -> dict[str, object]:
-        """Publish into `room` and return the acknowledgement."""
+    async def publish(self, room: str = ROOM, data: bytes | None = None, **headers: str) -> dict[str, object]:
+        """Publish into `room` and return the acknowledgement. The default payload is unique, so it is no duplicate."""
+        data = os.urandom(8) if data is None else data
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         reply = await self.client.request(self.member.sender(room), data, headers=named or None, timeout=WAIT)
         return dict(json.loads(reply.data))

@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.bus.stage import ROOM, Stage, can_connect, eventually
 from tests.bus.test_limits import log_in
 from tests.bus.watched import watched
-from unibus.bus.connected.pacing import HELD, OF_ROOM, OF_SUBSCRIPTION, SUBJECTS, hoarders
+from unibus.bus.connected.pace import HELD, OF_ROOM, OF_SUBSCRIPTION, SUBJECTS, hoarders
 from unibus.bus.connected.registry import Registry
 from unibus.bus.server.config import MAX_CLOSED, MAX_PARTS, MAX_SUBSCRIPTIONS
 from unibus.model.subjects import inbox_prefix, room_signals
@@ -67,26 +67,6 @@ def test_what_was_published_to_counts_once_the_server_has_grown() -> None:
         registry.asked(-1 - cid, "b", 0.0).published = SUBJECTS // 2
     assert hoarders(registry, []) == []
     assert hoarders(registry, [], grown=True) == ["a"]
-
-
-async def test_where_to_answer_is_soon_forgotten_if_nobody_does(tmp_path: Path) -> None:
-    async with watched(tmp_path) as bus, bus.inside(bus.keys.system) as system:
-        mallory = bus.stage.member(ROOM)
-        core = json.dumps({"account": "CORE"}).encode()
-
-        async def kept() -> int:
-            told = json.loads((await system.request("$SYS.REQ.SERVER.PING.ACCOUNTZ", core)).data)
-            return len(told["data"]["account_detail"].get("responses", {}))
-
-        async with bus.stage.connect(mallory) as m:
-            reading = await m.read()
-            for number in range(10):
-                reply = f"{inbox_prefix(mallory.user)}.{number}"
-                await m.client.publish(f"$JS.FC.ROOMS.{reading.token}.x", reply=reply)
-            await m.client.flush()
-            async with asyncio.timeout(10):
-                while await kept():  # noqa: ASYNC110 - the server tells nobody
-                    await asyncio.sleep(0.05)
 
 
 async def test_connections_that_have_ended_are_forgotten(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from unibus.natspy import Client
 
 
 class Remembering:
-    """Randomness that remembers what it gave; the first five seeds are the bus's own keys."""
+    """Randomness that remembers what it gave; the first six seeds are the bus's own keys."""
 
     def __init__(self) -> None:
         self._seeds: list[bytes] = []

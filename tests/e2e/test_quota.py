@@ -34,7 +34,7 @@ async def test_who_fills_the_bus_is_told_so_and_goes_on_once_there_is_room(data_
             theirs = await bob.room("ops")
             for _ in range(STORE // 2 // MESSAGE + 2):
                 await theirs.send(os.urandom(MESSAGE))
-            with pytest.raises(QuotaExceeded, match="let your rooms keep less"):
+            with pytest.raises(QuotaExceeded, match="message quota exceeded"):
                 await send_on(theirs)
             async with tail(theirs, "now") as reading:
                 await room.send("we hear you no more")

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from urllib.parse import quote
 
 from unibus.bus.tls import BusTls
-from unibus.model import subjects
 from unibus.model.addresses import host_port
 
 ROUTE_USER = "unibus"
@@ -67,24 +66,18 @@ class Seat:
     server: str
 
 
-def own_control(node: str | None) -> str:
-    """The subject in CORE on which the daemon of `node` receives its members' requests for deliveries.
+def node_local(subject: str, node: str | None) -> str:
+    """Return the subject to which the server of `node` maps what members publish to the ingest service.
 
-    All daemons of a cluster share CORE. So each server adds its own name to the requests of its members: the daemon
-    that admitted a connection also decides about its deliveries. `node` is None for a single node.
+    Each daemon of a cluster subscribes only to subjects that end in its own name, so these messages never cross a
+    route. A single node (None) needs no mapping.
     """
-    asked = subjects.control("*", subjects.DELIVER)
-    return asked if node is None else f"ctl.{node}.{asked.removeprefix('ctl.')}"
-
-
-def own_flow_control(node: str | None) -> str:
-    """Where flow control answers arrive in CORE: at the daemon of `node`, or for a single node (None) at JetStream."""
-    return subjects.FLOW_CONTROL if node is None else f"fc.{node}.*.*"
+    return subject if node is None else f"{subject}.{node}"
 
 
 def operators_subject(node: str | None) -> str:
     """The subjects in CORE on which the daemon of `node` receives the JetStream requests of operators' tools.
 
-    Each server adds its name, as in `own_control`. `node` is None for a single node.
+    Each server adds its name, as in `node_local`. `node` is None for a single node.
     """
     return f"ops.{node or 'alone'}.>"

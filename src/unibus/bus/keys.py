@@ -20,6 +20,7 @@ class BusKeys:
     auth: SigningKey = field(repr=False)
     core: SigningKey = field(repr=False)
     system: SigningKey = field(repr=False)
+    ingest: SigningKey = field(repr=False)
     curve: PrivateKey = field(repr=False)
 
     @classmethod
@@ -30,6 +31,7 @@ class BusKeys:
             auth=SigningKey.from_seed(random(32)),
             core=SigningKey.from_seed(random(32)),
             system=SigningKey.from_seed(random(32)),
+            ingest=SigningKey.from_seed(random(32)),
             curve=PrivateKey(random(32)),
         )
 

@@ -14,18 +14,21 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
+from unibus import natspy
 from unibus.bus.cluster import Seat
 from unibus.bus.connected.announcements import announcements
 from unibus.bus.connected.members import Members
-from unibus.bus.connected.pacing import watch_pace
+from unibus.bus.connected.pace import watch_pace
 from unibus.bus.connected.quota import Quota
 from unibus.bus.connected.staleness import watch_staleness
 from unibus.bus.delivering.deliveries import Deliveries
+from unibus.bus.ingest.flow_control import forward_flow_control
+from unibus.bus.ingest.service import IngestService
 from unibus.bus.keys import BusKeys
-from unibus.bus.links import Links, dial_core
+from unibus.bus.links import Links, dial_core, dial_ingest
 from unibus.bus.login.callout import Callout
 from unibus.bus.login.operators import OperatorTools
-from unibus.bus.login.warn_mode import watch_publishes, watch_subscriptions
+from unibus.bus.login.warn_mode import watch_subscriptions
 from unibus.bus.messages import importing, stream
 from unibus.bus.messages.loss import Marker
 from unibus.bus.messages.reserve import Reserve
@@ -88,6 +91,7 @@ class Life:
         self._server = around.server
         self._closing = contextlib.AsyncExitStack()
         self._links: Links | None = None
+        self._ingest_connection: Client | None = None
         self.deliveries: Deliveries | None = None
         self._members: Members | None = None
         self._retention: Retention | None = None
@@ -165,6 +169,8 @@ class Life:
         await self._unless_over(self._server.renew())
         self._reached = await self._server.reach()
         links.expect(self._reached.tls)
+        if self._ingest_connection is not None:
+            self._ingest_connection.options["tls"] = self._reached.tls
         if self.cluster is not None:  # nobody but a peer is shown a route's certificate
             await self._unless_over(self._taken_in(links, before.loaded))
         self.posture = await read_posture(links, self._name)
@@ -226,7 +232,9 @@ class Life:
         self.deliveries = Deliveries(links, around.policy, options.mode, around.log, seat, around.undelivered)
         server, monotonic = self.posture.server, around.monotonic
         members = Members(links, server, self.deliveries, monotonic, self._lose_control, around.cut_off, around.log)
-        await members.watch()
+        self._ingest_connection = connection = await dial_ingest(reached.address, around.keys, around.log, reached.tls)
+        self._closing.push_async_callback(natspy.close, connection)
+        await members.watch(connection)
         self._links, self._members = links, members
         self._retention = Retention(links, around.marker.dropping)
         self._closing.push_async_callback(self.deliveries.close)
@@ -243,15 +251,23 @@ class Life:
         if options.operators:
             await OperatorTools(links, seat.node if seat else None, around.scaled, around.log).open()
         if options.mode is BusAuth.WARN:
-            await watch_publishes(links, around.policy, around.log)
             watching = watch_subscriptions(links, server, members.registry, around.policy, around.log)
             self._run(watching, "subscriptions watch")
         if options.mode is BusAuth.ENFORCE:
-            self._run(watch_pace(links, server, members, monotonic, self._memory), "pace")
+            self._run(
+                watch_pace(links, server, members.registry, members.pace, members.keep_out, monotonic, self._memory),
+                "pace",
+            )
             most = self.posture.most_stored
             self.quota = Quota(links, most, around.policy, members, around.cut_off, around.clock, around.log)
             self._run(self.quota.run(), "quota")
             self._run(watch_staleness(members, around.current, monotonic, around.log), "standing")
+        ingest = IngestService(
+            connection, links.core, options, around.policy, members, self.deliveries, self.quota, around.log
+        )
+        self._closing.push_async_callback(ingest.close)
+        self._run(forward_flow_control(connection, links.core, options.cluster_node), "flow control")
+        await ingest.start()
         if around.peers is not None:
             self._closing.push_async_callback(await around.peers.listen(links))
         callout = Callout(
@@ -267,9 +283,8 @@ class Life:
             log=around.log,
             decided=around.decided,
             lease=self._server.lease,
-            shared=options.cluster is not None,
+            node=options.cluster_node,
             withheld=self.deliveries.lingers,
-            exceeded=lambda user: self.quota is not None and user in self.quota.exceeded,
             monotonic=monotonic,
         )
         self._closing.push_async_callback(callout.close)

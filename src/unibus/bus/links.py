@@ -173,6 +173,22 @@ async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls:
     return client
 
 
+async def dial_ingest(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
+    """Connect to the members' account. The caller closes the connection.
+
+    It reconnects by itself, so that members who overload it cannot restart the server.
+
+    Raises:
+        BusUnavailable: The server cannot be reached or rejects the login.
+    """
+    try:
+        client, _ = await _connect(address, keys.ingest, asyncio.get_running_loop().create_future(), log, tls)
+    except (OSError, TimeoutError, nats.errors.Error) as error:
+        raise BusUnavailable(f"the ingest service cannot log in to nats-server: {error}") from error
+    client.options |= _MADE_AGAIN
+    return client
+
+
 async def _connect(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
 ) -> tuple[natspy.Client, asyncio.Event]:

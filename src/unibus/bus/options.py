@@ -76,6 +76,11 @@ class BusOptions:
         return self.mode is BusAuth.ENFORCE and self.external is None
 
     @property
+    def cluster_node(self) -> str | None:
+        """This node's name in its cluster; None for a single node."""
+        return self.node if self.cluster is not None else None
+
+    @property
     def descriptors(self) -> tuple[int, ...]:
         """The file descriptors that our server inherits: in-memory files with its certificates."""
         routes = self.cluster.tls if self.cluster is not None else None

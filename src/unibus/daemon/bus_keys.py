@@ -33,6 +33,7 @@ class _Seeds(BaseModel):
     auth: str
     core: str
     system: str
+    ingest: str
     curve: str
 
 
@@ -57,6 +58,7 @@ def bus_keys(data_dir: Path, random: Callable[[int], bytes]) -> BusKeys:
             auth=SigningKey.from_seed(decode_seed(seeds.auth)),
             core=SigningKey.from_seed(decode_seed(seeds.core)),
             system=SigningKey.from_seed(decode_seed(seeds.system)),
+            ingest=SigningKey.from_seed(decode_seed(seeds.ingest)),
             curve=PrivateKey(decode_seed(seeds.curve, "X")),
         )
     except (ValidationError, InvalidInput):
@@ -84,6 +86,7 @@ def _make(path: Path, keys: BusKeys) -> None:
         "auth": encode_seed("U", keys.auth.seed),
         "core": encode_seed("U", keys.core.seed),
         "system": encode_seed("U", keys.system.seed),
+        "ingest": encode_seed("U", keys.ingest.seed),
         "curve": encode_seed("X", bytes(keys.curve)),
     }
     draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")

@@ -2,7 +2,7 @@
 
 `<user>` is the identity's public nkey (`U…`), so nats-server's own permissions keep anybody from faking a sender:
 
-    room.<room>.msg.<user>       stored frames of a room, published by that user (service import into CORE)
+    room.<room>.msg.<user>       stored frames of a room, published by that user (through the ingest service)
     room.<room>.sig.<user>.<to>  signals of that user, to `all` or to one other user; never stored
     dlv.<user>.<token>           one delivery: frames that the daemon's consumer pushes to one reader
     ctl.<user>.deliver           request to the daemon: open a delivery

@@ -112,6 +112,11 @@ class Gate:
         except (NotFound, InvalidInput):
             return None
 
+    async def may_write(self, user: str, room: str) -> bool:
+        """See `BusPolicy.may_write`."""
+        state = await self._known(room)
+        return state is not None and state.may_write(user, self._books.directory)
+
     async def may_read(self, user: str, room: str) -> None:
         """See `BusPolicy.may_read`."""
         await self.room(user, room)

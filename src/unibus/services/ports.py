@@ -50,6 +50,16 @@ class BusPolicy(Protocol):
         too many are named.
         """
 
+    async def may_write(self, user: str, room: str) -> bool:
+        """Return whether `user` may store a frame in `room`, according to the newest records that this node has.
+
+        This needs no quorum, so that an election in the record store does not stop messages. A node that stays out of
+        date disconnects its members.
+
+        Raises:
+            StorageUnavailable: The room cannot be loaded.
+        """
+
     async def may_read(self, user: str, room: str) -> None:
         """Return if `user` may read `room` now. Raises NotAUser, or NotFound, also for a room of others."""
 

@@ -8,11 +8,13 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Awaitable, Callable
+from functools import partial
 
+from nats.aio.client import Client
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
-from unibus.bus.connected.pace import KEPT_OUT, Pace, Received
+from unibus.bus.connected.pace import Pace, Received
 from unibus.bus.connected.registry import Registry
 from unibus.bus.delivering.deliveries import Deliveries
 from unibus.bus.links import Links
@@ -48,9 +50,9 @@ class Members:
         self.registry = Registry()
         self.pace = Pace()
 
-    async def watch(self) -> None:
-        """Subscribe to the server's events about members who connect and disconnect."""
-        await self._links.system.subscribe(f"$SYS.ACCOUNT.{MEMBERS}.*", cb=self._came_or_went)
+    async def watch(self, ingest: Client) -> None:
+        """Subscribe to connect and disconnect events. `ingest` is the daemon's own connection among the members."""
+        await self._links.system.subscribe(f"$SYS.ACCOUNT.{MEMBERS}.*", cb=partial(self._came_or_went, ingest))
         await self._links.system.flush()
 
     async def cut(self, user: str, room: str | None) -> None:
@@ -63,19 +65,19 @@ class Members:
         except BusUnavailable as error:
             await self._disobeyed(error)
 
-    async def keep_out(self, user: str, seconds: float = KEPT_OUT) -> None:
-        """Disconnect `user`, who asked too much, and refuse new connections for so many seconds.
+    async def keep_out(self, user: str) -> None:
+        """Disconnect `user`, who asked too much, and refuse new connections for a while.
 
         Raises BusUnavailable.
         """
         self._log.warning("a member asks too much of the bus and is kept out for a while", user=user)
         self._cut_off(user, RateLimited("sent too much, or had too much kept for it, and is kept out for a while"))
-        self.pace.keep_out(user, self._monotonic(), seconds)
-        await self.disconnect(user)
-
-    async def disconnect(self, user: str) -> None:
-        """End the connections of `user`, who may connect again at once. Raises BusUnavailable."""
+        self.pace.keep_out(user, self._monotonic())
         await self._links.kick(self._server, self.registry.revoke(user))
+
+    def is_banned(self, user: str) -> bool:
+        """Return whether `user` was disconnected for flooding and may not return yet."""
+        return self.pace.kept_out(user, self._monotonic())
 
     async def send_away(self) -> int:
         """End all connections; how many of them had not been ended before. Raises BusUnavailable."""
@@ -91,7 +93,7 @@ class Members:
                     self._left.clear()
                     await self._left.wait()
 
-    async def _came_or_went(self, message: Msg) -> None:
+    async def _came_or_went(self, ingest: Client, message: Msg) -> None:
         event = json.loads(message.data)
         if event["server"]["id"] != self._server:
             return  # another node's connection, which has a number of its own
@@ -101,7 +103,7 @@ class Members:
             self.pace.gone(cid, self.registry.user_of(cid), sent, self._monotonic())
             self.registry.gone(cid)
             self._left.set()
-        elif message.subject.endswith(".CONNECT") and not self.registry.came_up(cid):
+        elif message.subject.endswith(".CONNECT") and cid != ingest.client_id and not self.registry.came_up(cid):
             try:
                 await self._links.kick(self._server, [cid])
             except BusUnavailable as error:

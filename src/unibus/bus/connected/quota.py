@@ -13,14 +13,12 @@ import nats.errors
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.connected.members import Members
-from unibus.bus.connected.pacing import LOOK_EVERY
+from unibus.bus.connected.pace import LOOK_EVERY
 from unibus.bus.links import Links
 from unibus.bus.messages.senders import Senders
 from unibus.bus.messages.stream import read_state
-from unibus.crypto.encoding import dump_json
-from unibus.errors import BusUnavailable, NotAUser, QuotaExceeded, UnibusError
-from unibus.model.problem import to_refusal
-from unibus.model.subjects import STREAM, events
+from unibus.errors import NotAUser, QuotaExceeded, UnibusError
+from unibus.model.subjects import STREAM
 from unibus.services.ports import BusPolicy
 
 EXCEEDED = "members who have stored more messages than there is room left may store no more: the log names them"
@@ -52,7 +50,7 @@ def exceeding(stored: Mapping[str, int], left: int, most: int, before: Collectio
 
 
 class Quota:
-    """Checks again and again who has `exceeded` their quota.
+    """Tracks who has `exceeded` their quota, with the error that the ingest service returns for their frames.
 
     `most` is how many bytes the server may store. `cut_off` is called with each user who exceeds it, and the error.
     `clock` gives Unix seconds.
@@ -75,7 +73,7 @@ class Quota:
         self._cut_off = cut_off
         self._log = log
         self._senders = Senders(links, clock)
-        self.exceeded: frozenset[str] = frozenset()
+        self.exceeded: Mapping[str, QuotaExceeded] = {}
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -104,7 +102,7 @@ class Quota:
         else:
             self._senders.forget()
         found = exceeding(stored, left, most, self.exceeded)
-        await self._enforce({user: _error(stored[user]) for user in found if await self._is_user(user)})
+        await self._update({user: _error(stored[user], left) for user in found if await self._is_user(user)})
 
     async def _is_user(self, user: str) -> bool:
         """Whether `user` is on the bus: somebody who was revoked cannot store anything."""
@@ -114,26 +112,18 @@ class Quota:
             return False
         return True
 
-    async def _enforce(self, errors: Mapping[str, UnibusError]) -> None:
-        """Disconnect whoever is new in `errors`, or no longer in it, and tell all in it why they cannot store."""
-        for user in errors.keys() ^ self.exceeded:
-            before, self.exceeded = self.exceeded, self.exceeded ^ {user}  # the next login goes by this
-            try:
-                await self._members.disconnect(user)
-            except BusUnavailable:
-                self.exceeded = before  # so that the next look tries again
-                raise
+    async def _update(self, errors: Mapping[str, QuotaExceeded]) -> None:
+        previous, self.exceeded = self.exceeded, errors
+        for user in errors.keys() ^ previous.keys():
             if user in errors:
                 self._log.warning("a member may store no more messages", user=user, reason=errors[user].message)
                 self._cut_off(user, errors[user])
             elif await self._is_user(user):
                 self._log.info("a member may store messages again", user=user)
-        for user, error in errors.items():
-            await self._links.core.publish(events(user), dump_json(to_refusal(error)))
 
 
-def _error(stored: int) -> QuotaExceeded:
+def _error(stored: int, left: int) -> QuotaExceeded:
     return QuotaExceeded(
-        f"you have stored {stored >> 20} MiB of messages in the last week, and the bus has less room than that left: "
-        "let your rooms keep less, or ask an admin"
+        f"message quota exceeded: you stored {stored >> 20} MiB in the last week, and only {max(left, 0) >> 20} MiB "
+        "are free; shorten your rooms' retention (`unibus room retain`) or ask an admin"
     )

@@ -8,16 +8,15 @@ Until it is, its reader is not admitted.
 import asyncio
 import contextlib
 from collections import Counter
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-import nats.errors
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
-from unibus.bus.cluster import Seat, own_control
+from unibus.bus.cluster import Seat
 from unibus.bus.delivering import delivery_book
 from unibus.bus.delivering.consumers import consumer_names
-from unibus.bus.delivering.flow_control import relay_flow_control
 from unibus.bus.links import Links
 from unibus.bus.messages import stream
 from unibus.bus.options import BusAuth
@@ -30,6 +29,8 @@ from unibus.model.problem import to_refusal
 from unibus.model.rates import Rates
 from unibus.services.ports import BusPolicy, Undelivered
 from unibus.tasks import end_tasks
+
+Reply = Callable[[bytes], Awaitable[None]]
 
 MOST_OF_ONE = 64
 """Requests of one user that are handled at the same time."""
@@ -90,11 +91,8 @@ class Deliveries:
         return len(self._book)
 
     async def start(self) -> None:
-        """Begin to handle requests."""
+        """Subscribe to the events about deleted consumers."""
         await self._links.core.subscribe(_GONE, cb=self._gone)
-        await self._links.core.subscribe(own_control(self._seat.node if self._seat else None), cb=self._asked)
-        if self._seat is not None:
-            await relay_flow_control(self._links.core, self._seat.node)
         await self._links.core.flush()
 
     async def close(self) -> None:
@@ -126,21 +124,20 @@ class Deliveries:
             self._ending.setdefault(token, _Ending(delivery))
             self._sweep_soon()
 
-    async def _asked(self, message: Msg) -> None:
-        # The permission to publish here proved the user, who is the subject's last part but one.
-        user = message.subject.split(".")[-2]
+    async def request(self, user: str, body: bytes, reply: Reply) -> None:
+        """Start handling the request of `user` for a delivery. The response is passed to `reply` when it is ready."""
         now = asyncio.get_running_loop().time()
         if self._workers.full or self._asking[user] >= MOST_OF_ONE or self._opened.wait(user, now):
             # Of the kind that passes: a reader who comes too late tries again by itself.
-            await self._answer(message, to_refusal(BusUnavailable("too many ask for deliveries at once: ask again")))
+            await reply(dump_json(to_refusal(BusUnavailable("too many ask for deliveries at once: ask again"))))
         else:
             self._asking[user] += 1
-            self._workers.run(self._handle(message, user))
+            self._workers.run(self._handle(user, body, reply))
 
-    async def _handle(self, message: Msg, user: str) -> None:
+    async def _handle(self, user: str, body: bytes, reply: Reply) -> None:
         room = None
         try:
-            wanted = delivery_book.read_request(user, message.data)
+            wanted = delivery_book.read_request(user, body)
             room = wanted.delivery.room
             if wanted.instead is not None and (left := self._book.strike_of(user, wanted.instead)) is not None:
                 await self._delete(left, withheld=False)  # or it would count until JetStream misses its reader
@@ -153,7 +150,7 @@ class Deliveries:
             answer = to_refusal(UnibusError())
         finally:
             self._asking -= Counter({user: 1})
-        await self._answer(message, answer)
+        await reply(dump_json(answer))
 
     async def _open(self, delivery: delivery_book.Delivery, asked_after: int | None) -> int:
         """Open the delivery; the sequence after which it begins."""
@@ -253,13 +250,3 @@ class Deliveries:
 
     async def _gone(self, message: Msg) -> None:
         self.gone(message.subject.rpartition(".")[2])
-
-    async def _answer(self, message: Msg, answer: dict[str, object]) -> None:
-        if not message.reply:
-            return
-        try:
-            # Not as nats-py responds: with the headers of who asked, to whomever they named.
-            await self._links.core.publish(message.reply, dump_json(answer))
-        except nats.errors.Error as error:
-            # The link is lost: the server's life ends for that, and the reader asks anew in the next.
-            self._log.warning("a request for a delivery could not be answered", reason=str(error))

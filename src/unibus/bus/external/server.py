@@ -13,9 +13,10 @@ from collections.abc import Callable, Mapping
 
 from structlog.typing import FilteringBoundLogger
 
+from unibus import natspy
 from unibus.bus.external import eviction, vetting
 from unibus.bus.external.probing import Probe
-from unibus.bus.links import Links
+from unibus.bus.links import Links, dial_ingest
 from unibus.bus.options import BusOptions, External
 from unibus.bus.server.port import Reached
 from unibus.crypto.trust import trusting
@@ -80,7 +81,7 @@ class ExternalServer:
         """Disconnect everybody, and check that the server is set up as needed. Raises BusUnavailable."""
         where = f"the nats-server at {self._external.address}"
         try:
-            server = await vetting.one_server(links)
+            server = await self._check_logins(links)
             sent_away = await eviction.send_away(links, server)
             seen = await vetting.look(links, server, self._options.max_payload)
             probe = Probe(links, self._external.keys, server, clock=self._clock, random=self._random)
@@ -115,6 +116,17 @@ class ExternalServer:
         """Stop looking."""
         await end_tasks(self._watch)
         self._watch = None
+
+    async def _check_logins(self, links: Links) -> str:
+        """Check that each of the daemon's logins is in the right account, and return the server's id."""
+        try:
+            ingest = await dial_ingest(self._external.address, self._external.keys, self._log, self._tls)
+        except BusUnavailable as error:
+            raise vetting.Unfit(f"rejects the login of the ingest service{vetting.ADVICE}") from error
+        try:
+            return await vetting.one_server(links, ingest)
+        finally:
+            await natspy.close(ingest)
 
     async def _greeting(self) -> Mapping[str, object]:
         """The INFO that the server sends first, after the TLS handshake if there is one."""

@@ -8,6 +8,7 @@ understand.
 import ssl
 from collections.abc import Iterable, Mapping
 
+from nats.aio.client import Client
 from pydantic import BaseModel, ValidationError
 
 from unibus.bus.links import Links
@@ -106,13 +107,13 @@ def why_unreached(error: Exception) -> str:
     return "it says nothing" if isinstance(error, TimeoutError) else str(error).lower()
 
 
-async def one_server(links: Links) -> str:
+async def one_server(links: Links, ingest: Client) -> str:
     """The id (`N…`) of the server, if all connections lead to one and each to its account.
 
     Raises Unfit, BusUnavailable.
     """
     found = set()
-    for client, account in ((links.core, "CORE"), (links.auth, "AUTH"), (links.system, "SYS")):
+    for client, account in ((links.core, "CORE"), (links.auth, "AUTH"), (links.system, "SYS"), (ingest, MEMBERS)):
         try:
             who = _Who.model_validate(await links.whoami(client))
         except ValidationError as error:
@@ -153,11 +154,11 @@ def access_troubles(core: _Account, members: _Account, auth: _Account) -> Iterab
         yield "has no jetstream in its account CORE"
     if members.jetstream_enabled:
         yield "has its members beside jetstream, where one of them could command it"
-    if _exported(core) != {(kind, subject, (MEMBERS,)) for kind, subject in SHARED}:
+    if _exported(core) != {("stream", subject, (MEMBERS,)) for subject in SHARED}:
         yield "shares other subjects of CORE than a bus does"
     if auth.exports:
         yield "shares subjects of AUTH, where it is decided who may connect"
-    shared = {(kind, "CORE", subject, subject) for kind, subject in SHARED}
+    shared = {("stream", "CORE", subject, subject) for subject in SHARED}
     for account in (core, members, auth):
         name = account.account_name
         if _imported(account) - _given_to(name) != (shared if account is members else set()):

@@ -51,8 +51,8 @@ class Callout:
     """Answers the callouts of one run of the server, whose id is `server` (`N…`).
 
     With `lease`, in seconds, a connection ends after one to one and a half times as long, and has to be authorized
-    again. In a cluster, all servers share the account for callouts (`shared`). Users are refused while `withheld`
-    or `pace` say so. Users who have `exceeded` their quota may connect, but not store messages. `monotonic`
+    again. `node` is this node's name in a cluster, None for a single node. Users are refused while `withheld`
+    or `pace` say so. `monotonic`
     gives seconds of a monotonic clock.
     """
 
@@ -72,9 +72,8 @@ class Callout:
         decided: Decided,
         monotonic: Callable[[], float],
         lease: int | None = None,
-        shared: bool = False,
+        node: str | None = None,
         withheld: Callable[[str], bool] = lambda _user: False,
-        exceeded: Callable[[str], bool] = lambda _user: False,
     ) -> None:
         self._links = links
         self._keys = keys
@@ -88,9 +87,9 @@ class Callout:
         self._log = log
         self._decided = decided
         self._lease = lease
-        self._own_curve = links.curve if shared else None
+        self._own_curve = links.curve if node is not None else None
         self._withheld = withheld
-        self._exceeded = exceeded
+        self._node = node
         self._monotonic = monotonic
         self._logins = Rates(LOGINS, LOGINS_AT_ONCE, _REMEMBERED)
         self._recalls = Rates(RECALLS, RECALLS_AT_ONCE, _REMEMBERED)
@@ -203,7 +202,7 @@ class Callout:
             raise NotAUser("this identity's rights changed while it connected: connect again")
         connection.rooms = frozenset((*grants.write, *grants.read))
         enforced = self._mode is BusAuth.ENFORCE
-        granted = permissions(grants, stores=not self._exceeded(user)) if enforced else EVERYTHING
+        granted = permissions(grants, self._node) if enforced else EVERYTHING
         self._decided(user, attempt.host, None)
         return self._approve(attempt, granted)
 

@@ -5,6 +5,7 @@ Must never return an empty list of allowed subjects: nats-server takes that for 
 
 from dataclasses import dataclass
 
+from unibus.bus.cluster import node_local
 from unibus.model import subjects
 from unibus.services.ports import Grants
 
@@ -25,19 +26,19 @@ EVERYTHING = Permissions(publish=(">",), subscribe=(">",))
 """For the modes that let everybody in: everything in the members' account, which holds no JetStream."""
 
 
-def permissions(grants: Grants, *, stores: bool = True) -> Permissions:
+def permissions(grants: Grants, node: str | None = None) -> Permissions:
     """A member's permissions: its own sender subjects, requests, replies, deliveries and announcements.
 
     Signals to all may be heard by who reads a room. Those to one user only by who could answer, and by nobody else.
-    Without `stores` the member may send signals only.
+    In a cluster, `node` is the name of this node: nats-server checks permissions after it has mapped a subject.
     """
     user = grants.user
     return Permissions(
         publish=(
-            *(subjects.room_messages(room, user) for room in grants.write if stores),
+            *(node_local(subjects.room_messages(room, user), node) for room in grants.write),
             *(subjects.room_signals(room, user, "*") for room in grants.write),
-            subjects.control(user, subjects.DELIVER),
-            subjects.FLOW_CONTROL,
+            node_local(subjects.control(user, subjects.DELIVER), node),
+            node_local(subjects.FLOW_CONTROL, node),
         ),
         subscribe=(
             f"{subjects.inbox_prefix(user)}.>",

@@ -1,13 +1,10 @@
-"""What `warn` mode logs: publishes and subscriptions that `enforce` would have refused.
+"""Logs the subscriptions that `enforce` mode would have refused; the ingest service does the same for frames.
 
-Runs in that mode only, because it brings every message through the daemon. nats-server does not tell of a subscription
-when it is made, so it is asked now and then; each finding is logged once. Must never change anything, nor look into a
-message.
+nats-server has no event for a new subscription, so it is polled. Each finding is logged once.
 """
 
 import asyncio
 
-from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.connected.registry import Registry
@@ -15,8 +12,6 @@ from unibus.bus.links import Links
 from unibus.bus.login.permissions import permissions
 from unibus.bus.server.connz import Connection, ask_connections
 from unibus.errors import BusUnavailable, UnibusError
-from unibus.model.names import check_room_id
-from unibus.model.subjects import STORED
 from unibus.services.ports import BusPolicy
 
 EVERY = 2.0  # seconds
@@ -32,22 +27,6 @@ def covers(allowed: str, wanted: str) -> bool:
         if index >= len(want) or want[index] == ">" or part not in {"*", want[index]}:
             return False
     return len(have) == len(want)
-
-
-async def watch_publishes(links: Links, policy: BusPolicy, log: FilteringBoundLogger) -> None:
-    """Log each publish into a room that `enforce` would have refused, for as long as `links` last."""
-
-    async def seen(message: Msg) -> None:
-        _, room, _, sender = message.subject.split(".")
-        try:
-            allowed = room in (await policy.admit(sender, [check_room_id(room)])).write
-        except UnibusError:
-            allowed = False
-        if not allowed:
-            log.warning("enforce would refuse this publish", user=sender, room=room)
-
-    await links.core.subscribe(STORED, cb=seen)
-    await links.core.flush()
 
 
 async def watch_subscriptions(

@@ -7,7 +7,7 @@ as public nkeys only. The only secret is the password of a cluster's routes.
 import json
 from collections.abc import Sequence
 
-from unibus.bus.cluster import operators_subject, own_control, own_flow_control
+from unibus.bus.cluster import node_local, operators_subject
 from unibus.bus.keys import BusKeys
 from unibus.bus.options import BusOptions
 from unibus.bus.tls import HANDSHAKE_FIRST
@@ -24,7 +24,7 @@ LOGIN = "member"
 """The name under which nats-server knows every member.
 
 The configuration needs a user of this name, because a reload disconnects everybody whose name it does not contain. Its
-password is an incomplete bcrypt hash that no password matches: only the auth callout admits anybody to BUS.
+password is an incomplete bcrypt hash that no password matches: only the auth callout admits members to BUS.
 """
 _NO_PASSWORD = "$2a$04$"  # noqa: S105 - it is none
 AUTH_TIMEOUT = 2
@@ -50,18 +50,10 @@ MAX_PARTS = 16
 for 8,000: a few megabytes of such lines could exhaust a machine's memory."""
 
 
-SHARED = (
-    ("service", subjects.STORED),
-    ("service", subjects.control("*", subjects.DELIVER)),
-    ("service", subjects.FLOW_CONTROL),
-    ("stream", subjects.delivery(">", "")[: -len(".")]),
-    ("stream", subjects.events(">")),
-)
-"""What members can reach in CORE: the kinds and subjects of its exports, and of the matching imports."""
-
-_UNANSWERED = {"response_threshold": "50ms"}
-"""For requests that are never answered. nats-server remembers the reply subject of each for this long, by default for
-two minutes. A reply subject may have 16 KB, so a single member could make that gigabytes."""
+SHARED = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
+"""The subjects that members receive from CORE. Both are stream imports: nothing flows the other way."""
+INGESTED = (subjects.STORED, subjects.control("*", subjects.DELIVER), subjects.FLOW_CONTROL)
+"""The subjects on which members publish to the ingest service."""
 
 
 def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()) -> dict[str, object]:
@@ -72,17 +64,12 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
     only what CORE exports. `operators` (public nkeys) are in OPS, for the same reason; what their tools ask of
     JetStream reaches the daemon.
     """
-    inside = {subjects.control("*", subjects.DELIVER): own_control(node), subjects.FLOW_CONTROL: own_flow_control(node)}
-    shared = [(kind, subject, inside.get(subject, subject)) for kind, subject in SHARED]
-    exports: list[dict[str, object]] = [
-        {kind: exported, "accounts": [MEMBERS], **(_UNANSWERED if subject == subjects.FLOW_CONTROL else {})}
-        for kind, subject, exported in shared
-    ]
+    exports: list[dict[str, object]] = [{"stream": subject, "accounts": [MEMBERS]} for subject in SHARED]
     if operators:
         exports.append({"service": operators_subject(node), "accounts": [OPERATORS]})
     return {
-        # Members' requests come to the daemon over the link that it commands JetStream with. So whoever is slow to take
-        # what clients send misses some of it, from three quarters of `MAX_PENDING` on, and is not cut off for it.
+        # A slow subscriber misses messages from three quarters of `MAX_PENDING` on, instead of stalling publishers
+        # or being disconnected. That also protects the ingest service's connection from a flood.
         "no_fast_producer_stall": True,
         "system_account": "SYS",
         "accounts": {
@@ -94,11 +81,9 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
                 "exports": exports,
             },
             MEMBERS: {
-                "users": [{"user": LOGIN, "password": _NO_PASSWORD}],
-                "imports": [
-                    {kind: {"account": "CORE", "subject": exported}, **({} if exported == subject else {"to": subject})}
-                    for kind, subject, exported in shared
-                ],
+                "users": [{"user": LOGIN, "password": _NO_PASSWORD}, {"nkey": keys.ingest.public}],
+                "imports": [{"stream": {"account": "CORE", "subject": subject}} for subject in SHARED],
+                **({"mappings": _node_mappings(node)} if node else {}),
             },
             **({OPERATORS: _operators(operators, operators_subject(node))} if operators else {}),
         },
@@ -107,11 +92,15 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
             "auth_callout": {
                 "issuer": keys.issuer.public,
                 "account": "AUTH",
-                "auth_users": [keys.auth.public, keys.core.public, keys.system.public, *operators],
+                "auth_users": [keys.auth.public, keys.core.public, keys.system.public, keys.ingest.public, *operators],
                 "xkey": keys.curve_public,
             },
         },
     }
+
+
+def _node_mappings(node: str) -> dict[str, str]:
+    return {subject: node_local(subject.replace("*", "$1", 1).replace("*", "$2"), node) for subject in INGESTED}
 
 
 def _operators(users: Sequence[str], subject: str) -> dict[str, object]:
@@ -127,7 +116,8 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
     """The configuration of our own server. `max_store` is how many bytes it may store."""
     listeners: dict[str, object] = {}
     if options.cluster is not None:
-        listeners["cluster"] = options.cluster.settings()
+        # A member can break the route of their account with a malformed signal, so no other account may share it.
+        listeners["cluster"] = {**options.cluster.settings(), "accounts": [MEMBERS]}
     if options.tls is not None:
         listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST}
     if options.ws_host is not None:
@@ -156,7 +146,7 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
                 "max_buffered_msgs": MAX_WAITING,
                 "max_buffered_size": MAX_WAITING_BYTES,
             },
-            **access(keys, options.node if options.cluster else None, options.operators),
+            **access(keys, options.cluster_node, options.operators),
         },
         indent=1,
         ensure_ascii=False,

@@ -1,0 +1,1 @@
+"""The ingest service: the only path from the members' account to JetStream."""

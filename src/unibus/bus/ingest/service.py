@@ -1,0 +1,180 @@
+"""Receives the frames and control requests that members publish on this node, and stores the frames in JetStream.
+
+Members' headers and reply subjects never reach the JetStream account. The service keeps no durable state: it replies
+after JetStream has, and a frame that is retried after a crash is deduplicated.
+"""
+
+import asyncio
+import contextlib
+import time
+from functools import partial
+from weakref import WeakValueDictionary
+
+import nats.errors
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from structlog.typing import FilteringBoundLogger
+
+from unibus.bus.cluster import node_local
+from unibus.bus.connected.members import Members
+from unibus.bus.connected.quota import Quota
+from unibus.bus.delivering.deliveries import Deliveries
+from unibus.bus.ingest import admission
+from unibus.bus.ingest.admission import Rejection, SenderLimits, unavailable
+from unibus.bus.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
+from unibus.bus.options import BusAuth, BusOptions
+from unibus.bus.workers import Workers
+from unibus.errors import BusUnavailable, UnibusError
+from unibus.model import subjects
+from unibus.services.ports import BusPolicy
+
+QUEUE_TIMEOUT = 5.0
+"""Seconds after which a frame that has not been sent to JetStream is rejected."""
+ACK_TIMEOUT = 2.0
+"""Seconds to wait for JetStream. Short, because frames lost in a leader election stay in flight until then."""
+
+
+class IngestService:
+    """The ingest service for one run of nats-server.
+
+    Args:
+        connection: The daemon's connection in the members' account.
+        core: Its connection in the JetStream account.
+        options: The authorization mode, the size limit and the node's name.
+        policy: Decides who may write into a room.
+        members: Disconnects users who flood.
+        deliveries: Handles control requests.
+        quota: Tracks who may store no more; None if quotas are not enforced.
+        log: Receives the violations that `warn` mode tolerates.
+    """
+
+    def __init__(
+        self,
+        connection: Client,
+        core: Client,
+        options: BusOptions,
+        policy: BusPolicy,
+        members: Members,
+        deliveries: Deliveries,
+        quota: Quota | None,
+        log: FilteringBoundLogger,
+    ) -> None:
+        self._connection = connection
+        self._core = core
+        self._options = options
+        self._policy = policy
+        self._members = members
+        self._deliveries = deliveries
+        self._quota = quota
+        self._log = log
+        self._enforced = options.mode is BusAuth.ENFORCE
+        self._limits = SenderLimits()
+        self._queue = FairQueue()
+        self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._workers = Workers("ingest", NODE_IN_FLIGHT.frames, log)
+        self._closed = False
+
+    async def start(self) -> None:
+        """Subscribe to the frames and control requests of this node."""
+        node = self._options.cluster_node
+        control = subjects.control("*", subjects.DELIVER)
+        await self._connection.subscribe(node_local(subjects.STORED, node), cb=self._on_frame)
+        await self._connection.subscribe(node_local(control, node), cb=self._on_control)
+        await self._connection.flush()
+
+    async def close(self) -> None:
+        """Abandon the pending frames; their senders retry."""
+        self._closed = True
+        await self._workers.close()
+
+    async def _on_frame(self, message: Msg) -> None:
+        # nats-server's publish permissions have authenticated the user that the subject names.
+        _, room, _, user, *_ = message.subject.split(".")
+        if self._ignores(user):
+            return
+        if not self._accepts_reply(user, message.reply):
+            await self._count_unstored(user, message)
+            return
+        if self._enforced:
+            self._members.pace.exempt(user, len(message.data))
+        if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
+            await self._reply(message.reply, rejection.encode())
+            await self._count_unstored(user, message)
+        else:
+            self._dispatch()
+
+    async def _on_control(self, message: Msg) -> None:
+        user = message.subject.split(".")[1]
+        if self._ignores(user):
+            return
+        if self._accepts_reply(user, message.reply):
+            await self._deliveries.request(user, message.data, partial(self._reply, message.reply))
+        await self._count_unstored(user, message)
+
+    def _ignores(self, user: str) -> bool:
+        return self._closed or self._members.is_banned(user) or not admission.is_valid_token(user)
+
+    def _accepts_reply(self, user: str, reply: str) -> bool:
+        return admission.is_valid_reply(reply, user if self._enforced else None)
+
+    async def _count_unstored(self, user: str, message: Msg) -> None:
+        """Disconnect a user who floods: all members' frames arrive over one connection, behind theirs."""
+        if self._enforced and self._limits.count_unstored(user, len(message.data), time.monotonic()):
+            with contextlib.suppress(BusUnavailable):  # the traffic monitor tries again
+                await self._members.keep_out(user)
+
+    def _enqueue(self, frame: PendingFrame) -> Rejection | None:
+        if rejection := admission.check_frame(frame.room, len(frame.data), self._options.max_payload):
+            return rejection
+        if self._quota is not None and (error := self._quota.exceeded.get(frame.user)):
+            return admission.over_quota(error)
+        if self._enforced and (rejection := self._limits.take(frame.user, len(frame.data), frame.received_at)):
+            return rejection
+        return self._queue.put(frame)
+
+    def _dispatch(self) -> None:
+        while not self._closed and (frame := self._queue.take()):
+            self._workers.run(self._process(frame))
+
+    async def _process(self, frame: PendingFrame) -> None:
+        try:
+            rejection = await self._authorize(frame)
+            await self._reply(frame.reply, rejection.encode() if rejection else await self._store(frame))
+        finally:
+            self._queue.finish(frame)
+            self._dispatch()
+
+    async def _authorize(self, frame: PendingFrame) -> Rejection | None:
+        """Check the write permission at the last moment, so that a removal also applies to queued frames."""
+        remaining = frame.received_at + QUEUE_TIMEOUT - time.monotonic()
+        if remaining <= 0:
+            return unavailable(f"the frame was queued for more than {QUEUE_TIMEOUT:g} s: try again")
+        if self._options.mode is BusAuth.OFF:
+            return None
+        try:
+            # The policy may have to load the room. The lock keeps later frames from overtaking this one meanwhile.
+            async with asyncio.timeout(remaining), self._order_locks.setdefault(frame.user, asyncio.Lock()):
+                allowed = await self._policy.may_write(frame.user, frame.room)
+        except TimeoutError:
+            return unavailable("the room is still being loaded: try again")
+        except UnibusError as error:
+            return unavailable(error.message) if self._enforced else None
+        if not allowed:
+            if self._enforced:
+                return admission.NOT_A_WRITER
+            self._log.warning("enforce would refuse this publish", user=frame.user, room=frame.room)
+        return None
+
+    async def _store(self, frame: PendingFrame) -> bytes:
+        """Publish the frame to JetStream and return the reply for its sender."""
+        subject = subjects.room_messages(frame.room, frame.user)
+        headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
+        try:
+            return (await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)).data
+        except (nats.errors.Error, OSError) as error:
+            return unavailable(f"JetStream did not acknowledge the frame ({error}): try again").encode()
+
+    async def _reply(self, subject: str, body: bytes) -> None:
+        if subject:
+            with contextlib.suppress(nats.errors.Error, OSError):  # a client retries when a reply is lost
+                await self._connection.publish(subject, body)

@@ -10,7 +10,7 @@ from nats.aio.client import Client as Nats
 
 from bench.programs import Bare, Server, bare_handler, daemon, nats_client, plain_nats
 from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
 from unibus.daemon.data_dir import TOKEN
@@ -54,9 +54,9 @@ async def stage(directory: Path) -> AsyncIterator[Stage]:
         enter = stack.enter_async_context
         url, data = await enter(daemon(directory))
         sender, receiver = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(2))
-        await found_bus(url, sender, (data / TOKEN).read_text().strip(), "sender")
+        await create_bus(url, sender, (data / TOKEN).read_text().strip(), "sender")
         admin = await enter(connect(url, sender))
-        await admin.admit("receiver", receiver.card())
+        await admin.add_user("receiver", receiver.card())
         yield Stage(
             directory,
             url,

@@ -26,7 +26,7 @@ from bench.plan import Plan
 from bench.programs import daemon, fresh, healthy
 from bench.stage import Stage
 from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests import appending
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
@@ -46,7 +46,7 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
     shared = (Metric("signed append, sqlite", "records/s"),)
     single = (Metric("the same, a request each", "records/s"),)
     writer = Identity.from_secret(secrets.token_bytes(32))  # is not on the bus, so nothing is told to it
-    await stage.sender.admit("writer", writer.card())
+    await stage.sender.add_user("writer", writer.card())
     async with connect(stage.url, writer) as bus, table(stage.directory / "commits.sqlite3") as db:
         yield Case(
             shared,
@@ -82,7 +82,7 @@ async def kv_bus(where: Path) -> AsyncIterator[Bus]:
     async with daemon(fresh(where), "--store", "kv") as (url, data):
         await healthy(f"{url}/healthz")  # until then it does not know whether there is a bus
         owner = Identity.from_secret(secrets.token_bytes(32))
-        await found_bus(url, owner, (data / TOKEN).read_text().strip(), "owner")
+        await create_bus(url, owner, (data / TOKEN).read_text().strip(), "owner")
         async with connect(url, owner) as bus:
             yield bus
 

@@ -18,7 +18,7 @@ from bench.plan import Plan
 from bench.programs import fresh, nats_client
 from bench.stage import Stage
 from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.trust import make_context
 from unibus.cluster.local import authority, data_dir
 from unibus.crypto.identity import Identity
@@ -51,11 +51,11 @@ async def writers(base: Path) -> AsyncIterator[Sequence[Bus]]:
         owner, *others = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(WRITERS + 1))
         first, ca = made.nodes[0], authority(base)
         token = (data_dir(base, first) / TOKEN).read_text().strip()
-        await found_bus(first.url, owner, token, "owner", tls=made.tls)
+        await create_bus(first.url, owner, token, "owner", tls=made.tls)
         admin = await stack.enter_async_context(connect(first.url, owner, ca=ca))
         buses = []
         for number, other in enumerate(others):
-            await admin.admit(f"writer-{number}", other.card())
+            await admin.add_user(f"writer-{number}", other.card())
             buses.append(await stack.enter_async_context(connect(first.url, other, ca=ca)))
         yield buses
 

@@ -24,7 +24,7 @@ from bench.programs import fresh, nats_client
 from bench.stage import Stage
 from unibus.cli.local_nodes import LocalNodes
 from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.cluster.local import LocalNode, authority, data_dir
 from unibus.crypto.identity import Identity
 from unibus.daemon.data_dir import TOKEN
@@ -64,8 +64,8 @@ async def entered(base: Path, nodes: LocalNodes) -> AsyncIterator[Bus]:
     """The founder of the bus on `nodes`, who knows all of them."""
     owner = Identity.from_secret(secrets.token_bytes(32))
     token = (data_dir(base, nodes.nodes[0]) / TOKEN).read_text().strip()
-    await found_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
-    async with connect(nodes.url, owner, ca=authority(base), deadline=DEADLINE) as bus:
+    await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
+    async with connect(nodes.url, owner, ca=authority(base), timeout=DEADLINE) as bus:
         yield bus
 
 
@@ -85,7 +85,7 @@ async def _unibus(nodes: LocalNodes, bus: Bus, numbers: Iterator[int]) -> Sample
 
     async def admit() -> bool:
         try:
-            await bus.admit(f"user-{next(numbers)}", Identity.from_secret(secrets.token_bytes(32)).card())
+            await bus.add_user(f"user-{next(numbers)}", Identity.from_secret(secrets.token_bytes(32)).card())
         except UnibusError:
             return False
         return True

@@ -51,7 +51,7 @@ async def listening(stage: Stage, receivers: int) -> AsyncIterator[tuple[Room, A
     async with AsyncExitStack() as stack:
         for number in range(receivers):
             identity = Identity.from_secret(secrets.token_bytes(32))
-            await stage.sender.admit(f"reader-{receivers}-{number}", identity.card())
+            await stage.sender.add_user(f"reader-{receivers}-{number}", identity.card())
             await room.add(identity.user)
             bus = await stack.enter_async_context(connect(stage.url, identity))
             readers.append(asyncio.create_task(_read(await bus.room(room.id), arrivals)))
@@ -75,8 +75,8 @@ def _unibus(room: Room, arrivals: Arrivals, count: int, receivers: int) -> Calla
         arrivals.expect(count * receivers)
         begin = time.perf_counter()
         for _ in range(count):
-            room.post(BODY)
-        await room.drain()
+            room.send_nowait(BODY)
+        await room.flush()
         await arrivals.all_in.wait()
         return (count * receivers / (time.perf_counter() - begin),)
 

@@ -64,7 +64,7 @@ async def _unibus(stage: Stage, body: bytes, count: int) -> Sample:
                 open_now.set()
 
     async def publish() -> None:
-        room.post(body)
+        room.send_nowait(body)
 
     reader = asyncio.create_task(read())
     try:
@@ -72,7 +72,7 @@ async def _unibus(stage: Stage, body: bytes, count: int) -> Sample:
         while not open_now.is_set():
             await room.send(b"is this on?")
         sample = await _one_at_a_time(publish, arrivals, count)
-        await room.drain()
+        await room.flush()
     finally:
         await end_tasks(reader)
     return sample

@@ -54,9 +54,9 @@ def unibus(room: Room, body: bytes, seconds: float) -> Callable[[], Awaitable[Sa
         begin = time.perf_counter()
         while time.perf_counter() < begin + seconds:
             for _ in range(SLICE):
-                await room.room_to_post()
-                sent.append(room.post(body))
-        await room.drain()
+                await room.wait_writable()
+                sent.append(room.send_nowait(body))
+        await room.flush()
         taken = time.perf_counter() - begin
         for each in sent:
             await each  # raises if it was not stored

@@ -23,9 +23,9 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
         body = os.urandom(size)
         room, reading = await stage.room(f"receive {name}")
         for _ in range(count):
-            await room.room_to_post()
-            room.post(body)
-        await room.drain()
+            await room.wait_writable()
+            room.send_nowait(body)
+        await room.flush()
         subject = f"plain.receive.{size}"
         context = stage.plain.publisher.jetstream()
         for _ in range(count):

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from unibus import errors
     from unibus.client.blobs.manifests import Blob
     from unibus.client.bus import Bus, connect
-    from unibus.client.identities.founding import found_bus
+    from unibus.client.identities.founding import create_bus
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.identities.joining import join_bus
     from unibus.client.messages import START, Message, Position, Refusal, parse_position
@@ -42,8 +42,8 @@ __all__ = [
     "User",
     "__version__",
     "connect",
+    "create_bus",
     "errors",
-    "found_bus",
     "join_bus",
     "load_identity",
     "new_identity",
@@ -67,7 +67,7 @@ _HOMES = {
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory_state",
     "connect": "unibus.client.bus",
-    "found_bus": "unibus.client.identities.founding",
+    "create_bus": "unibus.client.identities.founding",
     "join_bus": "unibus.client.identities.joining",
     "load_identity": "unibus.client.identities.identity_file",
     "new_identity": "unibus.client.identities.identity_file",

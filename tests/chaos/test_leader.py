@@ -170,7 +170,7 @@ async def unibus_round(stage: Stage, ada: Bus, number: int) -> float:
     began = time.monotonic()
     await leader.kill()
     name = f"user-{number}"
-    await ada.admit(name, identity(name).card())
+    await ada.add_user(name, identity(name).card())
     took = time.monotonic() - began
     await leader.start()
     return took

@@ -58,16 +58,16 @@ class Workload:
         ada, bob = self._buses["ada"], self._buses["bob"]
 
         async def admit(number: int) -> None:
-            await ada.admit(f"user-{number}", identity(f"user-{number}").card())
+            await ada.add_user(f"user-{number}", identity(f"user-{number}").card())
 
         async def rename(number: int) -> None:
-            await bob.rename(bob.user, f"bob-{number}")
+            await bob.rename_user(bob.user, f"bob-{number}")
 
         loops: list[Awaitable[None]] = [
             self._send("ada"),
             self._send("carol"),
             self._append(
-                "ada", lambda number: ada.admit(f"user-{number}", identity(f"user-{number}").card()), "admits user"
+                "ada", lambda number: ada.add_user(f"user-{number}", identity(f"user-{number}").card()), "admits user"
             ),
             self._append("bob", rename, "is bob"),
             self._ask_heads(),

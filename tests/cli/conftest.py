@@ -48,7 +48,7 @@ def newcomer(town: Town, ada: Person, tmp_path: Path) -> Newcomer:
 
         async def admit() -> None:
             async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
-                await bus.admit(handle, card)
+                await bus.add_user(handle, card)
 
         asyncio.run(admit())
         return person

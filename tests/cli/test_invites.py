@@ -64,7 +64,7 @@ def test_an_invite_as_a_qr_code_holds_in_a_terminal(ada: Person) -> None:
 def test_an_invite_that_ends_after_all_calendars_hides_no_other(ada: Person, town: Town) -> None:
     async def invite() -> None:
         async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
-            await bus.invite(seconds=2**39)
+            await bus.invite(ttl=2**39)
 
     asyncio.run(invite())
     assert "until 9999-12-30 00:00 utc" in states(ada).values()

@@ -111,12 +111,12 @@ def test_a_question_is_answered(ada: Person, newcomer: Newcomer, room: str) -> N
             ada.environment["UNIBUS_URL"], load_identity(hal.identity), state=state_path(hal.identity)
         ) as bus:
             number = 0
-            questions = (await bus.room(room)).questions()
+            questions = (await bus.room(room)).requests()
             task = asyncio.ensure_future(anext(questions))
             listening.set()
             while number < 2:
                 question = await task
-                await question.answer([b"it is \x1b[2J noon", b"\xff\xfe"][number])
+                await question.respond([b"it is \x1b[2J noon", b"\xff\xfe"][number])
                 number += 1
                 task = asyncio.ensure_future(anext(questions)) if number < 2 else task
             await questions.aclose()

@@ -47,5 +47,5 @@ async def servers(world: World) -> AsyncIterator[list[Server]]:
 @pytest.fixture
 async def bus(servers: list[Server]) -> AsyncIterator[Bus]:
     """Bob's, who knows all three."""
-    async with connect(urls(*servers), identity("bob"), deadline=DEADLINE) as bus:
+    async with connect(urls(*servers), identity("bob"), timeout=DEADLINE) as bus:
         yield bus

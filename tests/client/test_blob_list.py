@@ -41,7 +41,7 @@ async def test_records_that_are_nowhere_are_looked_for_once_a_page(server: Serve
         room = await bus.room(plans)
         server.seen.clear()
         refused: list[Refusal] = []
-        assert await room.blobs(on_refused=refused.append) == []
+        assert await room.blobs(on_rejected=refused.append) == []
     assert [type(refusal.error) for refusal in refused] == [LogRolledBack] * 20
     for log in ("directory", f"rooms/{plans}"):
         assert server.seen.count(f"GET /v1/{log}/records") == 1
@@ -55,7 +55,7 @@ async def test_blobs_under_a_key_that_is_hidden_are_not_passed_over(server: Serv
     async with connect(server.url, identity("bob")) as bus:
         room, refused = await bus.room(plans), list[Refusal]()
         server.seen.clear()
-        assert await room.blobs(on_refused=refused.append) == []
+        assert await room.blobs(on_rejected=refused.append) == []
     assert [type(refusal.error) for refusal in refused] == [EpochHidden] * 20
     assert server.seen.count(f"GET /v1/rooms/{plans}/records") == 1
 
@@ -69,7 +69,7 @@ async def test_an_owners_blob_that_contradicts_the_server_stops_what_would_go_ou
     server.answers[f"/v1/rooms/{plans}/blobs"] = always(200, page.model_dump_json().encode())
     async with connect(server.url, identity("bob")) as bus:
         room = await bus.room(plans)
-        assert await room.blobs(on_refused=lambda _: None) == []
+        assert await room.blobs(on_rejected=lambda _: None) == []
         with pytest.raises(LogRolledBack) if stops else nullcontext():
             await new_sealer(bus, room).ready(False)
 
@@ -82,7 +82,7 @@ async def test_an_owners_blob_under_another_key_than_the_one_shown_does_so_too(s
     server.answers[f"/v1/rooms/{plans}/blobs"] = always(200, page.model_dump_json().encode())
     async with connect(server.url, identity("bob")) as bus:
         room, refused = await bus.room(plans), list[Refusal]()
-        assert await room.blobs(on_refused=refused.append) == []
+        assert await room.blobs(on_rejected=refused.append) == []
         assert [type(refusal.error) for refusal in refused] == [EpochHidden]
         with pytest.raises(EpochHidden):
             await new_sealer(bus, room).ready(False)

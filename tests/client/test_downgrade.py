@@ -67,7 +67,7 @@ async def test_it_is_used_if_that_is_asked_for(world: World, authority: Authorit
         asyncio.timeout(20),
         serving(world, served(authority)) as server,
         wire(server) as nats,
-        connect(server.url, BOB, ca=authority.ca, plain_bus=True) as bus,
+        connect(server.url, BOB, ca=authority.ca, allow_plaintext_nats=True) as bus,
     ):
         context_of(bus).link.start()
         assert (await nats.heard.get()).startswith(b"CONNECT ")

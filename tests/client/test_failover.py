@@ -17,7 +17,7 @@ from tests.client.world import World
 from tests.support.internals import context_of
 from tests.support.pki import Authority
 from unibus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.logs.changes import Change
 from unibus.client.memory import Memory
 from unibus.client.requests.api import ControlApi
@@ -211,19 +211,19 @@ async def test_who_remembers_the_bus_does_not_mind_a_stranger_first_in_the_list(
     other.admit("bob")
     servers[0].world = other
     for memory, known in ((state, None), (None, world.bus)):
-        async with connect(urls(*servers), BOB, deadline=DEADLINE, state=memory, bus=known) as bus:
+        async with connect(urls(*servers), BOB, timeout=DEADLINE, state=memory, bus=known) as bus:
             assert (bus.id, len(await bus.users())) == (world.bus, 3)
     for server in servers:
         server.world = other
     with pytest.raises(WrongBus):
-        async with connect(urls(*servers), BOB, deadline=DEADLINE, state=state):
+        async with connect(urls(*servers), BOB, timeout=DEADLINE, state=state):
             pytest.fail("connected to another bus")
     assert Memory(state).bus == world.bus
 
 
 @pytest.mark.parametrize("answer", [always(404, b"<html>not here</html>"), always(200, b"hello"), always(302)])
 async def test_a_learnt_address_that_is_no_node_changes_nothing(servers: list[Server], answer: Answer) -> None:
-    async with connect(servers[0].url, BOB, deadline=DEADLINE) as bus:
+    async with connect(servers[0].url, BOB, timeout=DEADLINE) as bus:
         servers[1].answers = dict.fromkeys(("/v1/bus", RECORDS), answer)
         context_of(bus).api.nodes.learn([servers[1].url, servers[2].url])
         servers[0].answers[RECORDS] = always(503)
@@ -234,7 +234,7 @@ async def test_a_learnt_address_that_is_no_node_changes_nothing(servers: list[Se
 async def test_a_node_with_a_certificate_of_nobodys_is_passed_over(world: World, tmp_path: Path) -> None:
     good, bad = Authority(tmp_path / "good"), Authority(tmp_path / "bad")
     async with serving(world, served(bad)) as impostor, serving(world, served(good)) as honest:
-        async with connect(urls(impostor, honest), BOB, deadline=DEADLINE, ca=good.ca) as bus:
+        async with connect(urls(impostor, honest), BOB, timeout=DEADLINE, ca=good.ca) as bus:
             assert len(await bus.users()) == 3
         assert impostor.seen == []
 
@@ -242,7 +242,7 @@ async def test_a_node_with_a_certificate_of_nobodys_is_passed_over(world: World,
 async def test_the_token_that_founds_a_bus_goes_to_the_first_node_only(servers: list[Server], state: Path) -> None:
     servers[0].answers["/v1/bus"] = always(403, problem(403, "bootstrap-refused"))
     with pytest.raises(BootstrapRefused):
-        await found_bus(urls(*servers), identity("eve"), "a token", "eve", state=state, deadline=DEADLINE)
+        await create_bus(urls(*servers), identity("eve"), "a token", "eve", state=state, timeout=DEADLINE)
     assert "POST /v1/bus" in servers[0].seen
     assert not any("POST /v1/bus" in server.seen for server in servers[1:])
 
@@ -288,8 +288,8 @@ async def test_a_change_that_is_in_already_is_not_made_again(
         return web.json_response(text=head.model_dump_json(), status=201)
 
     servers[0].answers[RECORDS], servers[1].answers[RECORDS] = stores_and_hangs_up, has_it
-    async with connect(urls(*servers), identity("ada"), deadline=5.0) as bus:
-        await bus.admit("zoe", identity("zoe").card())
+    async with connect(urls(*servers), identity("ada"), timeout=5.0) as bus:
+        await bus.add_user("zoe", identity("zoe").card())
         assert [user.handle for user in await bus.users()].count("zoe") == 1
     assert len(posted) == 2
     assert len(set(posted)) == 1
@@ -340,7 +340,7 @@ async def test_who_was_given_one_address_learns_the_others_and_outlives_it(serve
         return always(200, json.dumps(json.loads(genuine) | {"nodes": others}).encode())
 
     servers[0].answers["/v1/bus"] = naming(servers[1].url, "http://elsewhere.example/path", "https://127.0.0.1:1")
-    async with connect(servers[0].url, BOB, deadline=DEADLINE) as bus:
+    async with connect(servers[0].url, BOB, timeout=DEADLINE) as bus:
         assert len(context_of(bus).api.nodes) == 2
         servers[0].answers[RECORDS] = always(503)
         assert len(await bus.users()) == 3

@@ -257,7 +257,7 @@ async def test_nobody_there_is_named_at_the_deadline() -> None:
         taken.bind(("127.0.0.1", 0))  # bound and not listening: connections are refused
         url = f"http://127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(Unreachable, match="cannot reach"):
-            async with asyncio.timeout(10), connect(url, BOB, deadline=0.3):
+            async with asyncio.timeout(10), connect(url, BOB, timeout=0.3):
                 pytest.fail("connected to nobody")
 
 

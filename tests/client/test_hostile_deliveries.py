@@ -168,7 +168,7 @@ async def test_nothing_goes_out_into_a_fork(
         change(world)
     data.frames = [(9, *said(truth, plans, "ada", "to those who are shown the truth"))]
     room, refused = await bob.room(plans), list[Refusal]()
-    assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
+    assert [message async for message in room.messages("start", follow=False, on_rejected=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [error]
     with pytest.raises(error):
         await new_sealer(bob, room).ready(False)
@@ -188,7 +188,7 @@ async def test_a_key_that_the_server_hides_is_named_and_an_owners_word_stops_wha
     truth.rotate(plans)
     data.frames = [(9, *said(truth, plans, by, "under the new key"))]
     room, refused = await bob.room("plans"), list[Refusal]()
-    assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
+    assert [message async for message in room.messages("start", follow=False, on_rejected=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [EpochHidden]
     with pytest.raises(EpochHidden, match="ada uses a room key") if stops else nullcontext():
         await new_sealer(bob, room).ready(False)
@@ -212,7 +212,7 @@ async def test_what_an_owner_said_against_the_server_holds_for_all_processes_and
         elsewhere = await running.room(plans)
         async with connect(server.url, identity("bob"), state=state) as reading:
             room, refused = await reading.room(plans), list[Refusal]()
-            assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
+            assert [message async for message in room.messages("start", follow=False, on_rejected=refused.append)] == []
             assert [type(refusal.error) for refusal in refused] == [error]
         await running.users()
         for _ in range(2):
@@ -280,7 +280,7 @@ async def test_what_is_not_its_senders_is_refused_and_stops_nobody(
         (11, *said(truth, plans, "cyd", "from outside")),
     ]
     room, refused = await bob.room(plans), list[Refusal]()
-    assert [message async for message in room.messages("start", follow=False, on_refused=refused.append)] == []
+    assert [message async for message in room.messages("start", follow=False, on_rejected=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [FrameInvalid] * 3
     for refusal, why in zip(refused, ("somebody else published", "signature", "may not write"), strict=True):
         assert why in refusal.error.message

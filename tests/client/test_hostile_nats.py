@@ -143,11 +143,11 @@ async def test_what_was_not_sent_at_the_end_fails(server: Server, plans: str) ->
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
         room = await bus.room("plans")
         assert room.id == plans
-        sent = room.post("too late")
+        sent = room.send_nowait("too late")
     with pytest.raises(BusUnavailable, match="closed"):
         await sent
     with pytest.raises(BusUnavailable, match="closed"):
-        room.post("even later")
+        room.send_nowait("even later")
 
 
 @pytest.mark.parametrize(
@@ -208,7 +208,7 @@ async def test_a_link_outlives_a_greeting_that_is_none(server: Server, greeting:
 
 @pytest.mark.parametrize("status", [429, 500, 502, 503])
 async def test_a_link_outlives_a_control_plane_that_stumbles(server: Server, fake: FakeNats, status: int) -> None:
-    async with asyncio.timeout(20), connect(server.url, BOB, deadline=DEADLINE) as bus:
+    async with asyncio.timeout(20), connect(server.url, BOB, timeout=DEADLINE) as bus:
         asked: asyncio.Queue[str] = asyncio.Queue()
 
         async def stumble(request: web.Request) -> web.Response:

@@ -24,7 +24,7 @@ def known_to_the_newest_users(world: World, room: str) -> None:
 
 
 async def test_a_record_is_not_wrong_because_the_directory_cannot_be_had(server: Server, plans: str) -> None:
-    async with connect(server.url, BOB, deadline=0.5) as bus:
+    async with connect(server.url, BOB, timeout=0.5) as bus:
         await bus.room(plans)
         known_to_the_newest_users(server.world, plans)
         server.answers[DIRECTORY] = always(503)
@@ -38,7 +38,7 @@ async def test_a_record_is_not_wrong_because_the_directory_cannot_be_had(server:
 async def test_who_reads_goes_on_when_the_server_is_back(server: Server, plans: str) -> None:
     async with asyncio.timeout(20), plane() as data:
         server.nats_port = data.port
-        async with connect(server.url, BOB, deadline=0.5) as bus:
+        async with connect(server.url, BOB, timeout=0.5) as bus:
             room = await bus.room(plans)
             known_to_the_newest_users(server.world, plans)
             data.frames = [(7, *said(server.world, plans, "ada", "dan is here"))]

@@ -22,16 +22,16 @@ async def test_a_node_that_is_behind_is_passed_over_for_one_that_is_not(
     servers: list[Server], state: Path, world: World
 ) -> None:
     for memory in (state, None):  # it is behind what an earlier run has seen, then behind what this one has
-        async with connect(urls(*servers), BOB, deadline=DEADLINE, state=memory) as bus:
+        async with connect(urls(*servers), BOB, timeout=DEADLINE, state=memory) as bus:
             del servers[0].world.logs[DIRECTORY][-1]
             assert len(await bus.users()) == 3
             assert str(context_of(bus).api.url).rstrip("/") != servers[0].url
             assert bus.directory.head == world.directory.head
         servers[0].world = world.split()
-    async with connect(urls(*servers), BOB, deadline=DEADLINE, state=state):
+    async with connect(urls(*servers), BOB, timeout=DEADLINE, state=state):
         pass
     del servers[0].world.logs[DIRECTORY][-1]
-    async with connect(urls(*servers), BOB, deadline=DEADLINE, state=state) as bus:
+    async with connect(urls(*servers), BOB, timeout=DEADLINE, state=state) as bus:
         assert bus.directory.head == world.directory.head
 
 

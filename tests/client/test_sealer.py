@@ -140,7 +140,7 @@ async def test_an_epoch_that_another_member_was_first_to_begin_is_not_begun_agai
 
 
 async def test_news_that_could_not_be_had_is_asked_for_before_anything_is_sent(server: Server, plans: str) -> None:
-    async with connect(server.url, identity("bob"), deadline=DEADLINE) as bus:
+    async with connect(server.url, identity("bob"), timeout=DEADLINE) as bus:
         room = await bus.room("plans")
         server.answers[f"/v1/rooms/{plans}/records"] = always(503)
         context_of(bus).following.announced({"log": room_log(plans)})  # what the link calls; there is no bus here

@@ -26,7 +26,7 @@ async def whole(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clust
                 pass
         async with made.enter("ada") as ada:
             for name in USERS:
-                await ada.admit(name, identity(name).card())
+                await ada.add_user(name, identity(name).card())
         async with asyncio.timeout(WAIT):
             while any(token.exists() for token in tokens):  # noqa: ASYNC110 - a file that goes tells nobody
                 await asyncio.sleep(0.01)

@@ -31,7 +31,7 @@ async def test_everything_is_kept_on_more_nodes_and_no_node_that_is_there_is_giv
         told = (await made.nodes[0].health())["store"]
         assert (told["replicas"], told["ha"]) == (1, False)
         async with made.enter("bob") as bob:
-            for refused in (context_of(bob).api.keep_on(3), bob.api.give_up("n3")):
+            for refused in (context_of(bob).api.keep_on(3), context_of(bob).api.give_up("n3")):
                 with pytest.raises(Forbidden):
                     await refused
         keep_identity(identity("ada"), tmp_path / "ada.nk")

@@ -85,7 +85,7 @@ async def test_who_fills_the_disks_is_revoked(tmp_path: Path) -> None:
             async with flooding(await eve.room("flood")):
                 for number in range(40):  # the admin's work goes on: records, keys, nonces, entries of the trail
                     await (await ada.create_room(f"room-{number}")).add("mallory")
-                await ada.revoke("mallory")
+                await ada.revoke_user("mallory")
         with pytest.raises(NotAUser):
             async with made.enter("mallory", "n3"):
                 pass
@@ -108,7 +108,7 @@ async def test_a_limit_that_sinks_below_what_is_stored_keeps_nobody_from_revokin
         await made.until(lambda told: TAKEN in told["reasons"])
         async with made.enter("ada") as ada, made.enter("mallory") as mallory:
             assert await send_all(await mallory.room("flood")) == 0
-            await ada.revoke("mallory")
+            await ada.revoke_user("mallory")
         with pytest.raises(NotAUser):
             async with made.enter("mallory"):
                 pass

@@ -51,7 +51,7 @@ async def test_the_messages_of_honest_members_go_on_and_no_operation_fails(tmp_p
         posting = asyncio.create_task(post(room, MESSAGES))
         await reading.until(MESSAGES // 10)
         await stop_the_messages(made, made["n3"], room.id)
-        admitted = asyncio.create_task(ada.admit("erin", identity("erin").card()))
+        admitted = asyncio.create_task(ada.add_user("erin", identity("erin").card()))
         acknowledged = await posting
         await admitted
         await reading.until(MESSAGES)

@@ -23,7 +23,7 @@ from tests.support.people import tail
 from tests.support.processes import nats_servers
 from unibus import Bus
 from unibus.bus.nodes.peers import WITHIN
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.exchange import Exchange
 from unibus.client.requests.failover import ANSWER_SECONDS
 from unibus.cluster.ports import free_nodes
@@ -37,7 +37,7 @@ MESSAGES = 6_000
 
 async def test_a_token_that_was_not_used_is_good_for_nothing(whole: Cluster) -> None:
     with pytest.raises(BootstrapRefused):
-        await found_bus(whole["n1"].url, identity("mallory"), whole.spent, "mallory", tls=whole.tls)
+        await create_bus(whole["n1"].url, identity("mallory"), whole.spent, "mallory", tls=whole.tls)
     assert not any(whole.token(node.name).exists() for node in whole.nodes)
 
 
@@ -70,7 +70,7 @@ async def test_a_revocation_cuts_who_is_on_another_node(whole: Cluster) -> None:
         await room.send("with dave")
         await reading.until(1)
         began = time.monotonic()
-        await ada.revoke("dave")
+        await ada.revoke_user("dave")
         await room.send("without dave")
         assert isinstance(await reading.end(), NotAUser | NotFound)
         assert time.monotonic() - began < WITHIN  # so no node was waited for in vain
@@ -116,7 +116,7 @@ async def test_a_node_that_has_not_heard_of_what_was_acknowledged_does_not_answe
         try:
             for server in servers:
                 os.kill(server, signal.SIGSTOP)
-            await ada.admit("fresh", identity("fresh").card())
+            await ada.add_user("fresh", identity("fresh").card())
             with pytest.raises(StorageUnavailable):
                 await head()
         finally:
@@ -146,7 +146,7 @@ async def admit_some(bus: Bus, until: asyncio.Event) -> list[str]:
     admitted: list[str] = []
     while not until.is_set():
         name = f"user-{len(admitted)}"
-        await bus.admit(name, identity(name).card())
+        await bus.add_user(name, identity(name).card())
         admitted.append(name)
     return admitted
 

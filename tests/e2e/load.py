@@ -13,7 +13,7 @@ async def post(room: Room, total: int) -> list[Position]:
     acknowledged: list[Position] = []
     posted: list[Sent] = []
     for number in range(total):
-        posted.append(room.post(str(number)))
+        posted.append(room.send_nowait(str(number)))
         if len(posted) - len(acknowledged) > AHEAD:
             acknowledged.append(await posted[len(acknowledged)])
     acknowledged += [await sent for sent in posted[len(acknowledged) :]]

@@ -25,15 +25,15 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
         await asyncio.gather(*context_of(bob).following.tasks.values())
         await context_of(bob).api.close()
         longest = "c" * 32
-        await ada.admit(longest, identity("cyd").card())
+        await ada.add_user(longest, identity("cyd").card())
         await room.add(longest)
         await room.remove(longest)
-        await ada.revoke(longest)
+        await ada.revoke_user(longest)
         await room.rename("🔒" * 64)
         while (his.state.head, bob.directory.head) != (room.state.head, ada.directory.head):  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
         assert (his.name, his.state.epoch.number) == ("🔒" * 64, 2)
-        assert await context_of(bob).keyring.current(his.state) == await ada.keyring.current(room.state)
+        assert await context_of(bob).keyring.current(his.state) == await context_of(ada).keyring.current(room.state)
 
 
 async def append_padded(bus: Bus) -> None:

@@ -22,7 +22,7 @@ from tests.support.archives import members
 from tests.support.internals import context_of
 from tests.support.people import Place, tail
 from unibus.client.backup import fetch_backup
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.identities.joining import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
@@ -170,7 +170,7 @@ async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple
     await place.found()
     async with place.enter("ada", tmp_path / "ada.state") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", silent)
-        await ada.admit("bob", identity("bob").card())
+        await ada.add_user("bob", identity("bob").card())
     await restored(tmp_path / "backup", tmp_path / "again")
     async with serving(tmp_path / "again") as again:
         with pytest.raises(LogRolledBack):
@@ -216,7 +216,7 @@ async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tm
                 await asyncio.sleep(0.1)
             assert [await outcome(headers) for headers in (slow, right)] == ["signature-stale"] * 2
             with pytest.raises(BootstrapRefused):
-                await found_bus(f"http://127.0.0.1:{port}", identity("eve"), token, "eve")
+                await create_bus(f"http://127.0.0.1:{port}", identity("eve"), token, "eve")
             assert not later.data_dir.token_path.exists()
 
 
@@ -259,13 +259,13 @@ async def test_an_admin_who_is_revoked_gets_no_more_of_it(node: tuple[Node, Plac
     _, place = node
     await place.found()
     async with place.enter("ada") as ada:
-        await ada.admit("ann", identity("ann").card(), "admin")
+        await ada.add_user("ann", identity("ann").card(), "admin")
         room = await ada.create_room("ops")
         (tmp_path / "source").write_bytes(bytes(64 * 2**20))
         await room.put_blob(tmp_path / "source", "zeros")
         async with place.enter("ann") as ann, context_of(ann).api.exchange("GET", URL("/v1/backup")) as response:
             await response.content.readexactly(2**16)
-            await ada.revoke("ann")
+            await ada.revoke_user("ann")
             with pytest.raises(aiohttp.ClientPayloadError):
                 await response.read()
     assert not (place.data_dir / "backup").exists()

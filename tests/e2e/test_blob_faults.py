@@ -202,7 +202,7 @@ async def test_an_upload_outlasts_a_daemon_that_is_away_for_longer_than_one_requ
     scene: Scene, start_daemon: StartDaemon
 ) -> None:
     storing = Watch(at=ONE_PART)
-    async with connect(scene.place.url, identity("ada"), deadline=1.5) as bus:
+    async with connect(scene.place.url, identity("ada"), timeout=1.5) as bus:
         room = await bus.room("ops")
         put = asyncio.create_task(room.put_blob(scene.source, "x", progress=storing))
         await storing.reached.wait()

@@ -98,7 +98,7 @@ async def test_a_server_that_lies_is_named_and_leaves_no_file(
         await scene.rooms["bob"].get_blob(blob, tmp_path / "target")
     assert names(tmp_path) == ["data"]
     refused: list[Refusal] = []
-    listed = await scene.rooms["bob"].blobs(on_refused=refused.append)
+    listed = await scene.rooms["bob"].blobs(on_rejected=refused.append)
     assert len(listed) + len(refused) == 2
     assert other in {found.id for found in listed}
 

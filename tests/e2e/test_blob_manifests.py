@@ -104,7 +104,7 @@ async def test_no_manifest_ends_the_list(scene: Scene) -> None:
     await stored(manifest(name="before all clocks"), sent_at=0)
     await stored(manifest(name="beyond all calendars"), sent_at=2**64 - 1)
     refused: list[Refusal] = []
-    listed = await scene.rooms["ada"].blobs(on_refused=refused.append)
+    listed = await scene.rooms["ada"].blobs(on_rejected=refused.append)
     assert [found.name for found in listed] == ["before all clocks", "beyond all calendars"]
     assert len(refused) == len(bad)
     for what, blob in bad.items():

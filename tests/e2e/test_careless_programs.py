@@ -22,14 +22,14 @@ async def test_who_is_called_so_now_is_meant_also_where_nothing_was_heard_since(
     await place.found("bob", "cyd")
     async with place.enter("ada") as resting, place.enter("ada") as busy:
         room = await resting.create_room("ops")
-        await busy.admit("dan", identity("dan").card())
+        await busy.add_user("dan", identity("dan").card())
         await room.add("dan")
-        await busy.rename("bob", "old-bob")
-        await busy.rename("cyd", "bob")
-        await resting.revoke("bob")
+        await busy.rename_user("bob", "old-bob")
+        await busy.rename_user("cyd", "bob")
+        await resting.revoke_user("bob")
         left = {found.handle: found.user for found in await busy.users()}
         assert left == {"ada": busy.user, "dan": identity("dan").user, "old-bob": identity("bob").user}
-        await busy.rename("dan", "eve")
+        await busy.rename_user("dan", "eve")
         await room.remove("eve")
         assert room.members == {"ada": "owner"}
 
@@ -52,7 +52,7 @@ async def test_rooms_are_made_while_people_are_revoked(place: Place) -> None:
 
         async def revoke() -> None:
             for name in names:
-                await ada.revoke(name)
+                await ada.revoke_user(name)
 
         revoking = asyncio.create_task(revoke())
         made = 0
@@ -70,15 +70,15 @@ async def test_a_question_finds_who_came_while_the_bus_was_away_and_keeps_its_de
         await room.add("bob")
         asking = await bob.room(room.id)
         with pytest.raises(NobodyThere):
-            await asking.ask("ada", "are you there?")
+            await asking.request("ada", "are you there?")
         connection = await context_of(bob).link.connection(room.id)
         await connection.close()
         await (await other.room(room.id)).add("cyd")
         await context_of(bob).link.connection(room.id)
         with pytest.raises(NobodyThere):  # and not: no such member
-            await asking.ask("cyd", "are you there?")
+            await asking.request("cyd", "are you there?")
         with pytest.raises(Unanswered):
-            await asking.ask("cyd", "at once", deadline=0.0)
+            await asking.request("cyd", "at once", timeout=0.0)
 
 
 async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> None:
@@ -86,7 +86,7 @@ async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> No
     names = [f"user-{number}" for number in range(40)]
     await place.found()
     async with place.enter("ada") as ada:
-        await asyncio.gather(*(ada.admit(name, identity(name).card()) for name in names))
+        await asyncio.gather(*(ada.add_user(name, identity(name).card()) for name in names))
         room = await ada.create_room("all")
         await asyncio.gather(*(room.add(name) for name in names))
         assert set(room.members) == {"ada", *names}
@@ -99,7 +99,7 @@ async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> No
 async def test_what_cannot_be_sent_is_refused_at_once_and_alone(place: Place) -> None:
     await place.found("bob")
     async with place.enter("ada") as ada:
-        await ada.admit("cyd", identity("cyd").card() + "\n")  # as it is in a file
+        await ada.add_user("cyd", identity("cyd").card() + "\n")  # as it is in a file
         room = await ada.create_room("ops")
         wrong = room.send({"a": 1})  # type: ignore[arg-type]  # as programs do that are not checked
         sent = await asyncio.gather(room.send("one"), wrong, room.send("two"), return_exceptions=True)
@@ -127,14 +127,14 @@ async def test_what_is_no_answer_is_refused_where_it_is_given(place: Place) -> N
         heard = await bob.room("ops")
 
         async def answer() -> None:
-            async for question in heard.questions():
+            async for question in heard.requests():
                 with pytest.raises(InvalidInput, match="not float"):
-                    await question.answer(21.5)  # type: ignore[arg-type]  # as programs do that are not checked
-                await question.answer("21.5")
+                    await question.respond(21.5)  # type: ignore[arg-type]  # as programs do that are not checked
+                await question.respond("21.5")
 
         answering = asyncio.create_task(answer())
         await heard.listen()  # as docs/library.md says of a test
-        assert await room.ask("bob", "how warm is it?", deadline=20.0) == b"21.5"
+        assert await room.request("bob", "how warm is it?", timeout=20.0) == b"21.5"
         answering.cancel()
 
 
@@ -146,17 +146,17 @@ async def test_drain_raises_what_nobody_was_told_and_nothing_else(place: Place) 
         room = await bob.room("ops")
         with pytest.raises(Forbidden):
             await room.send("too early")
-        await room.drain()
-        sent, told = room.post("too early, and asked for"), room.post("too early, and not asked for")
+        await room.flush()
+        sent, told = room.send_nowait("too early, and asked for"), room.send_nowait("too early, and not asked for")
         with pytest.raises(Forbidden):
             await sent
         with pytest.raises(Forbidden):
-            await room.drain()
+            await room.flush()
         with pytest.raises(Forbidden):
             await told
         await made.set_role("bob", "member")
-        room.post("in time")
-        await room.drain()
+        room.send_nowait("in time")
+        await room.flush()
 
 
 async def test_who_posts_without_end_is_told_of_what_was_not_stored(place: Place) -> None:
@@ -167,8 +167,8 @@ async def test_who_posts_without_end_is_told_of_what_was_not_stored(place: Place
         room = await bob.room("ops")
         with pytest.raises(Forbidden):  # noqa: PT012 - whichever round it is
             while True:
-                await room.room_to_post()
-                room.post("a reading")
+                await room.wait_writable()
+                room.send_nowait("a reading")
                 await asyncio.sleep(0.01)
         await made.set_role("bob", "member")
         await room.send("a reading")  # hears of itself alone
@@ -223,7 +223,7 @@ async def test_a_cancelled_send_is_stored_all_the_same_once_and_drain_waits_for_
         sending.cancel()
         await asyncio.wait([sending])
         assert sending.cancelled()
-        await room.drain()
+        await room.flush()
         await room.send("after it")
         assert [message.text async for message in room.messages("start", follow=False)] == ["given up", "after it"]
 
@@ -243,11 +243,11 @@ async def test_who_leaves_without_draining_is_warned_of_what_was_lost(
     await place.found()
     async with place.enter("ada") as ada:
         room = await ada.create_room("ops")
-        room.post("in time")
-        await room.drain()
+        room.send_nowait("in time")
+        await room.flush()
     assert not caplog.records
     async with place.enter("ada") as ada:
-        (await ada.room(room.id)).post("too late")
+        (await ada.room(room.id)).send_nowait("too late")
     [record] = (record for record in caplog.records if record.name == "unibus.client")
     assert room.id in record.getMessage()
 
@@ -277,7 +277,7 @@ async def test_a_connection_that_breaks_under_many_rooms_is_remarked_on_by_nobod
         rooms = await asyncio.gather(*(ada.create_room(f"room {number}") for number in range(20)))
         await asyncio.gather(*(room.send("before") for room in rooms))
         connection = await context_of(ada).link.connection(rooms[0].id)
-        sent = [room.post("after") for room in rooms]
+        sent = [room.send_nowait("after") for room in rooms]
         assert connection.nats._writer is not None  # noqa: SLF001 - nothing else breaks it at this very moment
         connection.nats._writer.transport.abort()  # noqa: SLF001 - the same
         await asyncio.gather(*sent)

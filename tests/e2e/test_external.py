@@ -21,7 +21,7 @@ from tests.support.people import WAIT, Place, tail
 from tests.support.pki import Authority
 from unibus import connect
 from unibus.client.backup import fetch_backup
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.trust import make_context
 from unibus.errors import LogRolledBack
 
@@ -109,7 +109,7 @@ async def test_its_death_and_return(data_dir: Path, external: NatsServer) -> Non
                 await external.kill()
                 found = await until(daemon, lambda told: told["status"] == "degraded")
                 assert any("the bus is down" in str(reason) for reason in found["reasons"])  # type: ignore[attr-defined]  # JSON
-                posted = room.post("meanwhile")
+                posted = room.send_nowait("meanwhile")
                 await external.start()
                 await posted
                 assert await at_bob.until(2) == ["before", "meanwhile"]
@@ -167,7 +167,7 @@ async def test_tls_all_the_way(tmp_path: Path, data_dir: Path) -> None:
         async with daemon_on(data_dir, url, "--nats-ca", str(authority.ca), *flags) as daemon, asyncio.timeout(WAIT):
             at = f"https://127.0.0.1:{daemon.http_port}"
             token = (data_dir / "bootstrap-token").read_text().strip()
-            await found_bus(at, identity("ada"), token, "ada", tls=trust)
+            await create_bus(at, identity("ada"), token, "ada", tls=trust)
             async with connect(at, identity("ada"), tls=trust) as ada:
                 room = await ada.create_room("ops")
                 async with tail(room) as at_ada:

@@ -65,7 +65,7 @@ async def test_writes_and_reads_go_on_without_the_node_that_served(cluster: Clus
             served = context_of(ada).api.url
             await cluster.at(served).become(state)
             began = time.monotonic()
-            await ada.change_role("bob", "admin")
+            await ada.set_role("bob", "admin")
             assert context_of(ada).api.url != served
             assert time.monotonic() - began < 6
             await room.send("after")
@@ -85,10 +85,10 @@ async def test_every_node_is_away_in_turn_and_each_message_comes_once_in_order(c
         async with tail(await bob.room("ops")) as reading:
             await reading.until(0)
             for node in [*cluster.nodes, *cluster.nodes]:
-                sent = [room.post(f"{len(reading.got) + number}") for number in range(20)]
+                sent = [room.send_nowait(f"{len(reading.got) + number}") for number in range(20)]
                 await sent[0]
                 await node.become(State.CUT)
-                sent += [room.post(f"{len(reading.got) + number}") for number in range(20)]
+                sent += [room.send_nowait(f"{len(reading.got) + number}") for number in range(20)]
                 await asyncio.gather(*(_wait(one) for one in sent))
                 await node.become(State.OPEN)
             await room.send("the end")
@@ -110,7 +110,7 @@ async def test_no_operation_fails_while_all_nodes_are_away_for_a_while(cluster: 
         room = await ada.create_room("ops")
         for node in cluster.nodes:
             await node.become(State.CUT)
-        waiting = [asyncio.create_task(room.add("bob")), asyncio.create_task(_wait(room.post("meanwhile")))]
+        waiting = [asyncio.create_task(room.add("bob")), asyncio.create_task(_wait(room.send_nowait("meanwhile")))]
         _, pending = await asyncio.wait(waiting, timeout=1.5)
         assert len(pending) == 2
         await cluster.nodes[1].become(State.OPEN)
@@ -119,12 +119,12 @@ async def test_no_operation_fails_while_all_nodes_are_away_for_a_while(cluster: 
 
 
 async def test_when_all_stay_away_the_deadline_ends_it_by_name(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), connect(cluster.urls, identity("ada"), deadline=1.0) as ada:
+    async with asyncio.timeout(LONG), connect(cluster.urls, identity("ada"), timeout=1.0) as ada:
         for node in cluster.nodes:
             await node.become(State.CUT)
         began = time.monotonic()
         with pytest.raises(Unreachable, match="cannot reach"):
-            await ada.admit("dan", identity("dan").card())
+            await ada.add_user("dan", identity("dan").card())
         assert 0.3 < time.monotonic() - began < 5  # what nobody asked for would be longer
 
 
@@ -133,7 +133,7 @@ async def test_a_change_whose_answer_was_lost_is_made_once(cluster: Cluster) -> 
         before = ada.directory.head.sequence
         served = cluster.at(context_of(ada).api.url)
         await served.http.become(State.LOSING)
-        await ada.admit("dan", identity("dan").card())
+        await ada.add_user("dan", identity("dan").card())
         assert ada.directory.head.sequence == before + 1
         assert "dan" in {user.handle for user in await ada.users()}
         await served.http.become(State.OPEN)

@@ -74,9 +74,9 @@ async def begin(daemon: Daemon) -> None:
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
         for number in range(TOTAL):
-            room.post(str(number))
+            room.send_nowait(str(number))
             if number % 10 == 9:
-                await room.drain()
+                await room.flush()
     assert well(await health(daemon))
 
 

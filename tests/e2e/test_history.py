@@ -78,7 +78,7 @@ async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first
             await rooms[0].send("all three")
             assert await one.until(1) == await bobs.until(1) == ["all three"]
             live = await context_of(cyd).link.connection()
-            await ada.revoke("cyd")
+            await ada.revoke_user("cyd")
             await asyncio.wait_for(live.gone.wait(), 5)
             assert isinstance(await one.end(), NotAUser)
             assert isinstance(await two.end(), NotAUser)
@@ -106,8 +106,8 @@ async def test_an_identity_that_was_revoked_stays_so_and_its_handle_is_free(node
     _, place = node
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
-        await ada.revoke("bob")
-        await ada.admit("bob", identity("robert").card())
+        await ada.revoke_user("bob")
+        await ada.add_user("bob", identity("robert").card())
         assert [(found.handle, found.user) for found in await ada.users()] == [
             ("ada", user("ada")),
             ("bob", user("robert")),

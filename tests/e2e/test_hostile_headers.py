@@ -73,7 +73,7 @@ async def test_frames_are_read_on_behind_one_that_is_odd(scene: Scene) -> None:
 
 async def test_signals_are_heard_on_behind_one_that_is_odd(scene: Scene) -> None:
     raw = scene.raw
-    heard = scene.room.signals(on_refused=lambda _: None)
+    heard = scene.room.signals(on_rejected=lambda _: None)
     first = asyncio.ensure_future(anext(heard))
     await scene.room.listen()
     connection = await context_of(scene.ada).link.connection(scene.room.id, write=False)

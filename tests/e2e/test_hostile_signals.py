@@ -206,12 +206,12 @@ async def test_the_rules_of_messages_hold_for_heads_and_epochs(scene: Scene) -> 
 
 async def test_an_answer_counts_from_who_was_asked_alone(scene: Scene) -> None:
     wire = await scene.overhear(room_signals(scene.plans.id, user("ada"), "*"))
-    questions = scene.bobs.questions()
+    questions = scene.bobs.requests()
     async with aclosing(questions), hearing(scene.plans) as at_ada:
         heard = asyncio.ensure_future(anext(questions))
         await asyncio.sleep(0)
         await scene.bobs.listen()
-        asking = asyncio.create_task(scene.plans.ask("bob", "the code?", deadline=WAIT))
+        asking = asyncio.create_task(scene.plans.request("bob", "the code?", timeout=WAIT))
         question = await wire.get()
         key = await context_of(scene.ada).keyring.key(scene.plans.state, 1)
         sealed, envelope = question.data, read_envelope(question.data)
@@ -230,7 +230,7 @@ async def test_an_answer_counts_from_who_was_asked_alone(scene: Scene) -> None:
             await scene.put(await scene.sealed(*parts, by="bob", purpose=for_ada), by="bob", to=user("ada"))
         assert isinstance((await at_ada.refusal()).error, FrameInvalid)
         assert not asking.done()
-        await (await heard).answer("4711")
+        await (await heard).respond("4711")
         assert await asking == b"4711"
 
 

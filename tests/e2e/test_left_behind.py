@@ -28,7 +28,7 @@ async def hear(_: Bus, room: Room) -> None:
 
 
 async def be_asked(_: Bus, room: Room) -> None:
-    async for _question in room.questions():
+    async for _question in room.requests():
         pass
 
 
@@ -39,7 +39,7 @@ DOINGS: dict[str, Doing] = {
     "listen": lambda _, room: room.listen(),
     "send": lambda _, room: room.send("x"),
     "signal": lambda _, room: room.signal("x"),
-    "ask": lambda _, room: room.ask("bob", "x", deadline=60.0),
+    "ask": lambda _, room: room.request("bob", "x", timeout=60.0),
     "make a room": lambda bus, _: bus.create_room("another"),
     "look": lambda bus, _: bus.rooms(),
 }

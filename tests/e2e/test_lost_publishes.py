@@ -23,7 +23,7 @@ BODY = "." * 500_000  # so that each message is a frame
 
 async def post_all(room: Room) -> list[Position]:
     """Queue all messages at once; each fills a frame."""
-    return [await one for one in [room.post(f"{number:02} {BODY}") for number in range(FRAMES)]]
+    return [await one for one in [room.send_nowait(f"{number:02} {BODY}") for number in range(FRAMES)]]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tup
         attempts.append(time.monotonic())
         if number >= 2:
             return "pass"
-        room.post(f"queued {number}")  # must neither overtake the frame nor shorten the delay
+        room.send_nowait(f"queued {number}")  # must neither overtake the frame nor shorten the delay
         return rejection(429, type="rate-limited", retry_after=0.4)
 
     async with (

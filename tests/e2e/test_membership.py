@@ -60,7 +60,7 @@ async def test_invites_that_cannot_be_used_are_told_apart(place: Place) -> None:
         withdrawn = await ada.invite()
         await ada.withdraw_invite(withdrawn.key.public)
         await refused(withdrawn, InviteWithdrawn)
-        expired = await ada.invite(seconds=1)
+        expired = await ada.invite(ttl=1)
         await asyncio.sleep(2.1)
         await refused(expired, InviteExpired)
         await refused(InviteToken(ada.id, identity("eve").signing, place.url), InviteUnknown)
@@ -76,10 +76,10 @@ async def test_invites_that_cannot_be_used_are_told_apart(place: Place) -> None:
 async def test_an_invite_ends_with_its_inviters_office(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
-        await ada.change_role("bob", "admin")
+        await ada.set_role("bob", "admin")
         await context_of(bob).replica.sync_directory()
         token = await bob.invite()
-        await ada.change_role("bob", "member")
+        await ada.set_role("bob", "member")
         with pytest.raises(InviteWithdrawn):
             await join_bus(token, identity("zoe"), "zoe")
 
@@ -88,13 +88,13 @@ async def test_roles_and_handles_change(place: Place) -> None:
     await place.found("bob", "cyd")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         with pytest.raises(RuleBroken, match="last admin"):
-            await ada.change_role("ada", "member")
+            await ada.set_role("ada", "member")
         with pytest.raises(Forbidden):
-            await bob.rename("cyd", "sid")
+            await bob.rename_user("cyd", "sid")
         with pytest.raises(RuleBroken, match="taken"):
-            await bob.rename("bob", "ada")
-        await bob.rename("bob", "robert")
-        await ada.rename("cyd", "bob")
+            await bob.rename_user("bob", "ada")
+        await bob.rename_user("bob", "robert")
+        await ada.rename_user("cyd", "bob")
         assert [(found.handle, found.user) for found in await ada.users()] == [
             ("ada", user("ada")),
             ("bob", user("cyd")),
@@ -157,7 +157,7 @@ async def test_a_room_that_lost_its_owner_with_the_bus_can_be_taken_over_by_a_me
         cyds = await cyd.room("ops")
         with pytest.raises(Forbidden):
             await cyds.set_role("cyd", "owner")
-        await ada.revoke("bob")
+        await ada.revoke_user("bob")
         await context_of(cyd).replica.sync_directory()
         with pytest.raises(Forbidden):
             await cyds.set_role("dan", "member")
@@ -193,8 +193,8 @@ async def test_what_a_room_keeps_is_enforced_on_the_bus(place: Place) -> None:
         for number in range(4):
             await room.send(f"{number}" * 30_000)
         with pytest.raises(Forbidden):
-            await (await bob.room("ops")).retain(seconds=None, size=70_000)
-        await room.retain(seconds=None, size=70_000)
+            await (await bob.room("ops")).set_retention(max_age=None, max_bytes=70_000)
+        await room.set_retention(max_age=None, max_bytes=70_000)
         async with tail(await bob.room("ops")) as at_bob:
             assert [text[0] for text in await at_bob.until(2)] == ["2", "3"]
 
@@ -205,7 +205,7 @@ async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node:
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
         with pytest.raises(Forbidden):
-            await bob.rename("ada", "eve")
+            await bob.rename_user("ada", "eve")
         with pytest.raises(NotFound):
             await context_of(bob).replica.sync_room(room.id)
         with pytest.raises(Forbidden):

@@ -160,8 +160,8 @@ async def test_what_the_room_no_longer_keeps_is_not_missing(lie: Lie, tmp_path: 
         await first.until(3)
     for number in range(3, 10):
         await lie.room.send(f"m{number} {'.' * 20_000}")
-    await lie.room.retain(seconds=None, size=2**16)
-    await lie.room.retain(seconds=None, size=None)
+    await lie.room.set_retention(max_age=None, max_bytes=2**16)
+    await lie.room.set_retention(max_age=None, max_bytes=None)
     for since in ("start", sent[2]):
         async with lie.place.enter("bob", state) as bob, tail(await bob.room("ops"), since) as second:
             assert [text[:2] for text in await second.until(3)] == ["m7", "m8", "m9"]

@@ -91,7 +91,7 @@ async def test_where_anybody_can_announce_and_listen_no_record_is_sent_or_taken(
     place = Place(daemon.url, daemon.data_dir)
     await place.found("mallory")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("mallory") as mallory:
-        victim, attacker = await context_of(ada).link.connection(), await mallory.link.connection()
+        victim, attacker = await context_of(ada).link.connection(), await context_of(mallory).link.connection()
         await asyncio.gather(*context_of(ada).following.tasks.values())
         unsent = (
             context_of(mallory)

@@ -20,7 +20,7 @@ from tests.support.people import Place
 from tests.support.processes import no_nats_server
 from tests.support.stopping import Stopping
 from unibus import connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.moving.move_target import reach_target, target_url
 from unibus.client.requests.health import fetch_health
 from unibus.daemon.moving import open_source
@@ -184,7 +184,7 @@ async def test_a_move_whose_node_is_killed_goes_on(
     again = await begin("node")
     await again.heard("this bus has no users yet")
     with pytest.raises(StorageUnavailable, match="is being moved in here"):
-        await found_bus(again.url, identity("eve"), token(again).read_text().strip(), "eve", deadline=1.0)
+        await create_bus(again.url, identity("eve"), token(again).read_text().strip(), "eve", timeout=1.0)
     assert "a bus is being moved in here" in str((await health(again))["reasons"])
     assert (await migrate(source, again.url, token(again))).json[0]["resumed"]
     await goes_on(kept, again.url, tmp_path / "members")
@@ -231,7 +231,7 @@ async def test_a_bus_that_is_in_use_is_not_moved(begin: Start, node: Daemon) -> 
 async def test_another_bus_stays_as_it_is(kept: Kept, node: Daemon, tmp_path: Path) -> None:
     source, key = kept.copy(tmp_path / "source"), tmp_path / "token"
     shutil.copy(token(node), key)
-    await found_bus(node.url, identity("eve"), key.read_text().strip(), "eve")
+    await create_bus(node.url, identity("eve"), key.read_text().strip(), "eve")
     ran = await migrate(source, node.url, key)
     assert (ran.status, "holds another bus" in said(ran.err)) == (1, True)
     assert not (source / "moved").exists()

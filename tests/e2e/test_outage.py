@@ -23,17 +23,17 @@ async def test_what_is_sent_while_the_daemon_is_away_arrives(start_daemon: Start
     await place.found()
     async with (
         asyncio.timeout(WAIT),
-        connect(place.url, identity("ada"), deadline=PATIENCE) as sender,
-        connect(place.url, identity("ada"), deadline=PATIENCE) as reader,
+        connect(place.url, identity("ada"), timeout=PATIENCE) as sender,
+        connect(place.url, identity("ada"), timeout=PATIENCE) as reader,
     ):
         room = await sender.create_room("ops")
         async with tail(await reader.room("ops")) as reading:
             await room.send("before")
             assert await reading.until(1) == ["before"]
             await daemon.kill()
-            posted = [room.post(f"meanwhile {number}") for number in range(3)]
+            posted = [room.send_nowait(f"meanwhile {number}") for number in range(3)]
             await asyncio.sleep(1.5 * PATIENCE)  # what is tested is that time passes
-            posted.append(room.post("and then"))
+            posted.append(room.send_nowait("and then"))
             await start_daemon(*binds)
             for sent in posted:
                 await sent
@@ -52,20 +52,20 @@ async def test_who_answers_questions_outlasts_a_daemon_that_dies_in_between(
         await room.add("bob")
 
         async def answer(theirs: Room) -> None:
-            async for question in theirs.questions():
+            async for question in theirs.requests():
                 if question.text == "first":
                     await daemon.kill()
-                await question.answer(question.data)
+                await question.respond(question.data)
 
         answering = asyncio.create_task(answer(await bob.room("ops")))
         await asyncio.sleep(0)
         await (await bob.room("ops")).listen()
         with pytest.raises(Unanswered):
-            await room.ask("bob", "first", deadline=SEND_SECONDS + 1)
+            await room.request("bob", "first", timeout=SEND_SECONDS + 1)
         await start_daemon(*binds)
         while True:
             with contextlib.suppress(Unanswered):
-                assert await room.ask("bob", "second") == b"second"
+                assert await room.request("bob", "second") == b"second"
                 break
             assert not answering.done()
         answering.cancel()

@@ -19,7 +19,7 @@ from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import refused, spawn
 from tests.support.people import WAIT, Place
 from tests.support.processes import nats_servers
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.health import fetch_health
 from unibus.cluster.ports import free_ports
 from unibus.daemon.options import parse_bind
@@ -57,22 +57,22 @@ async def test_the_bootstrap_token_is_private_works_once_and_is_gone_after(
     secret = Place(daemon.url, data_dir).token
     for wrong in ("", "x", secret[:-1], secret + "x"):
         with pytest.raises(BootstrapRefused):
-            await found_bus(daemon.url, EVE, wrong, "eve")
-    await found_bus(daemon.url, ADA, secret, "ada")
+            await create_bus(daemon.url, EVE, wrong, "eve")
+    await create_bus(daemon.url, ADA, secret, "ada")
     assert token not in files(data_dir)
     with pytest.raises(BootstrapRefused):
-        await found_bus(daemon.url, EVE, secret, "eve")
+        await create_bus(daemon.url, EVE, secret, "eve")
     assert await daemon.stop() == 0
     again = await start_daemon()
     assert token not in files(data_dir)
     with pytest.raises(BootstrapRefused):
-        await found_bus(again.url, EVE, secret, "eve")
+        await create_bus(again.url, EVE, secret, "eve")
     assert secret not in str(daemon.log) + str(again.log)
 
 
 async def test_of_two_founders_with_the_token_one_is_first(start_daemon: StartDaemon, data_dir: Path) -> None:
     place = Place((await start_daemon()).url, data_dir)
-    founders = [found_bus(place.url, identity(name), place.token, name) for name in ("ada", "eve", "bob")]
+    founders = [create_bus(place.url, identity(name), place.token, name) for name in ("ada", "eve", "bob")]
     outcomes = await asyncio.gather(*founders, return_exceptions=True)
     assert sum(isinstance(outcome, str) for outcome in outcomes) == 1
 
@@ -169,7 +169,7 @@ async def test_a_node_with_a_kv_does_not_say_at_each_start_that_its_bus_has_no_u
 ) -> None:
     first = await start_daemon("--store", "kv")
     await first.heard("this bus has no users yet")
-    await found_bus(first.url, ADA, Place(first.url, data_dir).token, "ada")
+    await create_bus(first.url, ADA, Place(first.url, data_dir).token, "ada")
     assert await first.stop() == 0
     again = await start_daemon("--store", "kv")
     assert await again.stop() == 0

@@ -39,7 +39,7 @@ async def test_who_fills_the_bus_is_told_so_and_goes_on_once_there_is_room(data_
             async with tail(theirs, "now") as reading:
                 await room.send("we hear you no more")
                 await reading.until(1)
-            await room.retain(seconds=None, size=1 << 20)
+            await room.set_retention(max_age=None, max_bytes=1 << 20)
             while True:
                 try:
                     await theirs.send("there is room again")

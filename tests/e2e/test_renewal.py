@@ -21,7 +21,7 @@ from tests.support.pki import Authority
 from tests.support.processes import kill_nats_server
 from unibus import Room, connect
 from unibus.client.connection import Client
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.health import fetch_health
 from unibus.client.requests.trust import make_context
 from unibus.errors import Unreachable
@@ -41,7 +41,7 @@ async def daemon(start_daemon: StartDaemon, authority: Authority) -> Daemon:
     websocket = "--nats-ws-bind", "127.0.0.1:0"
     daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), *websocket)
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
-    await found_bus(at(daemon), ADA, token, "ada", tls=make_context(authority.ca))
+    await create_bus(at(daemon), ADA, token, "ada", tls=make_context(authority.ca))
     return daemon
 
 
@@ -147,7 +147,7 @@ async def test_a_removal_still_cuts_a_connection_from_before(daemon: Daemon, aut
     trust = make_context(authority.ca)
     async with asyncio.timeout(2 * WAIT), connect(at(daemon), ADA, tls=trust) as ada:
         bob = identity("bob")
-        await ada.admit("bob", bob.card())
+        await ada.add_user("bob", bob.card())
         room = await ada.create_room("ops")
         await room.add("bob")
         async with connect(at(daemon), bob, tls=trust) as his:
@@ -156,7 +156,7 @@ async def test_a_removal_still_cuts_a_connection_from_before(daemon: Daemon, aut
             daemon.process.send_signal(signal.SIGHUP)
             await renewals(daemon, "certificate renewed", 1)
             assert not connection.gone.is_set()
-            await ada.revoke("bob")
+            await ada.revoke_user("bob")
             await connection.gone.wait()
 
 

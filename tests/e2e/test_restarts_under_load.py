@@ -32,7 +32,7 @@ async def write(room: Room, name: str, enough: asyncio.Event) -> Written:
     written: Written = []
     while not enough.is_set():
         text = f"{name} {len(posted)}"
-        posted.append((room.post(text), text))
+        posted.append((room.send_nowait(text), text))
         if len(posted) - len(written) > AHEAD:
             sent, before = posted[len(written)]
             written.append((await sent, before))

@@ -36,7 +36,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 await room.put_blob(home / "source", "plan")
                 for number in range(3):
                     await room.send(str(number))
-                await ada.revoke("eve")
+                await ada.revoke_user("eve")
                 await fetch_backup(context_of(ada), home / "backup", lambda *_: None)
 
     asyncio.run(make())

@@ -19,7 +19,7 @@ async def talk(node: tuple[object, Place]) -> tuple[Place, list[Position]]:
         room = await ada.create_room("ops")
         await room.add("bob")
         positions = [await room.send("0"), await room.send("1")]
-        posted = [room.post(str(number)) for number in (2, 3, 4)]
+        posted = [room.send_nowait(str(number)) for number in (2, 3, 4)]
         positions += [await sent for sent in posted]
         positions.append(await room.send("5"))
     return place, positions

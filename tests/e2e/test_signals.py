@@ -38,7 +38,7 @@ class Ear:
         self.task = asyncio.create_task(self._hear(room), name="ear")
 
     async def _hear(self, room: Room) -> None:
-        async for signal in room.signals(on_refused=self.refused.put_nowait):
+        async for signal in room.signals(on_rejected=self.refused.put_nowait):
             self._heard.put_nowait(signal)
 
     async def next(self) -> Signal:
@@ -80,12 +80,12 @@ async def answering(room: Room, *, silent: bool = False, decline: bool = False) 
     asked: list[Question] = []
 
     async def answer() -> None:
-        async for question in room.questions():
+        async for question in room.requests():
             asked.append(question)
             if decline:
                 await question.decline("ask tomorrow")
             elif not silent:
-                await question.answer(question.text.upper())
+                await question.respond(question.text.upper())
 
     task = asyncio.create_task(answer(), name="answers")
     try:
@@ -144,22 +144,24 @@ async def test_a_question_is_heard_and_answered_by_one_member(node: tuple[Node, 
         await plans.add("rex", "reader")
         bobs, cyds = await bob.room("plans"), await cyd.room("plans")
         async with answering(bobs) as to_bob, answering(cyds, silent=True) as to_cyd:
-            answers = await asyncio.gather(*(plans.ask("bob", f"are you there {n}", deadline=WAIT) for n in range(20)))
+            answers = await asyncio.gather(
+                *(plans.request("bob", f"are you there {n}", timeout=WAIT) for n in range(20))
+            )
             assert answers == [b"ARE YOU THERE %d" % n for n in range(20)]
             assert {question.handle for question in to_bob} == {"ada"}
             assert to_cyd == []
             with pytest.raises(Unanswered, match=r"cyd did not answer within 0\.2 s"):
-                await plans.ask("cyd", "and you?", deadline=0.2)
-            assert await cyds.ask("bob", "hi", deadline=WAIT) == b"HI"
+                await plans.request("cyd", "and you?", timeout=0.2)
+            assert await cyds.request("bob", "hi", timeout=WAIT) == b"HI"
             assert [question.text for question in to_cyd] == ["and you?"]  # it came before the answer
         with pytest.raises(Forbidden, match="rex is not in this room, or only reads it"):
-            await plans.ask("rex", "hello?")
+            await plans.request("rex", "hello?")
         with pytest.raises(InvalidInput):
-            await plans.ask("ada", "hello?")
+            await plans.request("ada", "hello?")
         with pytest.raises(NotFound):
-            await plans.ask("zoe", "hello?")
+            await plans.request("zoe", "hello?")
         with pytest.raises(Forbidden):
-            await (await rex.room("plans")).ask("bob", "hello?")
+            await (await rex.room("plans")).request("bob", "hello?")
 
 
 async def test_who_is_not_there_or_will_not_answer_is_told_apart(node: tuple[Node, Place]) -> None:
@@ -170,13 +172,13 @@ async def test_who_is_not_there_or_will_not_answer_is_told_apart(node: tuple[Nod
         await plans.add("bob")
         bobs = await bob.room("plans")
         with pytest.raises(NobodyThere, match="bob is not listening"):
-            await plans.ask("bob", "hello?", deadline=WAIT)
+            await plans.request("bob", "hello?", timeout=WAIT)
         async with hearing(bobs):
             with pytest.raises(Declined, match="nobody there answers questions"):
-                await plans.ask("bob", "hello?", deadline=WAIT)
+                await plans.request("bob", "hello?", timeout=WAIT)
         async with answering(bobs, decline=True):
             with pytest.raises(Declined, match="bob declines: ask tomorrow"):
-                await plans.ask("bob", "hello?", deadline=WAIT)
+                await plans.request("bob", "hello?", timeout=WAIT)
 
 
 async def test_a_room_that_was_asked_in_takes_no_place_from_others(node: tuple[Node, Place]) -> None:
@@ -186,14 +188,14 @@ async def test_a_room_that_was_asked_in_takes_no_place_from_others(node: tuple[N
         plans = await ada.create_room("plans")
         await plans.add("bob")
         async with answering(await bob.room("plans")):
-            assert await plans.ask("bob", "one", deadline=WAIT) == b"ONE"
+            assert await plans.request("bob", "one", timeout=WAIT) == b"ONE"
             for number in range(ROOMS_HEARD - 1):
                 context_of(ada).link.hold(f"another room {number}")
             await (await context_of(ada).link.connection()).close()
-            assert await plans.ask("bob", "two", deadline=WAIT) == b"TWO"
+            assert await plans.request("bob", "two", timeout=WAIT) == b"TWO"
             context_of(ada).link.hold("the last one")
             with pytest.raises(LimitReached):
-                await plans.ask("bob", "three")
+                await plans.request("bob", "three")
 
 
 async def test_being_added_needs_no_more_than_asking_for_the_room(node: tuple[Node, Place]) -> None:
@@ -212,7 +214,7 @@ async def test_being_added_needs_no_more_than_asking_for_the_room(node: tuple[No
                 assert (await after.next()).text == "two"
                 await party.set_role("bob", "member")
                 async with answering(bobs):
-                    assert await party.ask("bob", "now?", deadline=WAIT) == b"NOW?"
+                    assert await party.request("bob", "now?", timeout=WAIT) == b"NOW?"
                     await party.signal("three")
                     assert (await after.next()).text == "three"
             await (await bob.room("plans")).listen()
@@ -236,7 +238,7 @@ async def test_removal_ends_hearing_and_asking_at_once(node: tuple[Node, Place])
         async with hearing(bobs) as at_bob, hearing(cyds) as at_cyd, answering(plans, silent=True):
             await plans.signal("all of you")
             assert (await at_bob.next()).text == (await at_cyd.next()).text == "all of you"
-            asking = asyncio.create_task(cyds.ask("ada", "may I stay?", deadline=WAIT))
+            asking = asyncio.create_task(cyds.request("ada", "may I stay?", timeout=WAIT))
             live = await context_of(bob).link.connection()
             await plans.remove("bob")
             # The removal is answered once the connection is cut, which is seen here a moment later.
@@ -265,14 +267,14 @@ async def test_who_becomes_a_reader_hears_on_and_says_nothing(node: tuple[Node, 
         await plans.add("bob")
         bobs = await bob.room("plans")
         async with hearing(bobs) as at_bob, answering(bobs):
-            assert await plans.ask("bob", "here?", deadline=WAIT) == b"HERE?"
+            assert await plans.request("bob", "here?", timeout=WAIT) == b"HERE?"
             live = await context_of(bob).link.connection()
             await plans.set_role("bob", "reader")
             await live.gone.wait()
             with pytest.raises(Forbidden):
                 await bobs.signal("am I?")
             with pytest.raises(Forbidden):
-                await plans.ask("bob", "here?")
+                await plans.request("bob", "here?")
             # How long the library takes to come back is its own affair: until then a signal is not for Bob.
             while at_bob.silent:
                 await plans.signal("listen")
@@ -306,12 +308,12 @@ async def test_revocation_ends_hearing_and_asking(node: tuple[Node, Place]) -> N
         await plans.add("bob")
         bobs = await bob.room("plans")
         async with hearing(bobs) as at_bob, answering(plans, silent=True) as asked:
-            asking = asyncio.create_task(bobs.ask("ada", "may I stay?", deadline=WAIT))
+            asking = asyncio.create_task(bobs.request("ada", "may I stay?", timeout=WAIT))
             async with hearing(plans) as at_ada:
                 while not asked:
                     await bobs.signal("asked?")
                     await at_ada.next()
-            await ada.revoke("bob")
+            await ada.revoke_user("bob")
             assert isinstance(await at_bob.end(), NotAUser)
             with pytest.raises(NotAUser):
                 await asking
@@ -333,4 +335,4 @@ async def test_hearing_goes_on_after_the_bus_was_killed(node: tuple[Node, Place]
             await bobs.listen()
             await plans.signal("after")
             assert (await at_bob.next()).text == "after"
-            assert await plans.ask("bob", "still here?", deadline=WAIT) == b"STILL HERE?"
+            assert await plans.request("bob", "still here?", timeout=WAIT) == b"STILL HERE?"

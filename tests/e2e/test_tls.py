@@ -25,7 +25,7 @@ from tests.support.pki import HOUR, Authority
 from tests.support.processes import nats_servers
 from unibus import Bus, connect
 from unibus.client.connection import Client
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.identities.joining import join_bus
 from unibus.client.requests.health import fetch_health
 from unibus.client.requests.trust import make_context
@@ -47,7 +47,7 @@ class Safe:
 
     async def found(self) -> None:
         token = (self.daemon.data_dir / "bootstrap-token").read_text().strip()
-        await found_bus(self.url, identity("ada"), token, "ada", tls=self.tls)
+        await create_bus(self.url, identity("ada"), token, "ada", tls=self.tls)
 
     @asynccontextmanager
     async def enter(self, name: str = "ada") -> AsyncIterator[Bus]:
@@ -121,8 +121,8 @@ async def test_founding_and_joining_take_an_authority_and_no_context_that_trusts
     careless.check_hostname, careless.verify_mode = False, ssl.CERT_NONE
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     with pytest.raises(InvalidInput, match="any certificate"):
-        await found_bus(url, ada, token, "ada", tls=careless)
-    bus = await found_bus(url, ada, token, "ada", ca=authority.ca)
+        await create_bus(url, ada, token, "ada", tls=careless)
+    bus = await create_bus(url, ada, token, "ada", ca=authority.ca)
     async with connect(url, ada, ca=authority.ca) as at_ada:
         invite = await at_ada.invite(handle="bob")
     with pytest.raises(InvalidInput, match="any certificate"):
@@ -219,7 +219,7 @@ async def test_a_websocket_is_let_in_by_the_same_rules(
     assert address.startswith("wss://" if tls else "ws://")
     with pytest.raises((nats.errors.Error, OSError)):
         await nats_connection(address, context)
-    await found_bus(url, identity("ada"), token, "ada", tls=context)
+    await create_bus(url, identity("ada"), token, "ada", tls=context)
     complaints: asyncio.Queue[str] = asyncio.Queue()
     client = await nats_connection(address, context, complaints=complaints)
     try:

@@ -142,7 +142,7 @@ async def test_tags_change_with_what_they_name(node: Node, tmp_path: Path) -> No
             await (await bus.room(room)).rename("other plans")
 
         async def admit(bus: Bus) -> None:
-            await bus.admit("carol", identity("carol").card())
+            await bus.add_user("carol", identity("carol").card())
 
         async def another(bus: Bus) -> None:
             await bus.create_room("more")
@@ -163,7 +163,7 @@ async def test_tags_change_with_what_they_name(node: Node, tmp_path: Path) -> No
 async def test_records_are_answered_in_the_form_of_their_model(node: Node, tmp_path: Path) -> None:
     place = await founded(node, tmp_path)
     async with place.enter("ada") as ada:
-        await ada.admit("carol", identity("carol").card())
+        await ada.add_user("carol", identity("carol").card())
     for path, shown in (("", 3), ("?after=2", 1), ("?after=3", 0)):
         status, _, page = await read(node, f"/v1/directory/records{path}")
         assert status == 200

@@ -364,7 +364,7 @@ async def test_the_rate_of_one_user_is_nobody_elses(tmp_path: Path) -> None:
     async with calls(tmp_path / "data", Limits(rate_per_user=1)) as (ada, _):
         place = Place(str(ada.url), tmp_path / "data")
         async with place.enter("ada") as bus:
-            await bus.admit("bob", identity("bob").card())
+            await bus.add_user("bob", identity("bob").card())
         bob = ControlApi(str(ada.url), identity("bob").signing, time.time, 1.0)
         assert ada.bus is not None
         bob.bus = ada.bus

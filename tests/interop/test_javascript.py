@@ -54,7 +54,7 @@ async def test_it_joins_by_invite_reads_all_epochs_and_is_read(client: Client, p
         await (await bob.room("ops")).send("two")
         await room.remove("cyd")
         await asyncio.gather(*[room.send(text) for text in ("three", "four")])
-        assert await join(client, ada, jay) == {"user": ada.find("jay").user}
+        assert await join(client, ada, jay) == {"user": ada.find_user("jay").user}
         assert jay.stat().st_mode & 0o777 == 0o600  # noqa: ASYNC240  # it blocks for no time
         assert (await client.does("read", file=str(jay), room="ops", count=4))["refused"] == "not-found"
         await room.add("jay")
@@ -80,7 +80,7 @@ async def test_it_changes_a_key_that_is_due_before_it_writes(client: Client, pla
             await room.add("cyd")
             await room.send("before")
             await room.add("jay")
-        await ada.revoke("cyd")
+        await ada.revoke_user("cyd")
         for name, seen in (("open", ["before", "after"]), ("closed", ["after"])):
             async with tail(await bob.room(name)) as at_bob:
                 await client.does("send", file=str(jay), room=name, texts=["after"])
@@ -100,9 +100,9 @@ async def test_it_judges_every_type_of_record_alike(client: Client, place: Place
                 await orphan.add(handle)
         withdrawn = await ada.invite("admin", handle="eve")
         await ada.withdraw_invite(withdrawn.key.public)
-        await ada.change_role("bob", "admin")
-        await ada.rename("dan", "daniel")
-        await ada.revoke("daniel")
+        await ada.set_role("bob", "admin")
+        await ada.rename_user("dan", "daniel")
+        await ada.revoke_user("daniel")
         await bob.users()
         await (await bob.room("orphan")).set_role("bob", "owner")
         room = await ada.create_room("ops")
@@ -110,7 +110,7 @@ async def test_it_judges_every_type_of_record_alike(client: Client, place: Place
             await room.add(handle, "reader")
         await room.set_role("cyd", "member")
         await room.rename("öps")
-        await room.retain(seconds=3600, size=None)
+        await room.set_retention(max_age=3600, max_bytes=None)
         await room.rotate()
         await room.leave("bob")
         plans = await bob.create_room("plans", "since-join")

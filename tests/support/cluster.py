@@ -20,7 +20,7 @@ from tests.builders import identity
 from tests.support.daemon import Daemon, Process, fork, spawn
 from tests.support.processes import kill_nats_server, nats_servers, no_nats_server
 from unibus import Bus, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.requests.health import fetch_health
 from unibus.client.requests.trust import make_context
 from unibus.cluster.local import LocalNode, authority, data_dir, environment, prepare
@@ -183,10 +183,10 @@ class Cluster:
 
     async def found(self, *others: str, at: str = "n1") -> None:
         """Make the bus by the token of a node, with ada as its admin and `others` as users."""
-        await found_bus(self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls)
+        await create_bus(self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls)
         async with self.enter("ada", at) as ada:
             for name in others:
-                await ada.admit(name, identity(name).card())
+                await ada.add_user(name, identity(name).card())
 
     @asynccontextmanager
     async def enter(self, name: str, *first: str, only: bool = False, state: Path | None = None) -> AsyncIterator[Bus]:

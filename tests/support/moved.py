@@ -59,7 +59,7 @@ async def make(place: Place, home: Path) -> Kept:
         async with tail(await eve.room("hall")) as reading:
             await reading.until(5)
         await room.remove("eve")
-        await ada.revoke("mal")
+        await ada.revoke_user("mal")
         await room.send("without eve")
         async with place.enter("bob", states / "bob") as bob, tail(await bob.room("hall")) as reading:
             await reading.until(6)

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.builders import identity
 from tests.support.directories import contents
 from unibus import Bus, Message, Room, connect
-from unibus.client.identities.founding import found_bus
+from unibus.client.identities.founding import create_bus
 from unibus.client.messages import Position, Refusal
 from unibus.client.room import Since
 
@@ -30,11 +30,11 @@ class Place:
 
     async def found(self, *others: str) -> str:
         """Make the bus, with ada as its admin and `others` as users; its id."""
-        bus = await found_bus(self.url, identity("ada"), self.token, "ada")
+        bus = await create_bus(self.url, identity("ada"), self.token, "ada")
         if others:
             async with self.enter("ada") as ada:
                 for name in others:
-                    await ada.admit(name, identity(name).card())
+                    await ada.add_user(name, identity(name).card())
         return bus
 
     @asynccontextmanager
@@ -59,7 +59,7 @@ class Tail:
 
     async def _read(self, room: Room, since: Since) -> None:
         try:
-            async for message in room.messages(since, on_refused=self.refused.append):
+            async for message in room.messages(since, on_rejected=self.refused.append):
                 self.got.append(message)
                 self._more.set()
         finally:

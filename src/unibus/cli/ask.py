@@ -25,5 +25,5 @@ def command(shared: Shared, room: str, handle: str, text: tuple[str, ...], deadl
 
     A program of theirs has to be there to answer. Nobody else hears the question, and nothing is stored.
     """
-    answer = shared.in_room(room, lambda found: found.ask(handle, os.fsencode(" ".join(text)), deadline))
+    answer = shared.in_room(room, lambda found: found.request(handle, os.fsencode(" ".join(text)), timeout=deadline))
     shared.tell({"handle": handle, **text_or_base64(answer)}, printable(answer.decode(errors="replace")))

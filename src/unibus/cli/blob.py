@@ -104,7 +104,7 @@ def get(shared: Shared, room: str, blob: str, path: Path | None) -> None:
 @pass_shared
 def list_blobs(shared: Shared, room: str) -> None:
     """The blobs of a room, each with its manifest verified."""
-    blobs = shared.in_room(room, lambda found: found.blobs(on_refused=_refused))
+    blobs = shared.in_room(room, lambda found: found.blobs(on_rejected=_refused))
     rows = ([b.name, show_size(b.size), b.handle, f"{b.stored_at.astimezone():%Y-%m-%d %H:%M}", b.id] for b in blobs)
     shared.tell_each(map(_facts, blobs), ["name", "size", "from", "stored", "id"], rows)
 
@@ -141,7 +141,7 @@ async def _find(room: "Room", text: str) -> "Blob":
     text = text.removeprefix(_AS_ID)
     if _is_id(text):
         return await room.blob(text)
-    found = [blob for blob in await room.blobs(on_refused=_refused) if blob.name == text]
+    found = [blob for blob in await room.blobs(on_rejected=_refused) if blob.name == text]
     listed = f"see unibus blob list {word(room.name)}"
     if len(found) == 1:
         return found[0]

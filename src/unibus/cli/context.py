@@ -109,7 +109,7 @@ class Shared:
                 self.url,
                 self.identity(),
                 state=self.state_path,
-                deadline=self.deadline,
+                timeout=self.deadline,
                 on_first_contact=_first_contact,
                 tls=self.tls,
             ) as bus:

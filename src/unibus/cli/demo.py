@@ -110,7 +110,7 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
 
 async def _play(story: Story, url: str, home: Path) -> None:
     from unibus.client.bus import connect
-    from unibus.client.identities.founding import found_bus
+    from unibus.client.identities.founding import create_bus
     from unibus.client.identities.identity_file import new_identity
     from unibus.client.requests.health import fetch_health
 
@@ -121,12 +121,12 @@ async def _play(story: Story, url: str, home: Path) -> None:
     )
     alice, bob, carol = (new_identity(home / f"{name}.nk") for name in ("alice", "bob", "carol"))
     token = (home / "data" / "bootstrap-token").read_text().strip()
-    bus_id = await found_bus(url, alice, token, "alice")
+    bus_id = await create_bus(url, alice, token, "alice")
     story.tell(f"alice founds bus {bus_id[:12]}… with the one-time token")
     async with AsyncExitStack() as stack:
         a = await stack.enter_async_context(connect(url, alice, bus=bus_id))
-        await a.admit("bob", bob.card())
-        await a.admit("carol", carol.card())
+        await a.add_user("bob", bob.card())
+        await a.add_user("carol", carol.card())
         story.tell("alice admits bob and carol by their cards", held=len(await a.users()) == 3)
         room = await a.create_room("ops")
         await room.add("bob")

@@ -51,7 +51,7 @@ async def _tell(story: Story) -> None:
 async def _begin(story: Story, made: "LocalNodes", home: Path) -> None:
     from unibus.cli.local_nodes import token_of
     from unibus.client.bus import connect
-    from unibus.client.identities.founding import found_bus
+    from unibus.client.identities.founding import create_bus
     from unibus.client.identities.identity_file import new_identity
 
     note(f"starting {len(made.nodes)} nodes, which takes about ten seconds")
@@ -62,14 +62,14 @@ async def _begin(story: Story, made: "LocalNodes", home: Path) -> None:
     alice, bob = (new_identity(home / f"{name}.nk") for name in ("alice", "bob"))
     token = token_of(made)
     assert token is not None  # noqa: S101 - for the type checker: nobody else knows the bus
-    bus_id = await found_bus(made.url, alice, token.read_text().strip(), "alice", tls=made.tls)
+    bus_id = await create_bus(made.url, alice, token.read_text().strip(), "alice", tls=made.tls)
     story.tell(f"alice founds bus {bus_id[:12]}… with the one-time token of {made.nodes[0].name}")
     leader = await _leader(made)
     first = [leader, *(node for node in made.nodes if node != leader)]
     urls = ",".join(node.url for node in first)
     async with AsyncExitStack() as stack:
         a = await stack.enter_async_context(connect(urls, alice, bus=bus_id, tls=made.tls))
-        await a.admit("bob", bob.card())
+        await a.add_user("bob", bob.card())
         room = await a.create_room("ops")
         await room.add("bob")
         b = await stack.enter_async_context(connect(urls, bob, bus=bus_id, tls=made.tls))
@@ -129,5 +129,5 @@ async def _leader(made: "LocalNodes") -> "LocalNode":
 
 
 async def _send(room: "Room", first: int, count: int) -> None:
-    for sent in [room.post(str(number)) for number in range(first, first + count)]:
+    for sent in [room.send_nowait(str(number)) for number in range(first, first + count)]:
         await sent

@@ -80,7 +80,7 @@ def fingerprint(shared: Shared, handle: str | None) -> None:
 
     async def of_user(handle: str) -> tuple[str, bytes]:
         async with shared.bus() as bus:
-            found = bus.find(handle)
+            found = bus.find_user(handle)
             return found.user, found.sealing
 
     if handle is None:

@@ -41,15 +41,15 @@ def read_token(path: Path) -> str:
 @pass_shared
 def command(shared: Shared, handle: str, token_file: Path) -> None:
     """Become the first admin of a new bus, as HANDLE. Makes an identity if you have none."""
-    from unibus.client.identities.founding import found_bus
+    from unibus.client.identities.founding import create_bus
     from unibus.client.identities.identity_file import new_identity
     from unibus.model.names import check_handle
 
     check_handle(handle)
     token = read_token(token_file)
     identity = shared.identity() if shared.identity_path.exists() else new_identity(shared.identity_path)
-    founding = found_bus(
-        shared.url, identity, token, handle, state=shared.state_path, deadline=shared.deadline, tls=shared.tls
+    founding = create_bus(
+        shared.url, identity, token, handle, state=shared.state_path, timeout=shared.deadline, tls=shared.tls
     )
     bus = run(founding)
     shared.tell(

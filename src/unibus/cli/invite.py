@@ -54,7 +54,7 @@ def invite(shared: Shared, role: "Role", handle: str | None, expires: str, url: 
     from unibus.client.requests.nodes import is_local, parse_urls
 
     seconds = parse_duration(expires)
-    made = shared.on_bus(lambda bus: bus.invite(role, seconds=seconds, handle=handle, url=url))
+    made = shared.on_bus(lambda bus: bus.invite(role, ttl=seconds, handle=handle, url=url))
     if shared.json:
         emit({"token": made.text, "invite": made.key.public, "role": role, "seconds": seconds})
         return

@@ -24,7 +24,7 @@ def command(shared: Shared, token: str, handle: str | None, url: str | None) -> 
     identity = shared.identity() if shared.identity_path.exists() else new_identity(shared.identity_path)
     address = url or invite.url
     deadline = deadline_for(address)
-    joining = join_bus(invite, identity, handle, url=url, state=shared.state_path, deadline=deadline, tls=shared.tls)
+    joining = join_bus(invite, identity, handle, url=url, state=shared.state_path, timeout=deadline, tls=shared.tls)
     joined = run(joining)
     shared.tell(
         {"bus": invite.bus, "user": identity.user, "handle": joined, "url": address},

@@ -65,7 +65,7 @@ def list_rooms(shared: Shared) -> None:
 
     async def work(bus: "Bus") -> list[dict[str, object]]:
         found = await bus.rooms()
-        by_name = await bus.named_by_name(found)
+        by_name = await bus.resolvable_by_name(found)
         return [{**_facts(room), "named_by": "name" if room.id in by_name else "id"} for room in found]
 
     rooms = shared.on_bus(work)

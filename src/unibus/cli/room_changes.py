@@ -81,7 +81,7 @@ def retain(shared: Shared, room: str, age: str | None, size: str | None) -> None
     seconds, most = parse_duration(age) if age else None, parse_size(size) if size else None
     text = f"{room} keeps {kept(seconds, most)}"
     keeps = {"seconds": seconds, "bytes": most}
-    _change(shared, room, lambda found: found.retain(seconds=seconds, size=most), text, keeps=keeps)
+    _change(shared, room, lambda found: found.set_retention(max_age=seconds, max_bytes=most), text, keeps=keeps)
 
 
 def kept(seconds: int | None, size: int | None) -> str:

@@ -78,8 +78,8 @@ async def send_all(
 
     async def post_all() -> None:
         async for message in messages:
-            await room.room_to_post()
-            waiting.append(room.post(message))
+            await room.wait_writable()
+            waiting.append(room.send_nowait(message))
             changed.set()
             while len(waiting) > UNCONFIRMED:
                 changed.clear()
@@ -101,7 +101,7 @@ async def send_all(
     except UnibusError:
         with contextlib.suppress(UnibusError, TimeoutError):
             async with asyncio.timeout(0):  # the others that have failed, too: why is said once, and nothing waited for
-                await room.drain()
+                await room.flush()
         if stored:
             note(f"messages stored before this: {stored}")
         raise

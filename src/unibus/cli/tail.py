@@ -45,9 +45,9 @@ def command(shared: Shared, room: str, since: str, count: int | None, no_follow:
         async with shared.bus() as bus:
             found = await bus.room(room)
             coming: AsyncGenerator[Message | Signal, None] = (
-                found.signals(on_refused=_refused)
+                found.signals(on_rejected=_refused)
                 if signals
-                else found.messages(begin, follow=not no_follow, on_refused=_refused)
+                else found.messages(begin, follow=not no_follow, on_rejected=_refused)
             )
             async with aclosing(coming) as messages:
                 async for message in messages:

@@ -44,8 +44,8 @@ def add(shared: Shared, handle: str, card: str, role: "Role") -> None:
     text = _card_text(card)
 
     async def work(bus: "Bus") -> dict[str, str]:
-        await bus.admit(handle, text, role)
-        return {"handle": handle, "user": bus.find(handle).user, "role": role, "bus": bus.id}
+        await bus.add_user(handle, text, role)
+        return {"handle": handle, "user": bus.find_user(handle).user, "role": role, "bus": bus.id}
 
     done = shared.on_bus(work)
     shared.tell(
@@ -70,7 +70,7 @@ def list_users(shared: Shared) -> None:
 @pass_shared
 def revoke(shared: Shared, handle: str) -> None:
     """Take a user off the bus, now and for good. Their connections are cut. Admins can give the handle to another."""
-    shared.on_bus(lambda bus: bus.revoke(handle))
+    shared.on_bus(lambda bus: bus.revoke_user(handle))
     shared.tell(
         {"revoked": handle},
         f"{handle} is off the bus; each room they were in changes its key before the next message",
@@ -84,7 +84,7 @@ def show(shared: Shared, handle: str) -> None:
     """One user, from the verified directory."""
 
     async def work(bus: "Bus") -> dict[str, str]:
-        found = bus.find(handle)
+        found = bus.find_user(handle)
         return {"handle": found.handle, "role": found.role, "user": found.user}
 
     found = shared.on_bus(work)
@@ -97,7 +97,7 @@ def show(shared: Shared, handle: str) -> None:
 @pass_shared
 def role(shared: Shared, handle: str, role: "Role") -> None:
     """Make a user an admin, who decides who is on the bus, or a plain member."""
-    shared.on_bus(lambda bus: bus.change_role(handle, role))
+    shared.on_bus(lambda bus: bus.set_role(handle, role))
     shared.tell({"handle": handle, "role": role}, f"{handle} is now {role}")
 
 
@@ -107,7 +107,7 @@ def role(shared: Shared, handle: str, role: "Role") -> None:
 @pass_shared
 def rename(shared: Shared, handle: str, new: str) -> None:
     """Change a user's handle: your own, or as an admin anybody's."""
-    shared.on_bus(lambda bus: bus.rename(handle, new))
+    shared.on_bus(lambda bus: bus.rename_user(handle, new))
     shared.tell({"handle": new, "was": handle}, f"{handle} is now {new}")
 
 

@@ -19,7 +19,7 @@ from unibus.client.blobs.upload import Progress
 from unibus.client.context import ClientContext
 from unibus.client.logs.changes import Change
 from unibus.client.logs.listing import Missing
-from unibus.client.logs.naming import find_user, named_by_name, pin_user
+from unibus.client.logs.naming import find_user, pin_user, resolvable_by_name
 from unibus.client.memory import Memory
 from unibus.client.requests.api import DEADLINE, ControlApi
 from unibus.client.requests.nodes import parse_urls
@@ -74,7 +74,7 @@ class Bus:
         """The verified directory, up to the last announcement that was followed."""
         return self._context.replica.directory
 
-    def find(self, handle: str) -> User:
+    def find_user(self, handle: str) -> User:
         """Look up an active user in the local copy of the directory.
 
         Args:
@@ -90,31 +90,31 @@ class Bus:
         directory = await self._context.replica.sync_directory()
         return sorted((u for u in directory.users.values() if u.revoked is None), key=lambda user: user.handle)
 
-    async def admit(self, handle: str, card: str, role: Role = "member") -> None:
+    async def add_user(self, handle: str, card: str, role: Role = "member") -> None:
         """Let the identity behind `card` onto the bus as `handle`. Raises Forbidden, RuleBroken, InvalidInput."""
         card = card.strip()  # a file with one ends in a newline
         read_card(card)  # says what is wrong with it in words for a person
         await self._change(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
 
-    async def revoke(self, handle: str) -> None:
+    async def revoke_user(self, handle: str) -> None:
         """Take a user off the bus for good. Rooms they were in change their key before the next message."""
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRevoke(user=user()))
 
-    async def change_role(self, handle: str, role: Role) -> None:
+    async def set_role(self, handle: str, role: Role) -> None:
         """Make a user an admin or a plain member. Raises Forbidden, RuleBroken."""
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRole(user=user(), role=role))
 
-    async def rename(self, handle: str, new: str) -> None:
+    async def rename_user(self, handle: str, new: str) -> None:
         """Give a user another handle; one's own, or as an admin anybody's. Raises Forbidden, RuleBroken."""
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
-        self, role: Role = "member", *, seconds: int = INVITE_SECONDS, handle: str | None = None, url: str | None = None
+        self, role: Role = "member", *, ttl: int = INVITE_SECONDS, handle: str | None = None, url: str | None = None
     ) -> InviteToken:
-        """An invite that is good once, for `seconds`; its token is for the newcomer's eyes only.
+        """An invite that is good once, for `ttl` seconds; its token is for the newcomer's eyes only.
 
         `url` is the daemon's address as the newcomer sees it, else those that this client was given.
         Raises Forbidden, RuleBroken, InvalidInput.
@@ -122,7 +122,7 @@ class Bus:
         nodes = self._context.api.nodes.given if url is None else parse_urls(url)
         key = SigningKey.from_seed(secrets.token_bytes(32))
         named = None if handle is None else check_handle(handle)
-        expires = int(time.time()) + seconds
+        expires = int(time.time()) + ttl
         await self._change(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=named))
         return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes))
 
@@ -183,10 +183,10 @@ class Bus:
         """
         return self._open_room((await self._context.resolver.resolve(name)).id)
 
-    async def named_by_name(self, rooms: Sequence[Room]) -> set[str]:
+    async def resolvable_by_name(self, rooms: Sequence[Room]) -> set[str]:
         """The ids of those `rooms` (from `rooms()`) that `room` finds by their names; the others need their ids."""
         states = [room.state for room in rooms]
-        return await named_by_name(states, self._context.keeper.memory.called, self._context.resolver.fetch)
+        return await resolvable_by_name(states, self._context.keeper.memory.called, self._context.resolver.fetch)
 
     async def audit_log(self, after: int = 0, *, wait: int = 0) -> list[AuditEntry]:
         """Fetch one page of a node's audit log. Requires the admin role.
@@ -275,11 +275,11 @@ async def connect(
     *,
     bus: str | None = None,
     state: Path | str | None = None,
-    deadline: float = DEADLINE,
+    timeout: float = DEADLINE,
     on_first_contact: Callable[[str], None] | None = None,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
-    plain_bus: bool = False,
+    allow_plaintext_nats: bool = False,
 ) -> AsyncIterator[Bus]:
     """Connect to the bus that the daemon at `url` serves, as `identity`.
 
@@ -287,18 +287,18 @@ async def connect(
 
     `bus` is the bus's id, if it is known beforehand; else the first one seen is taken and remembered in `state`, a file
     that also remembers the heads of verified logs (None: only as long as this lasts), and `on_first_contact` is told.
-    `deadline` is in seconds, for each control-plane call.
+    `timeout` is in seconds, for each control-plane call.
 
     With TLS (an https address), the system's authorities are trusted; with `ca`, only those in that PEM file; `tls` is
     a context of one's own, for a client certificate, say. A node that is reached by https must have TLS on the bus too,
-    else no message is sent or read (TlsDowngraded), unless `plain_bus`.
+    else no message is sent or read (TlsDowngraded), unless `allow_plaintext_nats`.
 
     Raises Unreachable, WrongBus, NotAUser, NotFound when the bus has no users yet, and Untrusted errors, such as
     CertificateRefused.
     """
     if not isinstance(identity, Identity):
         raise InvalidInput(f"an identity is what load_identity gives, not {type(identity).__name__}")
-    api = ControlApi(url, identity.signing, time.time, deadline, chosen_context(tls, ca))
+    api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
     await api.open()
     try:
         memory = Memory(state)
@@ -313,7 +313,7 @@ async def connect(
             on_first_contact(served)
         api.bus = served
         sessions: dict[str, RoomSession] = {}
-        context = ClientContext(api, identity, memory, served, sessions, plain_bus=plain_bus)
+        context = ClientContext(api, identity, memory, served, sessions, allow_plaintext_nats=allow_plaintext_nats)
         try:
             await context.replica.sync_directory()
             if not context.directory.active(identity.user):

@@ -34,11 +34,11 @@ class ClientContext:
         bus: str,
         rooms: Mapping[str, RoomListener],
         *,
-        plain_bus: bool,
+        allow_plaintext_nats: bool,
     ) -> None:
         self.bus_id = bus
         self.user = identity.user
-        self._plain_bus = plain_bus
+        self._allow_plaintext_nats = allow_plaintext_nats
         self._linked_by = api.nodes.current
         api.nodes.on_leave = self._left
         self.identity = identity
@@ -83,7 +83,7 @@ class ClientContext:
         place = host_port(host, view.nats_port)
         if view.nats_tls:
             return f"tls://{place}", self.api.tls or make_context()
-        if node.scheme == "https" and not self._plain_bus:
+        if node.scheme == "https" and not self._allow_plaintext_nats:
             raise TlsDowngraded(f"the node is reached over tls but wants messages sent to {place} without")
         return f"nats://{place}", None
 

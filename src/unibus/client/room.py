@@ -72,33 +72,33 @@ class Room:
         """Send one message; returns its position once the bus has stored it.
 
         Raises Forbidden, NotFound when this identity may not write here (any more), TooLarge, QuotaExceeded when it has
-        stored more than the bus has room left, BusUnavailable when the bus did not take it within the deadline.
+        stored more than the bus has room left, BusUnavailable when the bus did not take it within the timeout.
         """
         await self._outbox.room_to_post()
-        return await self.post(data)
+        return await self.send_nowait(data)
 
-    def post(self, data: str | bytes) -> Sent:
+    def send_nowait(self, data: str | bytes) -> Sent:
         """Queue one message without waiting. Await the result for its position, or for the error.
 
-        Messages that are posted while others are being sent share a frame. In a long loop, await `room_to_post` from
+        Messages that are queued while others are being sent share a frame. In a long loop, await `wait_writable` from
         time to time.
         """
         return self._outbox.post(to_bytes(data))
 
-    async def room_to_post(self) -> None:
-        """Wait while the queue is full. Raises as `drain`, so that a program that posts without end hears of it."""
+    async def wait_writable(self) -> None:
+        """Wait while the queue is full. Raises as `flush`, so that a program that posts without end hears of it."""
         await self._outbox.room_to_post()
         self._outbox.check()
 
-    async def drain(self) -> None:
-        """Wait until everything that was posted is stored or has failed.
+    async def flush(self) -> None:
+        """Wait until everything that was queued is stored or has failed.
 
         Raises the first error since the last call, except those that were raised where a message was awaited.
         """
         await self._outbox.drain()
 
     async def messages(
-        self, since: Since = "now", *, follow: bool = True, on_refused: Callable[[Refusal], None] | None = None
+        self, since: Since = "now", *, follow: bool = True, on_rejected: Callable[[Refusal], None] | None = None
     ) -> AsyncGenerator[Message, None]:
         """Messages after `since`, without end: each once, in the bus's order, whatever happens in between.
 
@@ -106,7 +106,7 @@ class Room:
 
         Without `follow` it ends after those that are stored by now; where that is, the server says.
 
-        `on_refused` hears of frames that do not verify; by default they go to the log as warnings. Raises NotFound
+        `on_rejected` hears of frames that do not verify; by default they go to the log as warnings. Raises NotFound
         when this identity is removed, NotAUser when it is revoked, Untrusted errors when the server's logs do not hold,
         KeyCustody when the `state` file cannot be written.
         """
@@ -116,7 +116,7 @@ class Room:
             start = START
         else:
             start = since if isinstance(since, Position) else parse_position(since)
-        reader = Reader(self._context, self.id, on_refused or log_refusal, start, follow=follow)
+        reader = Reader(self._context, self.id, on_rejected or log_refusal, start, follow=follow)
         self._session.readers.add(reader)
         try:
             async with aclosing(reader.messages()) as frames:
@@ -137,24 +137,24 @@ class Room:
         """
         await self._signals.signal(to_bytes(data))
 
-    async def signals(self, *, on_refused: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Signal, None]:
+    async def signals(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Signal, None]:
         """The other members' signals from now on, without end. Who takes them too slowly gets the newest.
 
-        `on_refused` hears of those that do not verify, by default the log does. Raises as `messages`, and Forbidden
+        `on_rejected` hears of those that do not verify, by default the log does. Raises as `messages`, and Forbidden
         when the room is archived.
         """
-        with self._signals.hearing(on_refused or log_refusal) as heard:
+        with self._signals.hearing(on_rejected or log_refusal) as heard:
             await self._signals.listen(write=False)
             while True:
                 yield await heard.get()
 
-    async def ask(self, handle: str, data: str | bytes, deadline: float = 2.0) -> bytes:
+    async def request(self, handle: str, data: str | bytes, *, timeout: float = 2.0) -> bytes:
         """The answer of the member called `handle`, who alone can read the question. Nothing of it is stored.
 
-        `deadline` is in seconds. Raises Unanswered when it is over, NobodyThere when they do not listen, Declined when
+        `timeout` is in seconds. Raises Unanswered when it is over, NobodyThere when they do not listen, Declined when
         they do not answer, NotFound, Forbidden when they or this identity may not write here, TooLarge, BusUnavailable.
         """
-        return await self._signals.ask(partial(self._member, handle), handle, to_bytes(data), deadline)
+        return await self._signals.ask(partial(self._member, handle), handle, to_bytes(data), timeout)
 
     async def _member(self, handle: str) -> str:
         """The current member called `handle`. Raises NotFound."""
@@ -164,9 +164,9 @@ class Room:
         await self._log.catch_up()
         return find_user(self._context.directory, handle, among=self.state.roles).user
 
-    async def questions(self, *, on_refused: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Question, None]:
-        """Questions to this identity from now on, without end; each has an `answer`. As `signals` otherwise."""
-        with self._signals.answering(on_refused or log_refusal) as asked:
+    async def requests(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Question, None]:
+        """Questions to this identity from now on, without end; reply with `respond`. As `signals` otherwise."""
+        with self._signals.answering(on_rejected or log_refusal) as asked:
             await self._signals.listen(write=True)
             while True:
                 yield await asked.get()
@@ -174,7 +174,7 @@ class Room:
     async def listen(self) -> None:
         """Return once signals come in, so that nothing sent from here on is missed. `signals` begins with it, too.
 
-        And questions, where `questions` is being gone through.
+        And questions, where `requests` is being gone through.
         """
         await self._signals.listen(write=self._signals.answers)
 
@@ -220,13 +220,13 @@ class Room:
         await self._log.append(lambda: renamed)
         await self._context.resolver.pin(renamed.name, self.id)
 
-    async def retain(self, *, seconds: int | None, size: int | None) -> None:
-        """Keep messages of at most `seconds` and at most `size` bytes of them; None is no limit.
+    async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
+        """Keep messages for at most `max_age` seconds, and at most `max_bytes` of them; None is no limit.
 
         Raises Forbidden, InvalidInput.
         """
         try:
-            limits = RoomRetention(seconds=seconds, bytes=size)
+            limits = RoomRetention(seconds=max_age, bytes=max_bytes)
         except ValidationError as error:
             raise InvalidInput("a room keeps 1 minute to 136 years of messages, and 64K to 1024T of them") from error
         await self._log.append(lambda: limits)
@@ -262,9 +262,9 @@ class Room:
         """
         return await self._blobs.get(blob, Path(path), progress)
 
-    async def blobs(self, *, on_refused: Callable[[Refusal], None] | None = None) -> list[Blob]:
-        """The room's blobs, by name. `on_refused` hears of those that do not verify; by default the log does."""
-        return await self._blobs.list(on_refused or log_refusal)
+    async def blobs(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> list[Blob]:
+        """The room's blobs, by name. `on_rejected` hears of those that do not verify; by default the log does."""
+        return await self._blobs.list(on_rejected or log_refusal)
 
     async def blob(self, blob: str) -> Blob:
         """What is known of the blob with the id `blob`. Raises NotFound, Untrusted errors."""

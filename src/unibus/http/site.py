@@ -136,7 +136,7 @@ class Connection(web.RequestHandler, PendingConnection):
         if not let_in:
             self.force_close()
 
-    async def shutdown(self, timeout: float | None = 15.0) -> None:  # noqa: ASYNC109 - aiohttp's signature
+    async def shutdown(self, timeout: float | None = 15.0) -> None:
         """Close it because the node ends; an answer may still be completed."""
         self._stopping = True
         await super().shutdown(timeout)

@@ -95,8 +95,8 @@ class RoomBlobs:
             raise Untrusted("the server shows another blob than it was asked for")
         return await self._verified(view)
 
-    async def list(self, on_refused: Callable[[Refusal], None]) -> list[Blob]:
-        """All blobs whose manifests hold and can be opened, by name; of the others `on_refused` is told."""
+    async def list(self, on_rejected: Callable[[Refusal], None]) -> list[Blob]:
+        """All blobs whose manifests hold and can be opened, by name; of the others `on_rejected` is told."""
         found, after = [], ""
         while True:
             target = URL(f"/v1/rooms/{self._room.id}/blobs") % ({"after": after} if after else {})
@@ -110,7 +110,7 @@ class RoomBlobs:
                         raise
                     continue  # from before this identity joined, in a room whose history is not shared
                 except Untrusted as error:
-                    on_refused(Refusal(self._room.id, 0, view.uploader, error))
+                    on_rejected(Refusal(self._room.id, 0, view.uploader, error))
             if page.next is None:
                 return sorted(found, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:

@@ -14,14 +14,14 @@ from unibus.crypto.identity import Identity
 from unibus.errors import BootstrapRefused, WrongBus
 
 
-async def found_bus(
+async def create_bus(
     url: str,
     identity: Identity,
     token: str,
     handle: str,
     *,
     state: Path | str | None = None,
-    deadline: float = DEADLINE,
+    timeout: float = DEADLINE,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
@@ -38,7 +38,7 @@ async def found_bus(
     record = Signer(identity, int(time.time()), secrets.token_bytes).found(handle).record
     bus = genesis_bus(record)
     memory.pin_bus(bus)
-    api = ControlApi(url, identity.signing, time.time, deadline, chosen_context(tls, ca))
+    api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
     await api.open()
     try:
         await api.found(token.strip(), record)  # as it is in its file, with an end of line

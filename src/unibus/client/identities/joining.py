@@ -28,7 +28,7 @@ async def join_bus(
     *,
     url: str | None = None,
     state: Path | str | None = None,
-    deadline: float = DEADLINE,
+    timeout: float = DEADLINE,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
@@ -44,7 +44,7 @@ async def join_bus(
     memory = Memory(state)
     memory.pin_bus(token.bus)
     address = url or token.url
-    api = ControlApi(address, token.key, time.time, deadline, context)
+    api = ControlApi(address, token.key, time.time, timeout, context)
     api.bus = token.bus
     sent: list[str] = []  # as whom
     used: InviteUsed | None = None
@@ -60,7 +60,7 @@ async def join_bus(
         memory.save()
     # The server's word is worth nothing: the verified directory has to say that it was appended, and what was fixed.
     try:
-        async with connect(address, identity, bus=token.bus, state=state, deadline=deadline, tls=context) as bus:
+        async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=context) as bus:
             joined, invite = bus.directory.handle_of(identity.user), bus.directory.invites.get(token.key.public)
     except NotAUser:
         raise used or NotAUser("the server says that you have joined, and does not show it") from None

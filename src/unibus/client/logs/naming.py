@@ -135,7 +135,7 @@ async def room_named(
     return found
 
 
-async def named_by_name(rooms: Sequence[Room], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
+async def resolvable_by_name(rooms: Sequence[Room], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
     """The ids of those of `rooms` that their own names mean; whoever means another one names it by its id.
 
     `rooms` are all that there are; `called` gives the id that a name meant before.

@@ -123,7 +123,7 @@ class Outbox:
             await self._progress.wait()
 
     async def drain(self) -> None:
-        """Wait until everything that was posted is stored or has failed; see `Room.drain`."""
+        """Wait until everything that was posted is stored or has failed; see `Room.flush`."""
         while self.busy:
             self._progress.clear()
             await self._progress.wait()

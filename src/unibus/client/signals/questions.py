@@ -36,7 +36,7 @@ class Question:
         """`data` as UTF-8 text; what is not UTF-8 is replaced."""
         return self.data.decode(errors="replace")
 
-    async def answer(self, data: str | bytes) -> None:
+    async def respond(self, data: str | bytes) -> None:
         """Answer; who asked takes the first one that comes in time. While the bus is away it is lost, as signals are.
 
         Raises InvalidInput, TooLarge, Forbidden.
@@ -44,7 +44,7 @@ class Question:
         await self._send(self.sender, Directed(ANSWER, self._id, check_size(to_bytes(data))))
 
     async def decline(self, reason: str = "") -> None:
-        """Say that there will be no answer. Raises as `answer`."""
+        """Say that there will be no answer. Raises as `respond`."""
         await self._send(self.sender, Directed(DECLINED, self._id, check_size(to_bytes(reason))))
 
 

@@ -96,11 +96,11 @@ class Signals:
         """Send `data` to whoever listens now. Raises TooLarge, Forbidden, NotFound, BusUnavailable."""
         await self._send(ALL, (check_size(data),))
 
-    async def ask(self, find: Callable[[], Awaitable[str]], handle: str, data: bytes, deadline: float) -> bytes:
-        """The answer to `data` of the user that `find` gives, within `deadline` seconds. See `Room.ask`."""
+    async def ask(self, find: Callable[[], Awaitable[str]], handle: str, data: bytes, timeout: float) -> bytes:
+        """The answer to `data` of the user that `find` gives, within `timeout` seconds. See `Room.request`."""
         check_size(data)
         try:
-            async with asyncio.timeout(deadline):
+            async with asyncio.timeout(timeout):
                 target = await find()
                 if target == self._context.user:
                     raise InvalidInput("ask somebody else: your own questions do not come back to you")
@@ -112,10 +112,10 @@ class Signals:
                     await self._send(target, Directed(QUESTION, asked.id, data), reply)
                     return await asked.answer
         except TimeoutError as error:
-            raise Unanswered(f"{handle} did not answer within {deadline:g} s") from error
+            raise Unanswered(f"{handle} did not answer within {timeout:g} s") from error
 
     async def listen(self, *, write: bool) -> None:
-        """Return once signals come in, with `write` over a connection that may also send. Raises as `Room.ask`."""
+        """Return once signals come in, with `write` over a connection that may also send. Raises as `Room.request`."""
         if write:
             await self.sealer.ready(False)
         elif not self._context.may_hear(self._room.id):
@@ -190,7 +190,7 @@ class Signals:
         return connection, seal
 
     async def _answer(self, to: str, said: Directed) -> None:
-        """Answer, or leave it if the bus is away: who asked has a deadline, and who answers has others to answer."""
+        """Answer, or leave it if the bus is away: who asked has a timeout, and who answers has others to answer."""
         try:
             await self._send(to, said)
         except UnibusError as error:
@@ -233,7 +233,7 @@ class Signals:
             self._report(sender, error)
             return
         if declined is not None:
-            with contextlib.suppress(Forbidden):  # then who asked waits for their deadline
+            with contextlib.suppress(Forbidden):  # then who asked waits for their timeout
                 await self._answer(sender, declined)
 
     def _take(self, envelope: Envelope, content: Content, to: str) -> Directed | None:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 import pytest
+from nats.js.api import ClusterInfo, PeerInfo, StreamConfig, StreamInfo, StreamState
 
 from unibus.bus.delivering.consumers import Consumer, Settings, orphans
 from unibus.bus.delivering.delivery_book import SERVER
@@ -46,10 +47,12 @@ def test_a_server_with_many_routes_is_one_peer() -> None:
 
 
 def test_without_a_leader_nobody_is_known_to_be_current() -> None:
-    replicas = [{"name": "one", "current": True}, {"name": "three", "current": False, "lag": 7}]
-    answer = {"config": {"num_replicas": 3}, "cluster": {"leader": "two", "replicas": replicas}}
-    assert read_copies(answer) == Copies(3, "two", ("three",), 7)
-    without = {"config": {"num_replicas": 3}, "cluster": {"replicas": replicas}}
+    replicas = [PeerInfo("one", current=True), PeerInfo("three", current=False, lag=7)]
+    info = StreamInfo(
+        StreamConfig(num_replicas=3), StreamState(0, 0, 0, 0, 0), cluster=ClusterInfo("two", replicas=replicas)
+    )
+    assert read_copies(info) == Copies(3, "two", ("three",), 7)
+    without = info.evolve(cluster=ClusterInfo(replicas=replicas))
     assert read_copies(without) == Copies(3, None, ("one", "three"), 7)
     assert not read_copies(without).quorum
 
@@ -58,12 +61,6 @@ def test_without_a_leader_nobody_is_known_to_be_current() -> None:
 def test_routes_that_are_not_understood_are_no_routes(answer: Mapping[str, object]) -> None:
     with pytest.raises(BusUnavailable):
         read_peers(answer)
-
-
-@pytest.mark.parametrize("answer", [{}, {"config": {}}, {"config": {"num_replicas": 3}, "cluster": None}])
-def test_a_stream_that_is_not_understood_is_none(answer: Mapping[str, object]) -> None:
-    with pytest.raises(BusUnavailable):
-        read_copies(answer)
 
 
 def test_there_is_a_quorum_only_where_one_was_told_of() -> None:

@@ -20,11 +20,11 @@ async def test_none_is_overlooked_while_others_are_deleted(stage: Stage) -> None
         assert await consumer_names(links) == set()
         config = {"filter_subject": room_messages(ROOM), "mem_storage": True, "inactive_threshold": 600 * 10**9}
         for name in names:
-            await links.jetstream(f"CONSUMER.CREATE.{STREAM}.{name}", {"stream_name": STREAM, "config": config})
+            await links.js.request(f"CONSUMER.CREATE.{STREAM}.{name}", {"stream_name": STREAM, "config": config})
         for count in (1, 5, 20, 200, 200):
             gone, names = names[:count], names[count:]
             listing = asyncio.create_task(consumer_names(links))
-            await asyncio.gather(*(links.jetstream(f"CONSUMER.DELETE.{STREAM}.{name}") for name in gone))
+            await asyncio.gather(*(links.js.request(f"CONSUMER.DELETE.{STREAM}.{name}") for name in gone))
             with contextlib.suppress(BusUnavailable) if count > 20 else contextlib.nullcontext():
                 assert set(names) - await listing == set()
         assert await consumer_names(links) == set(names)

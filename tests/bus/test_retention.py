@@ -187,6 +187,6 @@ async def test_a_consumer_that_another_node_is_just_making_is_asked_again(tmp_pa
         await asyncio.sleep(0.1)
         assert not asking.done()
         config = {"name": "late", "ack_policy": "none", "headers_only": True}
-        await links.jetstream(f"CONSUMER.CREATE.{STREAM}.late", {"stream_name": STREAM, "config": config})
+        await links.js.request(f"CONSUMER.CREATE.{STREAM}.late", {"stream_name": STREAM, "config": config})
         async with asyncio.timeout(WAIT):
             assert await asking == [(1, OVERHEAD, "U")]

@@ -46,7 +46,7 @@ async def test_a_start_leaves_what_others_say_that_the_stream_may_hold(
         await client.connect(server.url)
         try:
             links = Links(client, client, client, asyncio.get_running_loop().create_future(), ())
-            await links.jetstream(f"STREAM.CREATE.{STREAM}", {**SETTINGS, "max_bytes": 1 << 30, "max_msgs": 5})
+            await links.js.request(f"STREAM.CREATE.{STREAM}", {**SETTINGS, "max_bytes": 1 << 30, "max_msgs": 5})
             await stream.ensure(links, 1 << 20, bounded=bounded)
             found = (await client.jetstream().stream_info(STREAM)).config
             assert (found.max_bytes, found.max_msgs) == (most, -1)

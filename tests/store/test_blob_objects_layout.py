@@ -32,8 +32,8 @@ from unibus.store.blobs.objects_layout import (
     whole_chunks,
 )
 from unibus.store.blobs.objects_reading import following
-from unibus.store.blobs.objects_wire import Message
 from unibus.store.blobs.port import Held, Place, Upload
+from unibus.store.jetstream import Message
 
 NAMES = Subjects("blobs")
 PLACE = Place("room", b64u(sha256(b"").digest()), "UADA")
@@ -105,7 +105,7 @@ def test_the_first_chunk_of_a_batch_guards_it() -> None:
 
 
 def chunk(offset: int, data: bytes) -> Message:
-    return Message("chunks", 1, data, {OFFSET: str(offset)})
+    return Message("chunks", 1, data, {OFFSET: str(offset)}, 0.0)
 
 
 def test_only_what_follows_is_given_out() -> None:
@@ -114,7 +114,7 @@ def test_only_what_follows_is_given_out() -> None:
     assert list(following(found, 1, 4)) == [b"bc", b"d"]
     assert list(following(found[1:], 1, 4)) == []
     with pytest.raises(StorageUnavailable):
-        list(following([Message("chunks", 1, b"x", {})], 0, 1))
+        list(following([Message("chunks", 1, b"x", {}, 0.0)], 0, 1))
 
 
 def test_what_is_written_is_read_again() -> None:

@@ -107,12 +107,33 @@ def test_a_cut_entry_is_not_read(change: Append, data: st.DataObject) -> None:
     assert len(read.marks) < len(change.marks)
 
 
-@given(BYTES)
-def test_bytes_that_are_no_entry_are_refused_and_break_nothing(data: bytes) -> None:
-    try:
-        unpack("log", 1, read_head(b"\1" + TAG + bytes(4) + data).body)
-    except Unreadable:
-        return
+def length_prefixed(*fields: bytes) -> bytes:
+    return b"".join(len(field).to_bytes(4, "big") + field for field in fields)
+
+
+MALFORMED_BODIES = {
+    "empty": b"",
+    "truncated length": bytes(3),
+    "length beyond the end": b"\xff\xff\xff\xffvalue",
+    "no attachment count": length_prefixed(b"value"),
+    "fewer attachments than announced": length_prefixed(b"value", b"\xff" * 4, b"name", b"data"),
+    "attachment name is not UTF-8": length_prefixed(b"value", b"\0\0\0\1", b"\xff", b"data"),
+    "mark without a value": length_prefixed(b"value", bytes(4), b"name"),
+    "unknown mark type": length_prefixed(b"value", bytes(4), b"name", b"\2"),
+}
+
+
+@pytest.mark.parametrize("case", MALFORMED_BODIES)
+def test_malformed_entry_is_rejected(case: str) -> None:
+    with pytest.raises(Unreadable):
+        unpack("log", 1, MALFORMED_BODIES[case])
+
+
+@given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest valid mark has nine bytes
+def test_trailing_bytes_are_rejected(change: Append, trailing: bytes) -> None:
+    body = read_head(pack([change], TAG).data).body
+    with pytest.raises(Unreadable):
+        unpack(change.log, 1, body + trailing)
 
 
 @pytest.mark.parametrize("size", [PART_BYTES - 12, PART_BYTES - 11, 3 * PART_BYTES])

@@ -9,12 +9,13 @@ import asyncio
 import contextlib
 import json
 import ssl
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
 import nats.errors
 from nats.aio.client import Client
+from nats.js.errors import APIError
 from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
@@ -24,13 +25,13 @@ from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BusUnavailable
 from unibus.services.refusals import Allowance
+from unibus.store.jetstream import JetStream
 from unibus.tasks import end_tasks
 
 JETSTREAM_TIMEOUT = 5.0
 SERVER_TIMEOUT = 2.0
 """Seconds; what the server itself is asked needs no disk, and a revocation waits for it."""
 _PING_EVERY = 5
-_NOT_FOUND = 404
 _AGAIN = 0.01
 _MADE_AGAIN = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
 """Options that make nats-py reconnect, set after the first connect."""
@@ -41,6 +42,17 @@ _SILENT = "nats-server does not answer its daemon"
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)
+
+
+@dataclass(frozen=True)
+class SessionJetStream(JetStream):
+    """A JetStream client whose requests raise BusUnavailable for any failure, and at once when `lost` is done."""
+
+    lost: asyncio.Future[str]
+
+    async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
+        run_once = super()._run
+        return await _run_request(lambda: run_once(operation), self.lost, self.timeout)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,21 +105,21 @@ class Links:
         """The server has a new certificate, which `tls` accepts."""
         self.auth.options["tls"] = tls  # the only one that is made again
 
+    @property
+    def js(self) -> SessionJetStream:
+        """The JetStream client of the CORE account."""
+        return SessionJetStream(self.core, JETSTREAM_TIMEOUT, self.lost)
+
+    @property
+    def system_js(self) -> SessionJetStream:
+        """The JetStream client of the system account, for cluster administration."""
+        return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
+
     async def jetstream(
         self, call: str, body: object = None, within: float = JETSTREAM_TIMEOUT
     ) -> dict[str, object] | None:
-        """The answer to JetStream's API `call`, None if its stream or consumer does not exist.
-
-        Raises BusUnavailable, also without an answer `within` so many seconds.
-        """
-        answer = await self._ask(self.core, f"$JS.API.{call}", body, within)
-        error = answer.get("error")
-        if not isinstance(error, dict):
-            return answer
-        if error.get("code") == _NOT_FOUND:
-            return None
-        what = call.partition(".ROOMS")[0]
-        raise BusUnavailable(f"JetStream refused {what}: {error.get('description', 'no reason given')}")
+        """Call `js.request_or_none`. New code uses `js` directly."""
+        return await self.js.with_timeout(within).request_or_none(call, body)
 
     async def whoami(self, client: Client) -> dict[str, object]:
         """What the server says about this connection: its account and server. Raises BusUnavailable."""
@@ -120,15 +132,7 @@ class Links:
 
     async def unless_lost(self, asked: Awaitable[T]) -> T:
         """The result of `asked`; TimeoutError as soon as a connection breaks, where nats-py would go on waiting."""
-        task = asyncio.ensure_future(asked)
-        racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, self.lost]
-        try:
-            await asyncio.wait(racing, return_when=asyncio.FIRST_COMPLETED)
-            if not task.done():
-                raise TimeoutError
-            return task.result()
-        finally:
-            await end_tasks(task)
+        return await _unless_lost(asked, self.lost)
 
     async def server(self, target: str, body: object = None) -> dict[str, object]:
         """The server's answer to the system request `target`, such as `<id>.VARZ`. Raises BusUnavailable."""
@@ -154,14 +158,11 @@ class Links:
     async def _ask(self, client: Client, subject: str, body: object, within: float) -> dict[str, object]:
         """The server's answer. Raises BusUnavailable, at once if the server is gone: the next one owes no answer."""
         data = b"" if body is None else dump_json(body)
+        reply = await _run_request(lambda: client.request(subject, data, timeout=within), self.lost, within)
         try:
-            async with asyncio.timeout(within):
-                answer = json.loads(await self.unless_lost(_reply(client, subject, data, within)))
-        except (TimeoutError, OSError, ValueError, nats.errors.Error) as error:
-            raise BusUnavailable(_SILENT) from error
-        if not isinstance(answer, dict):
-            raise BusUnavailable("nats-server's answer is not understood")
-        return answer
+            return dict(json.loads(reply.data))
+        except (ValueError, TypeError) as error:
+            raise BusUnavailable(f"nats-server's response to {subject} is not a JSON object") from error
 
 
 async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
@@ -231,12 +232,30 @@ async def _connect(
     return client, closed
 
 
-async def _reply(client: Client, subject: str, body: bytes, within: float) -> bytes:
-    """The server's answer.
+async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], seconds: float) -> T:
+    """Send a request to the server and turn any failure into BusUnavailable.
 
-    While the server loads a changed configuration nobody answers. Then nothing was done, and the request is repeated.
+    There are no responders while the server reloads its configuration. Nothing was done then, so retrying is safe.
     """
-    while True:
-        with contextlib.suppress(nats.errors.NoRespondersError):
-            return (await client.request(subject, body, timeout=within)).data
-        await asyncio.sleep(_AGAIN)
+    try:
+        async with asyncio.timeout(seconds):
+            while True:
+                with contextlib.suppress(nats.errors.NoRespondersError):
+                    return await _unless_lost(request(), lost)
+                await asyncio.sleep(_AGAIN)
+    except APIError as error:
+        raise BusUnavailable(f"JetStream rejected a request: {error.description} (error {error.err_code})") from error
+    except (OSError, nats.errors.Error) as error:
+        raise BusUnavailable(_SILENT) from error
+
+
+async def _unless_lost(request: Awaitable[T], lost: asyncio.Future[str]) -> T:
+    task = asyncio.ensure_future(request)
+    racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, lost]
+    try:
+        await asyncio.wait(racing, return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
+            raise TimeoutError
+        return task.result()
+    finally:
+        await end_tasks(task)

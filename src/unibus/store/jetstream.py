@@ -1,102 +1,262 @@
-"""Requests to JetStream's API, shared by the two buckets of a cluster: that of records and that of blobs.
+"""The daemon's JetStream client, used for the message stream, the record bucket and the blob bucket.
 
-The callers decide what an error means for them. Must never send a request twice.
+Calls go through `nats.js` unless it lacks an argument or drops a field that we need; each such method says which.
+Stream configurations stay in their JSON form: an update replaces the whole configuration, so a round trip through
+nats-py's `StreamConfig` would reset every setting that the dataclass does not know.
 """
 
 import asyncio
 import contextlib
+import json
 import secrets
-from collections.abc import AsyncGenerator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any, NamedTuple, Self, TypeVar
 
 import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.js import JetStreamContext
+from nats.js.api import ConsumerConfig, ConsumerInfo, StreamInfo
+from nats.js.errors import APIError, NoStreamResponseError, NotFoundError, ServiceUnavailableError
 
-from unibus.crypto.encoding import dump_json, load_json
-from unibus.errors import InvalidInput, StorageUnavailable
+from unibus.crypto.encoding import dump_json
 
-# JetStream's own error codes (nats-server's errors.json): nothing is judged by its text.
-NAME_IN_USE, STREAM_NOT_FOUND, MESSAGE_NOT_FOUND, DELETE_FAILED = 10058, 10059, 10037, 10057
+# Values of `APIError.err_code`, from nats-server's errors.json.
+NAME_IN_USE = 10058
+STREAM_NOT_FOUND = 10059
 CONFLICT = frozenset({10071, 10164})
-"""Another message is the last on the subject, or another is just being written there."""
+"""The subject's last sequence is not the expected one, or another write to it is in flight."""
 FULL = frozenset({10002, 10023, 10047, 10077})
-"""The account, the server or the stream has no more room."""
-NEXT_WITHIN = 2.0
-"""Seconds between two messages of `direct_get`."""
+"""The account, the server or the stream is out of storage."""
+_MESSAGE_NOT_FOUND = 10037
+_DELETE_FAILED = 10057
+_SERVER_NOT_MEMBER = 10044
 
+_DIRECT_GET_IDLE_TIMEOUT = 2.0
 
-class Refused(Exception):
-    """JetStream's answer is an error: `code` is JetStream's own, `status` one as in HTTP."""
-
-    def __init__(self, error: Mapping[str, object]) -> None:
-        super().__init__(str(error.get("description", "no reason given")))
-        self.code = error.get("err_code")
-        self.status = error.get("code")
+T = TypeVar("T")
 
 
 class Publication(NamedTuple):
-    """A message for JetStream to store."""
+    """A message to store."""
 
     subject: str
     data: bytes
     headers: Mapping[str, str]
 
 
-async def ask(
-    client: Client, subject: str, data: bytes = b"", headers: Mapping[str, str] | None = None, *, within: float
-) -> dict[str, Any]:
-    """JetStream's answer, within so many seconds, to an API call or to a message that it should store.
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A stored message. `timestamp` is when the stream leader accepted it, in Unix seconds."""
 
-    Raises Refused, TimeoutError, OSError and errors of `nats.errors`, StorageUnavailable for an answer that is no JSON
-    object.
+    subject: str
+    sequence: int
+    data: bytes
+    headers: Mapping[str, str]
+    timestamp: float
+
+    @classmethod
+    def from_msg(cls, msg: Msg) -> Self:
+        """Convert a direct-get response or a republished message, whose metadata is in its headers."""
+        headers = msg.headers or {}
+        timestamp = datetime.fromisoformat(headers["Nats-Time-Stamp"]).timestamp()
+        return cls(headers["Nats-Subject"], int(headers["Nats-Sequence"]), msg.data, headers, timestamp)
+
+    @property
+    def key(self) -> str:
+        """The key of a KV message: its subject without `$KV.<bucket>.`."""
+        return self.subject.split(".", 2)[2]
+
+    @property
+    def deleted(self) -> bool:
+        """Whether this is a KV delete marker."""
+        return "KV-Operation" in self.headers
+
+
+class Listing(NamedTuple):
+    """Message counts by subject. The counts include every write up to the sequence `last`."""
+
+    counts: Mapping[str, int]
+    last: int
+
+
+@dataclass(frozen=True)
+class JetStream:
+    """JetStream requests over one connection, each limited to `timeout` seconds and sent only once.
+
+    Every method can raise:
+        APIError: JetStream rejected the request.
+        NoRespondersError: No server received the request, so nothing was done.
+        TimeoutError, OSError, nats.errors.Error: The outcome is unknown.
     """
-    async with asyncio.timeout(within):
-        reply = await client.request(subject, data, timeout=within, headers=dict(headers or {}))
-    try:
-        answer = load_json(reply.data)
-    except InvalidInput:
-        answer = None
-    match answer:
-        case {"error": dict(error)}:
-            raise Refused(error)
-        case dict():
-            return answer
-        case _:
-            raise StorageUnavailable("nats-server's answer is not understood")
 
+    client: Client
+    timeout: float
 
-async def publish(client: Client, messages: Sequence[Publication], *, within: float) -> int:
-    """Store `messages`, all or none, several as an atomic batch (NATS ADR-50). The sequence number of the last one.
+    def with_timeout(self, seconds: float) -> Self:
+        """Return a client on the same connection with a different timeout."""
+        return replace(self, timeout=seconds)
 
-    Raises as `ask`. After any error other than Refused they may have been stored.
-    """
-    *others, last = messages
-    headers = dict(last.headers)
-    async with asyncio.timeout(within):
+    async def request(self, call: str, body: object = None) -> dict[str, Any]:
+        """Send `body` to `$JS.API.<call>` and return the JSON response. For calls that `nats.js` lacks."""
+        return await self._run(lambda: self._request(call, body))
+
+    async def request_or_none(self, call: str, body: object = None) -> dict[str, Any] | None:
+        """Like `request`, but return None if the stream, consumer or message does not exist."""
+        return await self._run(lambda: _none_if_missing(self._request(call, body)))
+
+    async def stream_info(self, stream: str) -> StreamInfo | None:
+        """Return the stream's state and replicas, or None if it does not exist."""
+        return await self._run(lambda: _none_if_missing(self._context.stream_info(stream)))
+
+    async def stream_config(self, stream: str) -> dict[str, Any] | None:
+        """Return the stream's complete configuration, for `update_stream`, or None if it does not exist."""
+        info = await self.request_or_none(f"STREAM.INFO.{stream}")
+        return None if info is None else dict(info["config"])
+
+    async def add_stream(self, config: Mapping[str, object]) -> None:
+        """Create a stream."""
+        await self.request(f"STREAM.CREATE.{config['name']}", config)
+
+    async def update_stream(self, config: Mapping[str, object]) -> None:
+        """Replace a stream's configuration. Settings missing from `config` return to their defaults."""
+        await self.request(f"STREAM.UPDATE.{config['name']}", config)
+
+    async def delete_stream(self, stream: str) -> None:
+        """Delete the stream if it exists."""
+        await self._run(lambda: _none_if_missing(self._context.delete_stream(stream)))
+
+    async def purge(self, stream: str, subject: str, before: int = 0) -> int:
+        """Delete the messages on `subject`, or only those below the sequence `before`, and return how many."""
+        # nats.js does not return the count.
+        response = await self.request(f"STREAM.PURGE.{stream}", {"filter": subject, "seq": before})
+        return int(response["purged"])
+
+    async def list_subjects(self, stream: str, pattern: str) -> Listing:
+        """Count the messages on each subject that matches `pattern`. A new leader may be behind: check `last`."""
+        # nats.js reads only the first page.
+        counts: dict[str, int] = {}
+        last_sequences: list[int] = []
+        while True:
+            page = await self.request(f"STREAM.INFO.{stream}", {"subjects_filter": pattern, "offset": len(counts)})
+            last_sequences.append(page["state"]["last_seq"])
+            subjects = page["state"].get("subjects") or {}
+            counts |= subjects
+            if not subjects or len(counts) >= page.get("total", 0):
+                return Listing(counts, min(last_sequences))
+
+    async def publish(self, messages: Sequence[Publication]) -> int:
+        """Store all of `messages` or none (NATS ADR-50), and return the last one's sequence."""
+        return await self._run(lambda: self._publish(messages))
+
+    async def get_message(
+        self, stream: str, *, subject: str | None = None, sequence: int | None = None
+    ) -> Message | None:
+        """Read one message from the stream leader.
+
+        Args:
+            stream: The stream's name.
+            subject: On its own, selects the last message on this subject.
+            sequence: On its own, selects that message. With `subject`, selects the first match from here on.
+
+        Returns:
+            The message, or None if there is no match.
+        """
+        search = subject is not None and sequence is not None
+        stored = await self._run(
+            lambda: _ignoring(self._context.get_msg(stream, sequence, subject, next=search), _MESSAGE_NOT_FOUND)
+        )
+        if stored is None:
+            return None
+        timestamp = stored.time.timestamp() if stored.time else 0.0
+        return Message(stored.subject or "", stored.seq or 0, stored.data or b"", stored.headers or {}, timestamp)
+
+    async def direct_get(self, stream: str, query: Mapping[str, object]) -> AsyncGenerator[Message, None]:
+        """Yield the messages that match `query` from the nearest replica (NATS ADR-31), which may be behind."""
+        # nats.js has no batched direct get.
+        inbox = self.client.new_inbox()
+        subscription = await self.client.subscribe(inbox)
+        try:
+            await self.client.publish(f"$JS.API.DIRECT.GET.{stream}", dump_json(query), reply=inbox)
+            while True:
+                msg = await subscription.next_msg(timeout=_DIRECT_GET_IDLE_TIMEOUT)
+                if "Status" in (msg.headers or {}):  # end of batch, no match or no responders
+                    return
+                yield Message.from_msg(msg)
+        finally:
+            with contextlib.suppress(nats.errors.Error, OSError):
+                await subscription.unsubscribe()
+
+    async def delete_message(self, stream: str, sequence: int) -> None:
+        """Delete one message if it exists."""
+        # nats.js cannot set no_erase, without which the server overwrites the message on disk.
+        call, body = f"STREAM.MSG.DELETE.{stream}", {"seq": sequence, "no_erase": True}
+        await self._run(lambda: _ignoring(self._request(call, body), _MESSAGE_NOT_FOUND, _DELETE_FAILED))
+
+    async def add_consumer(self, stream: str, config: ConsumerConfig) -> ConsumerInfo:
+        """Create a consumer, or update the one with the same name. Never pass a name that a user chose."""
+        return await self._run(lambda: self._context.add_consumer(stream, config))
+
+    async def delete_consumer(self, stream: str, name: str) -> bool:
+        """Delete a consumer. Return False if the server that responds does not know it."""
+        return bool(await self._run(lambda: _none_if_missing(self._context.delete_consumer(stream, name))))
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a server from the JetStream cluster if it is a member. Requires the system account."""
+        await self._run(lambda: _ignoring(self._request("SERVER.REMOVE", {"peer": name}), _SERVER_NOT_MEMBER))
+
+    @property
+    def _context(self) -> JetStreamContext:
+        return self.client.jetstream(timeout=self.timeout)
+
+    async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
+        """Run one request. Subclasses extend this to retry or to translate errors."""
+        try:
+            async with asyncio.timeout(self.timeout):  # nats-py's own timeout does not cover a blocked write
+                return await operation()
+        except NoStreamResponseError as error:
+            raise nats.errors.NoRespondersError from error
+        except ServiceUnavailableError as error:
+            if error.code is None:  # made up by nats.js, not sent by a server
+                raise nats.errors.NoRespondersError from error
+            raise
+        except (ValueError, TypeError, KeyError) as error:
+            raise nats.errors.Error(f"malformed JetStream response: {error!r}") from error
+
+    async def _request(self, call: str, body: object) -> dict[str, Any]:
+        payload = b"" if body is None else dump_json(body)
+        reply = await self.client.request(f"$JS.API.{call}", payload, timeout=self.timeout)
+        response = dict(json.loads(reply.data))
+        if "error" in response:
+            APIError.from_error(response["error"])  # raises
+        return response
+
+    async def _publish(self, messages: Sequence[Publication]) -> int:
+        *others, last = messages
+        headers = dict(last.headers)
         if others:
             batch = secrets.token_hex(16)
-            for number, one in enumerate(others, 1):
-                part = {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(number)}
-                await client.publish(one.subject, one.data, headers={**one.headers, **part})
+            for number, message in enumerate(others, 1):
+                position = {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(number)}
+                await self.client.publish(message.subject, message.data, headers={**message.headers, **position})
             headers |= {"Nats-Batch-Id": batch, "Nats-Batch-Sequence": str(len(messages)), "Nats-Batch-Commit": "1"}
-        answer = await ask(client, last.subject, last.data, headers, within=within)
-    return int(answer["seq"])
+        ack = await self._context.publish(last.subject, last.data, headers=headers)
+        return ack.seq
 
 
-async def direct_get(client: Client, stream: str, wanted: Mapping[str, object]) -> AsyncGenerator[Msg, None]:
-    """The messages that match `wanted`, from whichever server is nearest (NATS ADR-31): it may be behind and know
-    fewer.
-
-    Raises TimeoutError, OSError and errors of `nats.errors`, possibly after some messages.
-    """
-    inbox = client.new_inbox()
-    subscription = await client.subscribe(inbox)
+async def _none_if_missing(request: Awaitable[T]) -> T | None:
     try:
-        await client.publish(f"$JS.API.DIRECT.GET.{stream}", dump_json(wanted), reply=inbox)
-        # The last one has no value but a status: the end, or that there is nothing, or nobody to ask.
-        while "Status" not in ((message := await subscription.next_msg(timeout=NEXT_WITHIN)).headers or {}):
-            yield message
-    finally:
-        with contextlib.suppress(nats.errors.Error, OSError):
-            await subscription.unsubscribe()
+        return await request
+    except NotFoundError:
+        return None
+
+
+async def _ignoring(request: Awaitable[T], *err_codes: int) -> T | None:
+    try:
+        return await request
+    except APIError as error:
+        if error.err_code in err_codes:
+            return None
+        raise

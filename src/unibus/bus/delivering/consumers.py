@@ -56,7 +56,7 @@ async def consumer_names(links: Links) -> set[str]:
     found: set[str] = set()
     offset = 0
     while True:
-        answer = await links.jetstream(f"CONSUMER.NAMES.{STREAM}", {"offset": offset})
+        answer = await links.js.request_or_none(f"CONSUMER.NAMES.{STREAM}", {"offset": offset})
         try:
             page = _Names.model_validate(answer or {})
         except ValidationError as error:
@@ -76,7 +76,8 @@ async def consumers(links: Links) -> tuple[list[Consumer], list[str]]:
     silent: set[str] = set()
     seen = 0
     while True:
-        answer = await links.jetstream(f"CONSUMER.LIST.{STREAM}", {"offset": seen}, LISTED_WITHIN)
+        # nats.js drops `total` and `missing`.
+        answer = await links.js.with_timeout(LISTED_WITHIN).request(f"CONSUMER.LIST.{STREAM}", {"offset": seen})
         try:
             page = _Page.model_validate(answer)
         except ValidationError as error:
@@ -92,7 +93,7 @@ async def consumers(links: Links) -> tuple[list[Consumer], list[str]]:
 async def end_deliveries(links: Links, names: Sequence[str]) -> None:
     """End the deliveries with these `names`, if they exist. Raises BusUnavailable."""
     for first in range(0, len(names), _AT_ONCE):
-        ending = (links.jetstream(f"CONSUMER.DELETE.{STREAM}.{name}") for name in names[first : first + _AT_ONCE])
+        ending = (links.js.delete_consumer(STREAM, name) for name in names[first : first + _AT_ONCE])
         await asyncio.gather(*ending)
 
 
@@ -134,5 +135,5 @@ async def end_orphans(links: Links, alive: Collection[str]) -> list[str]:
     await end_deliveries(links, gone)
     for name in silent:
         with contextlib.suppress(BusUnavailable):  # who would confirm it is the one that is away
-            await links.jetstream(f"CONSUMER.DELETE.{STREAM}.{name}", within=1.0)
+            await links.js.with_timeout(1.0).delete_consumer(STREAM, name)
     return gone + silent

@@ -45,7 +45,6 @@ _AGAIN = 0.5
 _CATCHES_UP = 3.0
 """Seconds after which a newly elected leader knows all consumers."""
 _GONE = f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{subjects.STREAM}.>"
-_CONSUMER = f"{subjects.STREAM}.%s"
 
 
 @dataclass(slots=True)
@@ -169,8 +168,9 @@ class Deliveries:
         last = (await stream.state(self._links)).last
         # Beyond the end lies nothing yet: to begin there would skip what comes first.
         after = last if asked_after is None else min(asked_after, last)
-        made = await self._links.jetstream(
-            f"CONSUMER.CREATE.{_CONSUMER % delivery.token}.{subjects.room_messages(delivery.room)}",
+        # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
+        made = await self._links.js.request_or_none(
+            f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
             delivery_book.consumer(delivery, after, self._seat.server if self._seat else None),
         )
         if made is None:
@@ -229,8 +229,8 @@ class Deliveries:
         """
         seat, token = self._seat, ending.delivery.token
         leader = await leading(self._links, seat.node) if seat else None
-        found = await self._links.jetstream(f"CONSUMER.DELETE.{_CONSUMER % token}", within=END_WITHIN)
-        if found is None and seat is not None:
+        deleted = await self._links.js.with_timeout(END_WITHIN).delete_consumer(subjects.STREAM, token)
+        if not deleted and seat is not None:
             if ending.leader != leader:
                 ending.leader, ending.at = leader, asyncio.get_running_loop().time()
             raise BusUnavailable("the cluster's leader knows of none, and is asked once more")

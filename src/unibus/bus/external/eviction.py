@@ -28,7 +28,7 @@ async def send_away(links: Links, server: str) -> int:
 
 async def end_deliveries(links: Links) -> None:
     """End all deliveries of all users. Raises BusUnavailable."""
-    if await links.jetstream(f"STREAM.INFO.{subjects.STREAM}") is None:
+    if await links.js.stream_info(subjects.STREAM) is None:
         return  # and so there are none yet
     found, _ = await consumers.consumers(links)
     fed = [one.name for one in found if one.config.deliver_subject.startswith(_DELIVERIES)]

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
+from nats.js.api import AckPolicy, ConsumerConfig, DeliverPolicy
 
 from unibus.bus.links import Links
 from unibus.bus.messages import stream
@@ -43,8 +44,8 @@ async def frames_after(links: Links, room: str, after: int, seconds: float = mat
     until, batch = time.monotonic() + seconds, _FIRST
     coming = await links.core.subscribe_unread(links.core.new_inbox())
     try:
-        begin = {"deliver_policy": "by_start_sequence", "opt_start_seq": after + 1}
-        async with _looking(links, room, **begin) as (name, _, pending):
+        begin = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
+        async with _looking(links, room, begin) as (name, _, pending):
             while left := min(TURN, pending) - len(found):
                 async with asyncio.timeout(_IDLE):
                     found += await next_frames(links, name, coming, min(batch, left))
@@ -62,8 +63,10 @@ async def last_before(links: Links, room: str, moment: float) -> int:
     Raises BusUnavailable.
     """
     last = (await stream.state(links)).last  # before it is looked: what comes meanwhile is not old
-    begin = datetime.fromtimestamp(moment, UTC).isoformat().replace("+00:00", "Z")
-    async with _looking(links, room, deliver_policy="by_start_time", opt_start_time=begin) as (_, before, pending):
+    begin = ConsumerConfig(
+        deliver_policy=DeliverPolicy.BY_START_TIME, opt_start_time=datetime.fromtimestamp(moment, UTC)
+    )
+    async with _looking(links, room, begin) as (_, before, pending):
         return before if pending else last
 
 
@@ -95,23 +98,20 @@ def _seen(message: Msg) -> Seen:
 
 
 @asynccontextmanager
-async def _looking(links: Links, room: str, **begin: object) -> AsyncIterator[tuple[str, int, int]]:
+async def _looking(links: Links, room: str, begin: ConsumerConfig) -> AsyncIterator[tuple[str, int, int]]:
     """A temporary consumer of the room's frames, without their payloads, that begins as `begin` says.
 
     Gives its name, the sequence before its first frame, and how many frames there are.
     """
-    config = {
-        **begin,
-        "filter_subject": room_messages(room),
-        "ack_policy": "none",
-        "headers_only": True,
-        "inactive_threshold": int(_IDLE * 1e9),
-        "mem_storage": True,
-    }
-    made = await links.jetstream(f"CONSUMER.CREATE.{STREAM}", {"stream_name": STREAM, "config": config})
-    match made:
-        case {"name": str(name), "delivered": {"stream_seq": int(before)}, "num_pending": int(pending)}:
-            yield name, before, pending
-            await links.jetstream(f"CONSUMER.DELETE.{STREAM}.{name}")
-        case _:
-            raise BusUnavailable("nats-server's description of a consumer is not understood")
+    config = begin.evolve(
+        filter_subject=room_messages(room),
+        ack_policy=AckPolicy.NONE,
+        headers_only=True,
+        inactive_threshold=_IDLE,
+        mem_storage=True,
+    )
+    consumer = await links.js.add_consumer(STREAM, config)
+    if consumer.delivered is None or consumer.num_pending is None:
+        raise BusUnavailable("nats-server's description of a consumer is not understood")
+    yield consumer.name, consumer.delivered.stream_seq, consumer.num_pending
+    await links.js.delete_consumer(STREAM, consumer.name)

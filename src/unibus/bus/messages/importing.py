@@ -22,8 +22,8 @@ _LOOK = 0.2
 
 async def holds(links: Links, state: StreamState) -> bool:
     """Whether the stream is `state`, on a majority of its replicas. Raises BusUnavailable."""
-    info = await links.jetstream(f"STREAM.INFO.{STREAM}")
-    if info is None or stream.read_state(info) != state:
+    info = await links.js.stream_info(STREAM)
+    if info is None or stream.state_of(info) != state:
         return False
     copies = read_copies(info)
     return copies.quorum and copies.replicas - len(copies.behind) > copies.replicas // 2
@@ -36,7 +36,7 @@ async def take_in(links: Links, options: BusOptions, path: Path, state: StreamSt
         if found is not None and found.last:
             raise RuleBroken("the bus has messages already: start it anew, with empty data directories")
         if found is not None:
-            await links.jetstream(f"STREAM.DELETE.{STREAM}")
+            await links.js.delete_stream(STREAM)
         replicas = options.cluster.replicas if options.cluster is not None else 1
         if await snapshot.load(links, path, state, options.max_payload, replicas) != state:
             raise BackupInvalid("messages are missing in it that the bus had")

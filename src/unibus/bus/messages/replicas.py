@@ -1,32 +1,8 @@
 """The state of a stream's replicas, as JetStream describes it. Pure."""
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pydantic import BaseModel, ValidationError
-
-from unibus.errors import BusUnavailable
-
-
-class _Replica(BaseModel):
-    name: str
-    current: bool = False
-    offline: bool = False
-    lag: int = 0
-
-
-class _Group(BaseModel):
-    leader: str = ""
-    replicas: list[_Replica] | None = None
-
-
-class _Settings(BaseModel):
-    num_replicas: int
-
-
-class _StreamAnswer(BaseModel):
-    config: _Settings
-    cluster: _Group = _Group()
+from nats.js.api import ClusterInfo, StreamInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,17 +23,14 @@ class Copies:
         return self.leader is not None
 
 
-def read_copies(answer: Mapping[str, object]) -> Copies:
-    """The replicas in a STREAM.INFO answer. Raises BusUnavailable."""
-    try:
-        found = _StreamAnswer.model_validate(answer)
-    except ValidationError as error:
-        raise BusUnavailable("nats-server's description of a stream is not understood") from error
-    group, others = found.cluster, found.cluster.replicas or []
+def read_copies(info: StreamInfo) -> Copies:
+    """Summarise a stream's replicas."""
+    group = info.cluster or ClusterInfo()
+    others = group.replicas or []
     behind = [other for other in others if not group.leader or not other.current or other.offline]
     return Copies(
-        replicas=found.config.num_replicas,
+        replicas=info.config.num_replicas or 1,
         leader=group.leader or None,
-        behind=tuple(sorted(other.name for other in behind)),
-        lag=max((other.lag for other in others), default=0),
+        behind=tuple(sorted(other.name or "" for other in behind)),
+        lag=max((other.lag or 0 for other in others), default=0),
     )

@@ -74,9 +74,7 @@ class Retention:
                 raise BusUnavailable(f"a room's retention could not be looked at: {error}") from error
             if end:
                 async with self._dropping():
-                    await self._links.jetstream(
-                        f"STREAM.PURGE.{STREAM}", {"filter": room_messages(room), "seq": end + 1}
-                    )
+                    await self._links.js.purge(STREAM, room_messages(room), before=end + 1)
 
     async def _above(self, room: str, most: int, end: int) -> int:
         """The sequence up to which frames must go to fit `most` bytes, if those up to `end` go anyway."""
@@ -95,8 +93,4 @@ class Retention:
 
 async def drop(links: Links, room: str) -> int:
     """Delete all frames of a room; how many there were. Raises BusUnavailable."""
-    match await links.jetstream(f"STREAM.PURGE.{STREAM}", {"filter": room_messages(room)}):
-        case {"purged": int(number)}:
-            return number
-        case _:
-            raise BusUnavailable("nats-server does not say what it dropped")
+    return await links.js.purge(STREAM, room_messages(room))

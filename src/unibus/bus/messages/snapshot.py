@@ -42,7 +42,7 @@ async def save(links: Links, path: Path) -> StreamState:
         chunks = await links.core.subscribe(inbox)
         try:
             asked = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK}
-            state = stream.read_state(await links.jetstream(f"STREAM.SNAPSHOT.{STREAM}", asked))
+            state = stream.read_state(await links.js.request(f"STREAM.SNAPSHOT.{STREAM}", asked))
             with path.open("xb") as file:
                 while (chunk := await chunks.next_msg(timeout=STALLED)).data:
                     await asyncio.to_thread(file.write, chunk.data)
@@ -69,7 +69,7 @@ async def load(links: Links, path: Path, state: StreamState, max_payload: int, r
         "config": stream.wanted(max_payload, replicas),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
     }
-    begun = await links.jetstream(f"STREAM.RESTORE.{STREAM}", request)
+    begun = await links.js.request(f"STREAM.RESTORE.{STREAM}", request)
     match begun:
         case {"deliver_subject": str(target)}:
             pass
@@ -92,8 +92,8 @@ async def load(links: Links, path: Path, state: StreamState, max_payload: int, r
 
 async def held(links: Links) -> StreamState | None:
     """What the stream holds, None without a stream. Raises BusUnavailable."""
-    info = await links.jetstream(f"STREAM.INFO.{STREAM}")
-    return None if info is None else stream.read_state(info)
+    info = await links.js.stream_info(STREAM)
+    return None if info is None else stream.state_of(info)
 
 
 async def _settled(links: Links, state: StreamState) -> StreamState | None:

@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 
+from nats.js.api import StreamInfo
+
 from unibus.bus.links import Links
 from unibus.errors import BusUnavailable
 from unibus.model.subjects import STORED, STREAM
@@ -59,18 +61,15 @@ async def ensure(links: Links, max_payload: int, replicas: int = 1, *, bounded: 
     `replicas` counts only for a new one, because operators may have raised it. `bounded` says that something else sets
     how many bytes it may hold: `reserve`, or the operator of an external server.
     """
-    info = await links.jetstream(f"STREAM.INFO.{STREAM}")
-    if info is None:
-        await links.jetstream(f"STREAM.CREATE.{STREAM}", wanted(max_payload, replicas))
+    found = await links.js.stream_config(STREAM)
+    if found is None:
+        await links.js.add_stream(wanted(max_payload, replicas))
         return
-    found = info["config"]
-    if not isinstance(found, dict):
-        raise BusUnavailable("nats-server's description of the stream is not understood")
     settings = wanted(max_payload, found.get("num_replicas", 1))
     if bounded:
         settings["max_bytes"] = found.get("max_bytes", -1)
     if differs(found, settings):
-        await links.jetstream(f"STREAM.UPDATE.{STREAM}", settings)
+        await links.js.update_stream(settings)
 
 
 async def state(links: Links) -> StreamState:
@@ -78,14 +77,18 @@ async def state(links: Links) -> StreamState:
 
     Without a leader a server answers from what it has itself, which may be less than what readers have seen.
     """
-    found = await links.jetstream(f"STREAM.INFO.{STREAM}")
-    match found:
-        case None:
-            raise BusUnavailable("the stream of messages is gone: restore the data directory")
-        case {"cluster": {"leader": str()}}:
-            return read_state(found)
-        case _:
-            raise BusUnavailable("the cluster is choosing who leads the messages' stream: try again")
+    info = await links.js.stream_info(STREAM)
+    if info is None:
+        raise BusUnavailable("the stream of messages is gone: restore the data directory")
+    if info.cluster is None or not info.cluster.leader:
+        raise BusUnavailable("the cluster is choosing who leads the messages' stream: try again")
+    return state_of(info)
+
+
+def state_of(info: StreamInfo) -> StreamState:
+    """Extract the stream's size and sequence range. An empty stream's first sequence, 0 or 1, becomes 1."""
+    held = info.state
+    return StreamState(messages=held.messages, bytes=held.bytes, first=max(1, held.first_seq), last=held.last_seq)
 
 
 def read_state(answer: Mapping[str, object] | None) -> StreamState:

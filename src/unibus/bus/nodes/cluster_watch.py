@@ -94,7 +94,7 @@ class ClusterWatch:
             self._made = True
         found = {}
         for name in (STREAM, RECORDS, BLOBS):
-            info = await self._links.jetstream(f"STREAM.INFO.{name}", within=_ANSWER_WITHIN)
+            info = await self._links.js.with_timeout(_ANSWER_WITHIN).stream_info(name)
             if info is not None:
                 found[name] = read_copies(info)
         return found

@@ -39,7 +39,7 @@ from unibus.store.blobs.objects_layout import (
 from unibus.store.blobs.objects_reading import read_chunks
 from unibus.store.blobs.objects_sizes import Sizes
 from unibus.store.blobs.objects_survey import clear, some_at_once, survey
-from unibus.store.blobs.objects_wire import Bucket, Full, Moved
+from unibus.store.blobs.objects_wire import BlobBucket, Full, Moved
 from unibus.store.blobs.order import PartOrder
 from unibus.store.blobs.port import GONE, MIXED_UP, Held, Place, Upload, check_parts
 from unibus.store.blobs.readers import Readers
@@ -72,7 +72,7 @@ class ObjectBlobs:
     ) -> None:
         self._full = full
         self._subjects = Subjects(bucket)
-        self._bucket = Bucket(client, self._subjects, replicas, beside)
+        self._bucket = BlobBucket(client, self._subjects, replicas, beside)
         self._clock = clock
         self._hashes = Hashes()
         self._sizes = Sizes(self._bucket, self._subjects)

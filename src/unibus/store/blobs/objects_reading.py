@@ -10,14 +10,15 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 
 from unibus.errors import NotFound, StorageUnavailable
 from unibus.store.blobs.objects_layout import BATCH, Marks, offset_of, sequence_before
-from unibus.store.blobs.objects_wire import WITHIN, Bucket, Message
+from unibus.store.blobs.objects_wire import WITHIN, BlobBucket
+from unibus.store.jetstream import Message
 from unibus.tasks import end_tasks
 
 _AGAIN = 0.1
 
 
 async def read_chunks(
-    bucket: Bucket,
+    bucket: BlobBucket,
     subject: str,
     marks: Marks,
     start: int,

@@ -9,8 +9,9 @@ from collections.abc import Mapping
 
 from unibus.store.blobs.objects_layout import Subjects, read_announced
 from unibus.store.blobs.objects_survey import held_in, some_at_once
-from unibus.store.blobs.objects_wire import Bucket, Message
+from unibus.store.blobs.objects_wire import BlobBucket
 from unibus.store.blobs.port import Place
+from unibus.store.jetstream import Message
 
 _Size = tuple[Place, int] | None
 """None for what is no upload any more, or somebody else's."""
@@ -19,7 +20,7 @@ _Size = tuple[Place, int] | None
 class Sizes:
     """What is known of `bucket`. Raises StorageUnavailable where it is asked."""
 
-    def __init__(self, bucket: Bucket, subjects: Subjects) -> None:
+    def __init__(self, bucket: BlobBucket, subjects: Subjects) -> None:
         self._bucket = bucket
         self._subjects = subjects
         self._known: dict[str, tuple[dict[str, _Size], int]] = {}  # by kind: sizes by subject, and up to which sequence

@@ -16,15 +16,16 @@ from unibus.store.blobs.objects_layout import (
     read_announced,
     read_stored,
 )
-from unibus.store.blobs.objects_wire import Bucket, Listing, Message
+from unibus.store.blobs.objects_wire import BlobBucket
 from unibus.store.blobs.port import Held, Upload
+from unibus.store.jetstream import Listing, Message
 from unibus.tasks import for_each
 
 T = TypeVar("T")
 _AT_ONCE = 16
 
 
-async def survey(bucket: Bucket, subjects: Subjects) -> tuple[Collection[Upload], Collection[Held]]:
+async def survey(bucket: BlobBucket, subjects: Subjects) -> tuple[Collection[Upload], Collection[Held]]:
     """All uploads and blobs; see `BlobStore.survey`. Raises StorageUnavailable."""
     current = await bucket.barrier()
     # In this order: chunks of an upload that became a blob meanwhile belong to one of the two that are found later.
@@ -48,7 +49,7 @@ async def survey(bucket: Bucket, subjects: Subjects) -> tuple[Collection[Upload]
     return [upload.upload for upload, _ in announced if upload.live], [*filter(None, map(held_in, blobs))]
 
 
-async def clear(bucket: Bucket, subjects: Subjects, ended: Announced, sequence: int) -> None:
+async def clear(bucket: BlobBucket, subjects: Subjects, ended: Announced, sequence: int) -> None:
     """Delete what is left of an upload that has ended, and whose last message has this `sequence`."""
     if ended.state is State.DROPPED:
         await bucket.purge(subjects.chunks(ended.nuid))
@@ -66,7 +67,7 @@ async def some_at_once(ask: Callable[[str], Awaitable[T]], about: Collection[str
     return [found[one] for one in about]
 
 
-async def _all(bucket: Bucket, listing: Listing) -> list[Message]:
+async def _all(bucket: BlobBucket, listing: Listing) -> list[Message]:
     return [*filter(None, await some_at_once(bucket.last, listing.counts))]
 
 

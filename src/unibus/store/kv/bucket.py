@@ -6,20 +6,18 @@ never be used for those.
 """
 
 import asyncio
-import base64
-from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import UTC, datetime
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.js.errors import APIError, ServiceUnavailableError
 
-from unibus.crypto.encoding import dump_json
 from unibus.errors import NoQuorum, StorageUnavailable
 from unibus.store import jetstream
-from unibus.store.jetstream import Publication, Refused
+from unibus.store.jetstream import JetStream, Message, Publication
 from unibus.store.kv.flow import Flow
 from unibus.tasks import end_tasks
 
@@ -28,8 +26,6 @@ WITHIN = 2.0
 _HELD_WITHIN = 1.5  # seconds; who asks gives up after 2, and is to be told that nothing was done
 _MOST_MESSAGES = 512
 _MOST_BYTES = 8 * 1024 * 1024
-_NOT_FOUND = 404
-_UNAVAILABLE = 503
 _TAKEN = jetstream.CONFLICT | {10176}  # or a batch that lost its beginning
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
@@ -40,22 +36,6 @@ class Create(NamedTuple):
     key: str
     value: bytes
     seconds: int | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Message:
-    """A message of the bucket. `stamp` is when the leader took it (RFC 3339); `deleted` marks the key as deleted."""
-
-    key: str
-    sequence: int
-    value: bytes
-    stamp: str
-    deleted: bool = False
-
-    @property
-    def at(self) -> float:
-        """When the leader took it, in Unix seconds."""
-        return _seconds(self.stamp)
 
 
 def settings(bucket: str, replicas: int) -> dict[str, object]:
@@ -80,13 +60,15 @@ def settings(bucket: str, replicas: int) -> dict[str, object]:
     }
 
 
-class Bucket:
-    """Raises StorageUnavailable, which is NoQuorum for that reason. Without a connection: OSError, errors of
-    `nats.errors`.
+class RecordBucket:
+    """Key-value operations on the record bucket.
+
+    Methods raise StorageUnavailable or NoQuorum. Connection failures pass through as OSError or `nats.errors.Error`.
     """
 
     def __init__(self, client: Client, name: str, monotonic: Callable[[], float]) -> None:
         self._client = client
+        self._js = JetStream(client, WITHIN)
         self._stream = f"KV_{name}"
         self._prefix = f"$KV.{name}."
         self._name = name
@@ -95,22 +77,22 @@ class Bucket:
     async def ensure(self, replicas: int) -> str:
         """Create the bucket, or restore the settings of the existing one, but for its replicas; when it was created."""
         wanted = settings(self._name, replicas)
-        info = await self._ask("STREAM.INFO")
-        if info is None:
-            info = await self._ask("STREAM.CREATE", wanted)
-        if info is None:  # others were making it with another number of replicas
-            raise NoQuorum(NO_QUORUM)
-        found: Mapping[str, object] = info["config"]
-        keep = {**found, **wanted, "num_replicas": found["num_replicas"]}
-        if keep != found:
-            info = await self._ask("STREAM.UPDATE", keep) or info
+        with _storage_errors():
+            config = await self._js.stream_config(self._stream)
+            if config is None:
+                await self._js.add_stream(wanted)
+            elif (restored := {**config, **wanted, "num_replicas": config["num_replicas"]}) != config:
+                await self._js.update_stream(restored)
+            # The creation time identifies the stream, and nats.js would truncate it.
+            info = await self._js.request(f"STREAM.INFO.{self._stream}")
         if not info["config"].get("allow_atomic"):  # an older server takes batches for single messages
             raise StorageUnavailable("nats-server is too old for the cluster's records: it must be 2.12 or newer")
         return str(info["created"])
 
     async def info(self, within: float = WITHIN) -> Mapping[str, Any]:
         """What the stream's leader says of it."""
-        info = await self._ask("STREAM.INFO", within=within)
+        with _storage_errors():
+            info = await self._js.with_timeout(within).request_or_none(f"STREAM.INFO.{self._stream}")
         if info is None:
             raise StorageUnavailable("the cluster's bucket of records is gone: restore a backup")
         return info
@@ -151,35 +133,24 @@ class Bucket:
 
     async def purge(self, pattern: str, before: int = 0) -> int:
         """Delete all keys that match `pattern`, or only messages with sequences below `before`; how many messages."""
-        answer = await self._ask("STREAM.PURGE", {"filter": self._prefix + pattern, "seq": before})
-        return int(answer["purged"]) if answer else 0
+        with _storage_errors():
+            return await self._js.purge(self._stream, self._prefix + pattern, before)
 
     async def keys(self, pattern: str) -> set[str]:
         """The keys that match, as the leader lists them: it may be behind."""
-        found: set[str] = set()
-        while True:
-            asked = {"subjects_filter": self._prefix + pattern, "offset": len(found)}
-            page = await self._ask("STREAM.INFO", asked) or {}
-            subjects = page.get("state", {}).get("subjects") or {}
-            found.update(subject.removeprefix(self._prefix) for subject in subjects)
-            if not subjects or len(found) >= page.get("total", 0):
-                return found
+        with _storage_errors():
+            listing = await self._js.list_subjects(self._stream, self._prefix + pattern)
+        return {subject.removeprefix(self._prefix) for subject in listing.counts}
 
     async def stored(self, sequence: int) -> Message | None:
         """The message with this sequence as the leader has it, or None if it has none."""
-        return await self._message({"seq": sequence})
+        with _storage_errors():
+            return await self._js.get_message(self._stream, sequence=sequence)
 
     async def last(self, key: str) -> Message | None:
         """The key's last message as the leader has it, or None if it has none."""
-        return await self._message({"last_by_subj": self._prefix + key})
-
-    async def _message(self, which: Mapping[str, object]) -> Message | None:
-        answer = await self._ask("STREAM.MSG.GET", which)
-        if answer is None:
-            return None
-        found = answer["message"]
-        value = base64.b64decode(found.get("data", ""))
-        return Message(found["subject"].removeprefix(self._prefix), found["seq"], value, found["time"])
+        with _storage_errors():
+            return await self._js.get_message(self._stream, subject=self._prefix + key)
 
     async def after(self, sequence: int, pattern: str = ">", most: int = _MOST_MESSAGES) -> list[Message]:
         """The next messages after this sequence whose keys match, in order, from a server that may be behind."""
@@ -231,46 +202,24 @@ class Bucket:
         """The last one's sequence, None if something else is in the way."""
         try:
             with self._flow.asking():
-                return await jetstream.publish(self._client, messages, within=WITHIN)
-        except Refused as refused:
-            if refused.code in _TAKEN:
+                return await self._js.publish(messages)
+        except APIError as error:
+            if error.err_code in _TAKEN:
                 return None
-            raise _unavailable(refused) from refused
+            raise _unavailable(error) from error
         except nats.errors.NoRespondersError as error:
-            raise NoQuorum(NO_QUORUM) from error
-
-    async def _ask(self, call: str, body: object = None, within: float = WITHIN) -> dict[str, Any] | None:
-        """JetStream's answer; None where what is asked about is not there."""
-        data = b"" if body is None else dump_json(body)
-        try:
-            return await jetstream.ask(self._client, f"$JS.API.{call}.{self._stream}", data, within=within)
-        except Refused as refused:
-            if refused.status == _NOT_FOUND or refused.code == jetstream.NAME_IN_USE:
-                return None
-            raise _unavailable(refused) from refused
-        except (TimeoutError, nats.errors.NoRespondersError) as error:
             raise NoQuorum(NO_QUORUM) from error
 
     async def _get(self, what: Mapping[str, object], most: int = _MOST_MESSAGES) -> list[Message]:
         wanted = {**what, "batch": most, "max_bytes": _MOST_BYTES}
         try:
-            return [self._read(msg) async for msg in jetstream.direct_get(self._client, self._stream, wanted)]
+            return [message async for message in self._js.direct_get(self._stream, wanted)]
         except TimeoutError as error:
             raise StorageUnavailable("nats-server does not say what it keeps") from error
 
     def _told(self, msg: Msg) -> Message:
         self._flow.heard()  # a leader tells nothing that a majority does not have
-        return self._read(msg)
-
-    def _read(self, msg: Msg) -> Message:
-        headers = msg.headers or {}
-        return Message(
-            headers["Nats-Subject"].removeprefix(self._prefix),
-            int(headers["Nats-Sequence"]),
-            msg.data,
-            headers["Nats-Time-Stamp"],
-            "KV-Operation" in headers,
-        )
+        return Message.from_msg(msg)
 
 
 def _headers(create: Create) -> dict[str, str]:
@@ -278,15 +227,20 @@ def _headers(create: Create) -> dict[str, str]:
     return headers if create.seconds is None else {**headers, "Nats-TTL": str(create.seconds)}
 
 
-def _seconds(stamp: str) -> float:
-    # RFC 3339 in UTC, with up to nine digits of a second; datetime takes six.
-    whole, _, fraction = stamp.removesuffix("Z").partition(".")
-    return datetime.fromisoformat(whole).replace(tzinfo=UTC).timestamp() + float(f"0.{fraction or 0}")
+@contextlib.contextmanager
+def _storage_errors() -> Iterator[None]:
+    try:
+        yield
+    except APIError as error:
+        raise _unavailable(error) from error
+    except (TimeoutError, nats.errors.NoRespondersError) as error:
+        raise NoQuorum(NO_QUORUM) from error
 
 
-def _unavailable(refused: Refused) -> StorageUnavailable:
-    if refused.code in jetstream.FULL:
+def _unavailable(error: APIError) -> StorageUnavailable:
+    if error.err_code in jetstream.FULL:
         return StorageUnavailable("the cluster's disks or limits are full: free some space and try again")
-    if refused.status == _UNAVAILABLE:
+    # NAME_IN_USE: another node is creating the bucket with a different replica count.
+    if isinstance(error, ServiceUnavailableError) or error.err_code == jetstream.NAME_IN_USE:
         return NoQuorum(NO_QUORUM)
-    return StorageUnavailable(f"the cluster refused: {refused}")
+    return StorageUnavailable(f"the cluster refused: {error.description}")

@@ -16,7 +16,8 @@ from typing import NamedTuple
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StorageUnavailable
-from unibus.store.kv.bucket import Bucket, Message
+from unibus.store.jetstream import Message
+from unibus.store.kv.bucket import RecordBucket
 from unibus.store.kv.clock import HeardClock
 from unibus.store.kv.entry import CLOCK, Unreadable, part_key, read_head, read_log_key, unescape, unpack, unpack_run
 from unibus.store.kv.progress import Progress
@@ -27,7 +28,7 @@ from unibus.store.sqlite.plan import Place
 MOST_WAITING = 64 * 1024 * 1024
 """Bytes of messages that wait to be copied; what comes beyond that is fetched later."""
 _MOST_AT_ONCE = 512
-_OVERHEAD = 1024  # bytes, about what a message takes beside its value
+_OVERHEAD = 2048  # bytes, about what a message takes beside its value
 REPLACED = "the cluster's bucket of records was replaced"
 _LAG_PAUSE = 0.02  # seconds between two questions to a server that is behind
 _PARTS_WITHIN = 2.0  # seconds
@@ -51,7 +52,7 @@ class Applied(NamedTuple):
 
 def digest(message: Message) -> bytes:
     """A hash that identifies a message."""
-    return hashlib.sha256(message.key.encode() + b"\0" + message.value).digest()
+    return hashlib.sha256(message.key.encode() + b"\0" + message.data).digest()
 
 
 class Replaced(StorageUnavailable):
@@ -63,7 +64,7 @@ class Follower:
 
     def __init__(
         self,
-        bucket: Bucket,
+        bucket: RecordBucket,
         replica: Replica,
         progress: Progress,
         stream: str,
@@ -89,14 +90,17 @@ class Follower:
     async def look(self) -> None:
         """Read which nodes there are, and the stored clock."""
         found = await self._bucket.last(CLOCK)
-        self._clock.begin(*((found.value, found.sequence) if found is not None else (b"", 0)))
+        if found is None:
+            self._clock.begin(b"", 0)
+        else:
+            self._clock.begin(found.data, found.sequence)
         self._nodes.clear()
         for message in await self._bucket.latest("node.*"):
             self._note(message)
 
     def told(self, message: Message) -> None:
         """Take a message that the bucket republished. Raises Replaced."""
-        if message.sequence <= self._progress.applied and message.at > self._newest:
+        if message.sequence <= self._progress.applied and message.timestamp > self._newest:
             raise Replaced(REPLACED)
         self._arrived(message)
 
@@ -120,11 +124,11 @@ class Follower:
 
     def _arrived(self, message: Message) -> None:
         if message.key.startswith("part."):
-            message = replace(message, value=b"")  # asked for when the entry that names it comes
-        if self._waiting + len(message.value) + _OVERHEAD > MOST_WAITING:
+            message = replace(message, data=b"")  # asked for when the entry that names it comes
+        if self._waiting + len(message.data) + _OVERHEAD > MOST_WAITING:
             self.want(message.sequence)
             return
-        self._waiting += len(message.value) + _OVERHEAD
+        self._waiting += len(message.data) + _OVERHEAD
         self._told.append(message)
         self._wake.set()
 
@@ -134,7 +138,7 @@ class Follower:
         reached = self._progress.applied
         while self._told and len(found) < _MOST_AT_ONCE and self._told[0].sequence <= reached + 1:
             message = self._told.popleft()
-            self._waiting -= len(message.value) + _OVERHEAD
+            self._waiting -= len(message.data) + _OVERHEAD
             if message.sequence > reached:
                 found.append(message)
                 reached = message.sequence
@@ -155,7 +159,7 @@ class Follower:
         self._kept(messages[-1], await self._keep(read) if read else [])
 
     def _kept(self, message: Message, entries: Sequence[Applied]) -> None:
-        self._newest = message.at
+        self._newest = message.timestamp
         self._progress.advance(message.sequence)
         self._heard(entries)
 
@@ -187,7 +191,7 @@ class Follower:
     async def _read(self, message: Message) -> list[Applied]:
         try:
             log, position = read_log_key(message.key)
-            head = read_head(message.value)
+            head = read_head(message.data)
             if head.run:
                 appends = unpack_run(log, position, head.body)
                 return [Applied(append, place, head.tag) for place, append in enumerate(appends, position)]
@@ -207,13 +211,13 @@ class Follower:
                     await asyncio.sleep(_LAG_PAUSE)
         except TimeoutError as error:
             raise StorageUnavailable(f"the cluster does not give {key}, a part of a record") from error
-        if hashlib.sha256(found[0].value).digest() != wanted:
+        if hashlib.sha256(found[0].data).digest() != wanted:
             raise StorageUnavailable(f"the cluster holds {key}, a part of a record, with other bytes: restore a backup")
-        return found[0].value
+        return found[0].data
 
     def _note(self, message: Message) -> None:
         if message.key == CLOCK:
-            self._clock.hear(message.value, message.sequence)
+            self._clock.hear(message.data, message.sequence)
         kind, _, token = message.key.partition(".")
         if kind != "node":
             return
@@ -224,4 +228,4 @@ class Follower:
         if message.deleted:
             self._nodes.pop(name, None)
         else:
-            self._nodes[name] = NodeBeat(message.value, message.at, message.sequence)
+            self._nodes[name] = NodeBeat(message.data, message.timestamp, message.sequence)

@@ -15,7 +15,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus import natspy
 from unibus.errors import NoQuorum, StorageUnavailable
-from unibus.store.kv.bucket import NO_QUORUM, Bucket
+from unibus.store.kv.bucket import NO_QUORUM, RecordBucket
 from unibus.store.kv.clock import HeardClock
 from unibus.store.kv.entry import node_key
 from unibus.store.kv.follower import REPLACED, Applied, Follower, NodeBeat, Replaced, digest
@@ -68,7 +68,7 @@ class KvNode:
         self._log = log
         self._now = monotonic
         self._beat = beat
-        self._bucket: Bucket | None = None
+        self._bucket: RecordBucket | None = None
         self._follower: Follower | None = None
         self._trouble: StorageUnavailable = _behind("it has just started")
         self._proving = asyncio.Lock()
@@ -76,7 +76,7 @@ class KvNode:
         self._task = asyncio.create_task(self._run(), name="kv node")
 
     @property
-    def bucket(self) -> Bucket:
+    def bucket(self) -> RecordBucket:
         """The bucket, over the connection of this moment. Raises StorageUnavailable without one."""
         if self._bucket is None:
             raise _again(self._trouble)
@@ -93,7 +93,7 @@ class KvNode:
     async def prove(self) -> int:
         """Publish a sign of life; its sequence. Once the replica has reached that, this node is proven current.
 
-        Raises Replaced, and as `Bucket.put`.
+        Raises Replaced, and as `RecordBucket.put`.
         """
         began, before = self._now(), self.progress.applied
         sequence = await self.bucket.put(self._key, self._beat())
@@ -103,7 +103,7 @@ class KvNode:
         return sequence
 
     async def sync(self) -> None:
-        """Return once there is a proof that began after this call. Raises TimeoutError, and as `Bucket.put`."""
+        """Return once there is a proof that began after this call. Raises TimeoutError, and as `RecordBucket.put`."""
         asked = self._now()
         async with self._proving:  # those that wait for one proof share the next
             if not self.progress.proven_since(asked):
@@ -163,7 +163,7 @@ class KvNode:
             tries += 1
 
     async def _live(self, client: Client) -> None:
-        bucket = Bucket(client, self._name, self._now)
+        bucket = RecordBucket(client, self._name, self._now)
         stream = await bucket.ensure(self._replicas)
         # Acknowledged by a majority, so what is asked next is not asked of a leader that was deposed.
         try:
@@ -189,7 +189,7 @@ class KvNode:
         finally:
             await end_tasks(*tasks)
 
-    async def _fit(self, bucket: Bucket, stream: str) -> None:
+    async def _fit(self, bucket: RecordBucket, stream: str) -> None:
         """Continue where the replica is, or with a new one if the stream lacks what the replica read from it."""
         place = await self.replica.place()
         if place.sequence:

@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from unibus.crypto.encoding import unb64u
 from unibus.errors import InvalidInput, StorageUnavailable
-from unibus.store.kv.bucket import Create, Message
+from unibus.store.jetstream import Message
+from unibus.store.kv.bucket import Create
 from unibus.store.kv.entry import Unreadable, part_key, read_head
 from unibus.store.kv.node import KvNode
 from unibus.store.kv.writer import told
@@ -66,7 +67,7 @@ class PartSweep:
         bucket = self._node.bucket
         async with told(_LATE):
             last = await bucket.latest(part_key(tag, number))
-            if not last or last[0].at >= before:
+            if not last or last[0].timestamp >= before:
                 return None
             if tag in _tags(await bucket.after(last[0].sequence, "log.>", _FEW)):
                 self._kept.add(tag)
@@ -111,7 +112,7 @@ def _tags(messages: Sequence[Message]) -> set[bytes]:
     for message in messages:
         if message.key.startswith("log.") and not message.deleted:
             try:
-                head = read_head(message.value)
+                head = read_head(message.data)
             except Unreadable as error:
                 raise StorageUnavailable(f"{message.key} cannot be read by this version: parts stay") from error
             if head.digests:

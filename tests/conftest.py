@@ -1,13 +1,10 @@
-"""What concerns a run of the tests as a whole: signals, garbage, and which tests this machine could not even begin.
+"""What concerns a run of the tests as a whole: signals, and which tests this machine could not even begin.
 
 That is said here because only this file is read by the process that writes the summary when others run the tests.
 """
 
-import gc
 import signal
-from collections.abc import Generator
 
-import aiohttp  # noqa: F401 - before a test loads the daemon's program, which leaves aiohttp's client without TLS
 import pytest
 from hypothesis import HealthCheck, settings
 
@@ -20,17 +17,6 @@ signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 # Speed is no pass or fail: by default an example fails that takes 200 ms, as any may on a busy machine.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("untimed")
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Thousands of tests are no garbage: to look through them again and again takes a tenth of the processor."""
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.freeze()
-        gc.enable()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

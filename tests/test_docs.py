@@ -91,7 +91,7 @@ async def test_every_metric_stands_in_the_table_of_metrics_and_no_other(tmp_path
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{node.http_port}/metrics") as answer,
     ):
-        shown = set(re.findall(r"^# TYPE (\w+)", await answer.text(), re.MULTILINE))
+        shown = set(re.findall(r"^# TYPE (\w+)(?<!_created) ", await answer.text(), re.MULTILINE))
     table = (ROOT / "docs" / "operations.md").read_text().partition("| metric |")[2].partition("\n\n")[0]
     told = {name for row in table.splitlines()[2:] for name in names(row.split("|")[1])}
     assert told == shown

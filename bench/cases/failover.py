@@ -102,7 +102,7 @@ async def _leader(nodes: LocalNodes) -> LocalNode:
     while True:
         for node in nodes.nodes:
             told = await nodes.health(node)
-            if told is not None and (name := told["store"].get("leader")) is not None:
+            if told is not None and (name := told.store.leader) is not None:
                 return next(node for node in nodes.nodes if node.name == name)
         await asyncio.sleep(LOOK)
 

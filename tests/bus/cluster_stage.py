@@ -80,9 +80,9 @@ class ClusterStage:
     def leader(self) -> str:
         """Who leads the cluster, as whoever is ready sees it."""
         for stage in self.stages.values():
-            view = stage.plane.status()["cluster"]
-            if isinstance(view, dict) and view.get("leader") and stage.plane.status()["ready"]:
-                return str(view["leader"])
+            view = stage.plane.status().cluster
+            if view is not None and view.leader and stage.plane.status().ready:
+                return str(view.leader)
         raise AssertionError("nobody knows a leader")
 
 
@@ -101,7 +101,7 @@ async def until_told(holds: Callable[[], Awaitable[bool]]) -> None:
 
 
 def ready(stage: Stage) -> bool:
-    return bool(stage.plane.status()["ready"])
+    return bool(stage.plane.status().ready)
 
 
 @asynccontextmanager

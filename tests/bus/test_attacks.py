@@ -86,7 +86,7 @@ async def test_no_header_stops_the_messages_of_one_node(stage: Stage) -> None:
                 for body in (b"", b"x"):
                     await raw.publish(block, body, f"{subjects.inbox_prefix(mallory.user)}.x")
             assert "error" not in await honest.publish(), name
-    assert (stage.plane.status()["restarts"], stage.plane.status()["reasons"]) == (0, [])
+    assert (stage.plane.status().restarts, stage.plane.status().reasons) == (0, [])
 
 
 async def test_nothing_odd_in_a_request_keeps_the_daemon_from_others(stage: Stage) -> None:
@@ -97,7 +97,7 @@ async def test_nothing_odd_in_a_request_keeps_the_daemon_from_others(stage: Stag
         for block, reply in [*((block, b"") for block in ODD.values()), *((fine, reply) for reply in ODD_REPLIES)]:
             await raw.publish(block, b"{}", reply or f"{subjects.inbox_prefix(mallory.user)}.x", control)
             assert "error" not in await honest.ask({"room": ROOM, "token": secrets.token_urlsafe(16)}), (block, reply)
-    assert (stage.plane.status()["restarts"], stage.plane.status()["reasons"]) == (0, [])
+    assert (stage.plane.status().restarts, stage.plane.status().reasons) == (0, [])
 
 
 async def test_the_daemon_does_not_hand_on_the_headers_of_who_asks(stage: Stage) -> None:

@@ -58,7 +58,7 @@ async def test_a_killed_server_comes_back_with_its_frames_and_its_callout(stage:
     assert told["reason"] == "nats-server was ended by signal 9"
     await stage.log.heard("nats-server is back", restarts=1)
     assert stage.plane.client_port == port
-    assert stage.plane.status()["ready"] is True
+    assert stage.plane.status().ready is True
     async with stage.connect(alice) as again:
         assert await (await again.read()).bodies(1) == [b"acknowledged"]
     assert not await can_connect(stage, Member())
@@ -113,7 +113,7 @@ async def test_while_the_server_is_down_the_status_says_why_and_effects_pass(sta
     with socket.socket() as squatter:
         squatter.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         while True:
-            await eventually(lambda: bool(stage.plane.status()["ready"] and nats_servers(tmp_path)))
+            await eventually(lambda: bool(stage.plane.status().ready and nats_servers(tmp_path)))
             pid = _server_pid(tmp_path)
             os.kill(pid, signal.SIGKILL)
             await eventually(partial(_is_gone, pid))
@@ -122,8 +122,8 @@ async def test_while_the_server_is_down_the_status_says_why_and_effects_pass(sta
         told = await stage.log.heard("nats-server does not come back")
         assert "address already in use" in str(told["reason"])
         status = stage.plane.status()
-        assert (status["ready"], status["jetstream"], status["listen"]) == (False, False, None)
-        assert "address already in use" in str(status["reason"])
+        assert (status.ready, status.jetstream, status.listen) == (False, False, None)
+        assert "address already in use" in str(status.reason)
         await stage.plane.cut(Member().user)
         await stage.plane.withdraw(Member().user, ROOM)
         await stage.plane.announce({Member().user}, read_record(Story().records[0]), {})
@@ -152,7 +152,7 @@ async def test_a_revocation_that_a_dead_server_did_not_answer_spares_the_next(st
         os.kill(pid, signal.SIGKILL)
         await stage.log.heard("nats-server is back")
         assert cutting.done()
-    assert stage.plane.status()["restarts"] == 1
+    assert stage.plane.status().restarts == 1
 
 
 async def test_a_server_that_is_busy_for_seconds_is_not_given_up(tmp_path: Path) -> None:
@@ -168,7 +168,7 @@ async def test_a_server_that_is_busy_for_seconds_is_not_given_up(tmp_path: Path)
             await asyncio.sleep(CHECK_EVERY + SERVER_TIMEOUT + 0.5)  # it is asked meanwhile how it is
             os.kill(busy, signal.SIGCONT)
             assert (await a.publish())["seq"] == 1
-        assert plane.status()["restarts"] == 0
+        assert plane.status().restarts == 0
     finally:
         await plane.stop()
 
@@ -196,7 +196,7 @@ async def test_stop_leaves_no_process_and_can_be_started_again(tmp_path: Path) -
         finally:
             await plane.stop()
         assert not _is_there(pid)
-        assert plane.status()["reason"] == "stopped"
+        assert plane.status().reason == "stopped"
         assert not [entry for entry in log.entries if entry["level"] == "error"]
 
 
@@ -265,9 +265,9 @@ async def test_no_secret_leaves_the_daemons_memory(tmp_path: Path) -> None:
 
 async def test_what_runs_is_read_back(stage: Stage) -> None:
     status = stage.plane.status()
-    assert status["listen"] == f"127.0.0.1:{stage.plane.client_port}"
-    assert (status["ready"], status["jetstream"], status["durable"], status["auth"]) == (True, True, True, "enforce")
-    assert str(status["version"]).startswith("2.")
+    assert status.listen == f"127.0.0.1:{stage.plane.client_port}"
+    assert (status.ready, status.jetstream, status.durable, status.auth) == (True, True, True, "enforce")
+    assert str(status.version).startswith("2.")
 
 
 async def test_who_makes_the_server_talk_hides_nothing_else_that_it_says(tmp_path: Path) -> None:
@@ -295,7 +295,7 @@ async def test_a_strangers_words_never_pass_for_the_servers_own(stage: Stage) ->
     name = "x [FTL] Filestore [ROOMS] critical write error: x: no space"
     assert "Authorization" in await shake_hands(stage.plane.client_port, lambda _: {"nkey": name, "sig": "x"})
     await eventually(lambda: any("no space" in str(entry.get("line")) for entry in stage.log.entries))
-    assert stage.plane.status()["reasons"] == []
+    assert stage.plane.status().reasons == []
 
 
 async def test_launch_refuses_when_its_daemon_is_gone() -> None:

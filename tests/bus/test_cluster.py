@@ -7,7 +7,6 @@ import signal
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import nats.errors
 import pytest
@@ -20,6 +19,9 @@ from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.cluster.ports import free_ports
 from unibus.errors import StartRefused
+from unibus.model.health import (
+    ClusterStatus,
+)
 from unibus.model.records import read_record
 from unibus.model.subjects import STREAM
 
@@ -84,9 +86,9 @@ async def test_what_is_sent_on_one_node_is_read_on_the_others(tmp_path: Path) ->
         for reading in readings:
             assert await reading.bodies(2) == [b"from one", b"from three"]
         # Each daemon decides about the connections and deliveries of its own server, and about no others.
-        await eventually(lambda: all(stage.plane.status()["connections"] == 1 for stage in (one, two, three)))
+        await eventually(lambda: all(stage.plane.status().connections == 1 for stage in (one, two, three)))
         for stage in (one, two, three):
-            assert stage.plane.status()["deliveries"] == 1
+            assert stage.plane.status().consumers == 1
             assert "a callout request was not understood" not in {entry["event"] for entry in stage.log.entries}
         assert cluster.policy.asked.qsize() == 3 + 2 * 3  # three connections, and each delivery before and after
         await one.plane.announce({alice.user}, read_record(Story().records[0]), {})
@@ -102,21 +104,21 @@ async def test_what_a_node_says_of_the_others_is_what_their_servers_say(tmp_path
     async with trio(tmp_path) as cluster:
         plane = cluster.stages["one"].plane
 
-        def seen() -> dict[str, Any]:
-            view = plane.status()["cluster"]
-            assert isinstance(view, dict)
+        def seen() -> ClusterStatus:
+            view = plane.status().cluster
+            assert view is not None
             return view
 
-        await until(lambda: seen()["size"] == 3 and len(seen()["peers"]) == 2)  # two are enough to be ready
+        await until(lambda: seen().size == 3 and len(seen().peers) == 2)  # two are enough to be ready
         status, view = plane.status(), seen()
-        assert (view["name"], view["quorum"], view["ha"]) == ("trio", True, True)
-        assert view["route_tls"] is True
-        assert view["route_tls_until"] > 0
-        assert view["leader"] in NAMES
-        assert [peer["name"] for peer in view["peers"]] == ["three", "two"]
-        assert view["streams"][STREAM]["replicas"] == 3
-        assert status["auth"] == "enforce"
-        json.dumps(status)  # it is shown to anybody
+        assert (view.name, view.quorum, view.ha) == ("trio", True, True)
+        assert view.route_tls is True
+        assert view.route_tls_not_after
+        assert view.leader in NAMES
+        assert [peer.name for peer in view.peers] == ["three", "two"]
+        assert view.streams[STREAM].replicas == 3
+        assert status.auth == "enforce"
+        repr(status)  # it is shown to anybody
 
 
 async def test_the_others_go_on_when_a_server_is_killed_and_it_comes_back(tmp_path: Path) -> None:
@@ -135,8 +137,8 @@ async def test_the_others_go_on_when_a_server_is_killed_and_it_comes_back(tmp_pa
         await publish(here, b"after")
         assert await (await read(here)).bodies(2) == [b"before", b"after"]
         await cluster.all_ready()
-        assert cluster.stages[lost].plane.status()["restarts"] == 1
-        assert cluster.stages[alive].plane.status()["restarts"] == 0
+        assert cluster.stages[lost].plane.status().restarts == 1
+        assert cluster.stages[alive].plane.status().restarts == 0
 
         await until_told(lambda: lacks(cluster.stages[alive].plane, orphan.token))
         while orphan.waiting:
@@ -157,7 +159,7 @@ async def test_without_a_quorum_a_node_waits_and_serves_again_with_it(tmp_path: 
         for name in ("two", "three"):
             await cluster.stop(name)
         await until(lambda: not ready(one))
-        await until(lambda: one.plane.status()["reason"] == "waiting for the cluster: 1 of 3 nodes")
+        await until(lambda: one.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
         # A removal now: the delivery cannot be ended yet, so its reader is sent away and stays outside.
         del one.policy.rooms[mallory.user]
         await asyncio.wait_for(one.plane.withdraw(mallory.user, ROOM), 10)
@@ -169,7 +171,7 @@ async def test_without_a_quorum_a_node_waits_and_serves_again_with_it(tmp_path: 
         for name in ("two", "three"):
             await cluster.start(name)
         await cluster.all_ready()
-        assert one.plane.status()["restarts"] == 0
+        assert one.plane.status().restarts == 0
         await one.log.heard("the cluster serves")
         await until_told(lambda: can_connect(one, mallory))
         assert reading.token not in str(await consumers(one.plane))
@@ -214,7 +216,7 @@ async def test_a_second_node_of_a_name_gives_up_and_the_first_stays(tmp_path: Pa
             await second.stop()
         assert nats_servers(tmp_path / "impostor") == []
         await cluster.all_ready()
-        assert [stage.plane.status()["restarts"] for stage in cluster.stages.values()] == [0, 0, 0]
+        assert [stage.plane.status().restarts for stage in cluster.stages.values()] == [0, 0, 0]
 
 
 async def test_replicas_that_were_raised_in_place_stay(tmp_path: Path) -> None:
@@ -227,9 +229,9 @@ async def test_replicas_that_were_raised_in_place_stay(tmp_path: Path) -> None:
         await cluster.stop("two")
         two = await cluster.start("two")
         await cluster.all_ready()
-        view = two.plane.status()["cluster"]
-        assert isinstance(view, dict)
-        assert view["streams"][STREAM]["replicas"] == 3
+        view = two.plane.status().cluster
+        assert view is not None
+        assert view.streams[STREAM].replicas == 3
 
 
 async def test_a_renewed_route_certificate_is_taken_up_and_no_route_ends(tmp_path: Path) -> None:
@@ -247,9 +249,10 @@ async def test_a_renewed_route_certificate_is_taken_up_and_no_route_ends(tmp_pat
 
 
 def end_of_routes(stage: Stage) -> float:
-    view = stage.plane.status()["cluster"]
-    assert isinstance(view, dict)
-    return float(view["route_tls_until"])
+    view = stage.plane.status().cluster
+    assert view is not None
+    assert view.route_tls_not_after is not None
+    return view.route_tls_not_after
 
 
 def closed_routes(cluster: ClusterStage) -> int:

@@ -67,19 +67,19 @@ async def test_only_a_route_certificate_with_the_secret_opens_a_route(lone: Clus
     assert await knock(port, showing(routes, clients.client()), SECRET) == CLOSED
     assert await knock(port, showing(routes, *clients.route("other")), SECRET) == CLOSED
     assert await knock(port, None, SECRET) == CLOSED
-    view = lone.stages["one"].plane.status()["cluster"]
-    assert isinstance(view, dict)
-    assert view["peers"] == []
+    view = lone.stages["one"].plane.status().cluster
+    assert view is not None
+    assert view.peers == []
 
 
 async def test_the_secret_is_in_one_private_file_and_nowhere_else(lone: ClusterStage) -> None:
     stage = lone.stages["one"]
-    await until(lambda: stage.plane.status()["reason"] == "waiting for the cluster: 1 of 3 nodes")
+    await until(lambda: stage.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
     await knock(lone.routes[0], showing(lone.authority, *lone.authority.route("peer")), "wrong")
     process = Path("/proc") / str(lone.pid("one"))
     assert SECRET.encode() not in (process / "cmdline").read_bytes()
     assert SECRET.encode() not in (process / "environ").read_bytes()
-    assert SECRET not in json.dumps(stage.plane.status())
+    assert SECRET not in repr(stage.plane.status())
     assert SECRET not in str(stage.log.entries)
     assert SECRET not in repr(lone.cluster("one"))
     (found,) = [path for path, content in contents(lone.home / "one").items() if SECRET.encode() in content]
@@ -90,14 +90,14 @@ async def test_the_secret_is_in_one_private_file_and_nowhere_else(lone: ClusterS
 async def test_a_node_without_its_peers_waits_and_hinders_nobody(lone: ClusterStage) -> None:
     stage = lone.stages["one"]
     pid = lone.pid("one")
-    await until(lambda: stage.plane.status()["reason"] == "waiting for the cluster: 1 of 3 nodes")
+    await until(lambda: stage.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
     client = await stage.plane.core_dial()
     assert client.is_connected
     await client.close()
     await stage.plane.retain("a" * 26, 3600, None)
-    assert not stage.plane.status()["ready"]
+    assert not stage.plane.status().ready
     os.kill(pid, 0)
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0
 
 
 def test_a_secret_of_any_characters_stays_in_its_place() -> None:
@@ -115,4 +115,4 @@ def test_a_secret_of_any_characters_stays_in_its_place() -> None:
 
 async def test_nodes_with_different_secrets_say_so(lone: ClusterStage) -> None:
     one, two = lone.stages["one"].plane, (await lone.start("two", SECRET[::-1])).plane
-    await until(lambda: all("--cluster-pass-file" in str(plane.status()["reasons"]) for plane in (one, two)))
+    await until(lambda: all("--cluster-pass-file" in str(plane.status().reasons) for plane in (one, two)))

@@ -64,15 +64,15 @@ def test_routes_that_are_not_understood_are_no_routes(answer: Mapping[str, objec
 
 
 def test_there_is_a_quorum_only_where_one_was_told_of() -> None:
-    assert shown(ROUTES, [], {})["quorum"] is False
-    assert shown(ROUTES, [TWO], {STREAM: KEPT})["quorum"] is True
-    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, leader=None)})["quorum"] is False
+    assert shown(ROUTES, [], {}).quorum is False
+    assert shown(ROUTES, [TWO], {STREAM: KEPT}).quorum is True
+    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, leader=None)}).quorum is False
 
 
 def test_one_copy_is_not_high_availability() -> None:
-    assert shown(ROUTES, [TWO], {STREAM: KEPT})["ha"] is True
-    assert shown(ROUTES, [TWO], {STREAM: replace(KEPT, replicas=1)})["ha"] is False
-    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, replicas=1)})["ha"] is False
+    assert shown(ROUTES, [TWO], {STREAM: KEPT}).ha is True
+    assert shown(ROUTES, [TWO], {STREAM: replace(KEPT, replicas=1)}).ha is False
+    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, replicas=1)}).ha is False
 
 
 def test_an_orphan_is_a_delivery_of_a_server_that_is_away() -> None:

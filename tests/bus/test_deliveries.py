@@ -117,9 +117,9 @@ async def test_one_user_cannot_take_all_deliveries(stage: Stage) -> None:
             assert all(answer == {"after": 0} for answer in answers)
         assert _code(await _open(a)) == "limit-reached"
         assert await _open(b) == {"after": 0}
-        assert stage.plane.status()["deliveries"] == MOST_PER_USER + 1
+        assert stage.plane.status().consumers == MOST_PER_USER + 1
         await stage.plane.withdraw(alice.user, ROOM)
-        assert stage.plane.status()["deliveries"] == 1
+        assert stage.plane.status().consumers == 1
 
 
 async def test_a_delivery_takes_the_place_of_the_one_before(stage: Stage) -> None:
@@ -128,11 +128,11 @@ async def test_a_delivery_takes_the_place_of_the_one_before(stage: Stage) -> Non
         first = await a.read()
         second = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": first.token}
         assert await b.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}
-        assert stage.plane.status()["deliveries"] == 2  # nobody ends another's
+        assert stage.plane.status().consumers == 2  # nobody ends another's
         assert await a.ask(second) == {"after": 0}
-        assert stage.plane.status()["deliveries"] == 2
+        assert stage.plane.status().consumers == 2
         assert await a.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}  # it is gone already
-        assert stage.plane.status()["deliveries"] == 3
+        assert stage.plane.status().consumers == 3
 
 
 async def test_who_asks_when_too_many_do_is_told_to_ask_again(stage: Stage) -> None:
@@ -196,9 +196,9 @@ async def test_an_ended_delivery_is_forgotten(stage: Stage) -> None:
     alice = stage.member(ROOM)
     async with stage.connect(alice) as a:
         await a.read()
-        assert stage.plane.status()["deliveries"] == 1
+        assert stage.plane.status().consumers == 1
         await stage.plane.withdraw(alice.user, ROOM)
-        await eventually(lambda: stage.plane.status()["deliveries"] == 0)
+        await eventually(lambda: stage.plane.status().consumers == 0)
 
 
 async def test_a_delivery_that_is_falsely_said_to_have_ended_does_end(stage: Stage) -> None:
@@ -209,7 +209,7 @@ async def test_a_delivery_that_is_falsely_said_to_have_ended_does_end(stage: Sta
         await daemon.publish(f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{STREAM}.{reading.token}", b"{}")
         await daemon.flush()
         await daemon.close()
-        await eventually(lambda: stage.plane.status()["deliveries"] == 0)
+        await eventually(lambda: stage.plane.status().consumers == 0)
         async with stage.connect(stage.member(ROOM)) as b:
             await b.publish(data=b"too late")
             assert await (await b.read()).bodies(1) == [b"too late"]

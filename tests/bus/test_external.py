@@ -63,7 +63,7 @@ async def test_members_come_in_and_nobody_else(tmp_path: Path) -> None:
         status = stage.plane.status()
         assert stage.plane.client_port == server.port
     told = ("kind", "ready", "auth", "jetstream", "durable", "sync_interval", "reason")
-    assert {name: status[name] for name in told} == {
+    assert {name: getattr(status, name) for name in told} == {
         "kind": "external",
         "ready": True,
         "auth": "enforce",
@@ -78,13 +78,13 @@ async def test_members_come_in_and_nobody_else(tmp_path: Path) -> None:
 async def test_one_that_does_not_write_at_once_is_not_durable(tmp_path: Path) -> None:
     async with external_stage(tmp_path, sync='"2m"') as (stage, _):
         status = stage.plane.status()
-    assert (status["ready"], status["durable"], status["sync_interval"]) == (True, False, "120s")
+    assert (status.ready, status.durable, status.sync_interval) == (True, False, "120s")
 
 
 async def test_nobody_keeps_room_for_records_but_its_operator(tmp_path: Path) -> None:
     keys = BusKeys.generate(os.urandom)
     async with external_stage(tmp_path, keys) as (stage, server):
-        assert stage.plane.status()["reserve"] is False
+        assert stage.plane.status().reserve is False
         core = await stage.plane.core_dial()
         try:
             found = (await core.jetstream().stream_info(STREAM)).config
@@ -264,12 +264,12 @@ async def test_its_loss_shows_nobody_gets_in_and_its_return_goes_on(tmp_path: Pa
         await stage.log.heard(LOST)
         await stage.log.heard("nats-server does not come back")
         status = stage.plane.status()
-        assert (status["ready"], status["jetstream"]) == (False, False)
-        assert "cannot be reached" in str(status["reason"])
+        assert (status.ready, status.jetstream) == (False, False)
+        assert "cannot be reached" in str(status.reason)
         await stage.plane.cut(Member().user)
         await server.start()
         await stage.log.heard(BACK, within=30)
-        assert stage.plane.status()["ready"] is True
+        assert stage.plane.status().ready is True
         async with stage.connect(alice) as again:
             assert await (await again.read()).bodies(1) == [b"acknowledged"]
         assert not await can_connect(stage, Member())
@@ -285,7 +285,7 @@ async def test_a_revocation_that_does_not_get_through_comes_first_when_it_obeys_
             await stage.plane.cut(alice.user)
             await stage.log.heard("a revocation waits until the nats-server obeys again")
             await stage.log.heard(LOST)
-            assert stage.plane.status()["ready"] is False
+            assert stage.plane.status().ready is False
             server.send(signal.SIGCONT)
             await stage.log.heard(BACK, within=30)
             assert await asyncio.wait_for(a.closed.wait(), WAIT)
@@ -328,7 +328,7 @@ async def test_a_connection_lasts_no_longer_than_its_lease(tmp_path: Path) -> No
     async with external_stage(tmp_path, lease=1) as (stage, _):
         async with stage.connect(stage.member(ROOM)) as a:
             await asyncio.wait_for(a.closed.wait(), 4)
-        await eventually(lambda: stage.plane.status()["connections"] == 0)
+        await eventually(lambda: stage.plane.status().connections == 0)
 
 
 async def test_a_configuration_that_changes_is_looked_at_anew(tmp_path: Path) -> None:
@@ -337,7 +337,7 @@ async def test_a_configuration_that_changes_is_looked_at_anew(tmp_path: Path) ->
         server.configure(spoilt(server.home, keys, lambda block: block["accounts"]["BUS"].update(jetstream="enabled")))
         server.send(signal.SIGHUP)
         await stage.log.heard("nats-server does not come back", within=20)
-        assert "beside jetstream" in str(stage.plane.status()["reason"])
+        assert "beside jetstream" in str(stage.plane.status().reason)
         assert await shake_hands(server.port, login_of(stage.member(ROOM))) != "PONG"
 
 

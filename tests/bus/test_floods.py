@@ -95,7 +95,7 @@ async def test_strangers_cannot_end_anybodys_connection(stage: Stage) -> None:
         knock(stage.plane.client_port)
         await let_in(stage, alice)
         assert (await a.publish())["seq"] == 1
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0
 
 
 async def test_members_cannot_either(stage: Stage) -> None:
@@ -110,7 +110,7 @@ async def test_members_cannot_either(stage: Stage) -> None:
         ask_much(connections, MORE // 4_000_000)
         assert "error" not in await answered(a)
         assert (await a.publish())["seq"] == 1
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0
 
 
 async def test_a_broken_link_to_who_asks_for_strangers_is_made_again(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ async def test_a_broken_link_to_who_asks_for_strangers_is_made_again(tmp_path: P
                     await let_in(bus.stage, alice)
                 await (await plane.core_dial()).close()  # as blobs do
                 assert (await a.publish())["seq"] == 1
-            assert plane.status()["restarts"] == 0
+            assert plane.status().restarts == 0
 
 
 async def kick(system: Client, account: str) -> None:
@@ -152,7 +152,7 @@ async def test_who_never_asks_for_a_websocket_does_not_keep_a_connection(tmp_pat
     plane = BusPlane(BusOptions(tmp_path, port=0, ws_host="127.0.0.1"), TablePolicy(), Logbook().logger)
     await plane.start()
     try:
-        port = int(str(plane.status()["websocket"]).rpartition(":")[2])
+        port = int(str(plane.status().websocket).rpartition(":")[2])
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(said)
         async with asyncio.timeout(WAIT):

@@ -216,7 +216,7 @@ async def test_more_connections_than_the_node_takes_are_refused(tmp_path: Path) 
                 await stack.enter_async_context(stage.connect(alice))
             with pytest.raises((ConnectionError, asyncio.IncompleteReadError, ValueError)):
                 await log_in(plane.client_port, alice)
-            assert plane.status()["ready"] is True
+            assert plane.status().ready is True
         settings = json.loads((tmp_path / "run" / "nats-server.conf").read_text())
     finally:
         await plane.stop()
@@ -238,7 +238,7 @@ async def test_a_full_store_refuses_and_goes_on_delivering(tmp_path: Path) -> No
             assert answers[0]["seq"] == 1
             assert answers[-1]["error"] == {"code": 503, "err_code": 10023, "description": "insufficient resources"}
             assert len((await (await a.read()).next()).data) == 200_000
-        assert plane.status()["most_stored"] == 2 << 20
+        assert plane.status().max_bytes == 2 << 20
     finally:
         await plane.stop()
 

@@ -49,7 +49,7 @@ async def test_what_a_room_no_longer_keeps_is_no_loss(stage: Stage, tmp_path: Pa
         (pid,) = nats_servers(tmp_path)
         os.kill(pid, signal.SIGKILL)
         await stage.log.heard("nats-server is back")
-    assert stage.plane.status()["loss"] is None
+    assert stage.plane.status().data_loss is None
 
 
 async def test_a_loss_is_dealt_with_by_taking_the_file_away_also_while_the_bus_runs(tmp_path: Path) -> None:
@@ -57,7 +57,7 @@ async def test_a_loss_is_dealt_with_by_taking_the_file_away_also_while_the_bus_r
     for told in (True, False):
         plane = BusPlane(BusOptions(tmp_path, port=0), TablePolicy(), Logbook().logger)
         await plane.start()
-        loss = plane.status()["loss"]
+        loss = plane.status().data_loss
         (tmp_path / MARK).unlink()
         await plane.stop()
         assert (loss is not None) is told

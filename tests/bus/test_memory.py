@@ -74,6 +74,6 @@ async def test_connections_that_have_ended_are_forgotten(tmp_path: Path) -> None
         mallory = bus.stage.member(ROOM)
         for _ in range(3):
             assert await can_connect(bus.stage, mallory)
-        await eventually(lambda: bus.stage.plane.status()["connections"] == 0)
+        await eventually(lambda: bus.stage.plane.status().connections == 0)
         ended = json.loads((await system.request("$SYS.REQ.SERVER.PING.CONNZ", b'{"state":1}')).data)
         assert len(ended["data"]["connections"]) == MAX_CLOSED

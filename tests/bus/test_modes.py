@@ -38,7 +38,7 @@ async def test_everybody_is_let_in(start_stage: StartStage, mode: BusAuth) -> No
     assert await shake_hands(stage.plane.client_port, lambda _: {"user": "x", "pass": "y"}) == "PONG"
     await _exchange(stage, member)
     await _exchange(stage, Member())
-    assert stage.plane.status()["auth"] == mode.value
+    assert stage.plane.status().auth == mode.value
 
 
 @pytest.mark.parametrize("mode", LENIENT)

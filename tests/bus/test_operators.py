@@ -165,7 +165,7 @@ def test_replicas_are_not_lowered() -> None:
 async def test_a_stock_client_looks_at_streams_and_changes_none(tmp_path: Path) -> None:
     operator = Member()
     async with run(tmp_path, operator) as stage, tool(stage.plane.client_port, operator) as made:
-        assert stage.plane.status()["operator"] is True
+        assert stage.plane.status().operator is True
         alice = stage.member(ROOM)
         async with stage.connect(alice) as a:
             await a.publish()
@@ -266,7 +266,7 @@ async def test_an_answer_sent_on_as_a_request_changes_nothing(tmp_path: Path) ->
 async def test_nobody_who_is_not_named_is_an_operator(tmp_path: Path) -> None:
     stranger = Member()
     async with run(tmp_path) as stage:
-        assert stage.plane.status()["operator"] is False
+        assert stage.plane.status().operator is False
         assert not await can_connect(stage, stranger)
     async with run(tmp_path, Member()) as stage:
         assert not await can_connect(stage, stranger)

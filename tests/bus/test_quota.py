@@ -86,10 +86,10 @@ async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_d
         await store(stage, mallory, ROOM, 20 * MIB)
         await store(stage, mallory, OTHER_ROOM, 14 * MIB)
         await store(stage, bob, OTHER_ROOM, 14 * MIB)
-        assert stage.plane.status()["reasons"] == []
+        assert stage.plane.status().reasons == []
     async with bus(tmp_path, policy, STORE) as stage:
         await stage.log.heard("cut off", user=mallory.user, code="quota-exceeded")
-        assert stage.plane.status()["reasons"] == [EXCEEDED]
+        assert stage.plane.status().reasons == [EXCEEDED]
         await is_refused(stage, mallory)
         async with stage.connect(bob) as b:
             assert "seq" in await b.publish()
@@ -99,7 +99,7 @@ async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_d
                 await m.closed.wait()
         async with stage.connect(mallory) as m:
             assert "seq" in await m.publish()
-        assert stage.plane.status()["reasons"] == []
+        assert stage.plane.status().reasons == []
 
 
 async def test_what_was_deleted_is_held_against_nobody(tmp_path: Path) -> None:
@@ -143,6 +143,6 @@ async def test_who_is_revoked_is_no_more_trouble(tmp_path: Path) -> None:
             await m.client.publish(mallory.sender(), bytes(MESSAGE))
             await stage.log.heard("cut off", user=mallory.user)
         del policy.rooms[mallory.user]
-        await eventually(lambda: stage.plane.status()["reasons"] == [])
+        await eventually(lambda: stage.plane.status().reasons == [])
         await store(stage, stage.member(ROOM), ROOM, MIB)  # by when it would be in the log
         assert "a member may store messages again" not in [entry["event"] for entry in stage.log.entries]

@@ -45,7 +45,7 @@ async def test_who_is_connected_stays_and_keeps_its_rights(
         reading = await members[0].read()
         for _ in range(3):
             await reload(stage, tmp_path)
-        assert stage.plane.status()["connections"] == MANY + 1
+        assert stage.plane.status().connections == MANY + 1
         await members[1].publish(data=b"after")
         assert await reading.bodies(1) == [b"after"]
         assert not any(connection.closed.is_set() for connection in (*members, named))
@@ -62,7 +62,7 @@ async def test_who_lost_its_rights_meanwhile_does_not(stage: Stage, tmp_path: Pa
         await reload(stage, tmp_path)
         await leaves.closed.wait()
         assert not stays.closed.is_set()
-        await eventually(lambda: stage.plane.status()["connections"] == 1)
+        await eventually(lambda: stage.plane.status().connections == 1)
 
 
 async def test_a_cut_during_a_reload_reaches_its_connection(stage: Stage, tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ async def test_a_cut_during_a_reload_reaches_its_connection(stage: Stage, tmp_pa
         await stage.plane.cut(c.member.user)
         stage.policy.gate.set()
         await c.closed.wait()
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0
 
 
 async def test_a_removal_during_a_long_reload_ends_that_member_alone(stage: Stage, tmp_path: Path) -> None:
@@ -97,7 +97,7 @@ async def test_a_removal_during_a_long_reload_ends_that_member_alone(stage: Stag
         await eventually(lambda: taken_in(stage) == 1)
         async with stage.connect(stage.member(ROOM)) as other:
             await other.publish()
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0
 
 
 def as_login(member: Member, nonce: str, password: str) -> Mapping[str, object]:
@@ -132,4 +132,4 @@ async def test_what_the_daemon_asks_while_the_server_reloads_is_answered(stage: 
         await asking
         assert not c.closed.is_set()
     assert [entry for entry in stage.log.entries if entry["event"] == "a room's old messages were not dropped"] == []
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0

@@ -152,7 +152,7 @@ async def test_members_fill_the_bus_and_there_is_room_for_records(tmp_path: Path
             await shares(core, lambda most: most == STORE // 2)
             sent = await fill(stage, os.urandom(MESSAGE))
             await eventually(lambda: plane.closed)
-            assert (plane.status()["reasons"], plane.status()["reserve"]) == ([TAKEN], True)
+            assert (plane.status().reasons, plane.status().reserve) == ([TAKEN], True)
             jetstream = core.jetstream()
             info = await jetstream.stream_info(STREAM)
             assert info.config.max_bytes == STORE // 2
@@ -172,7 +172,7 @@ async def test_members_fill_the_bus_and_there_is_room_for_records(tmp_path: Path
         await eventually(lambda: not plane.closed)
         async with stage.connect(stage.member(ROOM)) as member:
             assert (await member.publish())["seq"] == sent + 1
-        assert plane.status()["reasons"] == []
+        assert plane.status().reasons == []
     finally:
         await plane.stop()
 
@@ -182,7 +182,7 @@ async def shares_in_a_life(data: Path, store: int) -> set[int]:
     plane = BusPlane(BusOptions(data, port=0, max_store=store, records=True), TablePolicy(), Logbook().logger)
     await plane.start()
     try:
-        assert plane.status()["most_stored"] == store
+        assert plane.status().max_bytes == store
         core = await plane.core_dial()
         try:
             return set(await shares(core, lambda most: most == store - STORE))

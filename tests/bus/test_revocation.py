@@ -42,7 +42,7 @@ async def test_cut_ends_the_live_connection_and_refuses_the_next(stage: Stage) -
         await b.publish(data=b"unseen")
         assert not await can_connect(stage, alice)
         assert reading.waiting == 0
-        assert (stage.plane.status()["connections"], stage.plane.status()["deliveries"]) == (1, 0)
+        assert (stage.plane.status().connections, stage.plane.status().consumers) == (1, 0)
 
 
 async def test_cut_of_somebody_who_is_not_there_is_no_error(stage: Stage) -> None:
@@ -91,7 +91,7 @@ async def test_a_cut_during_the_decision_wins(stage: Stage) -> None:
     stage.policy.gate.set()
     assert await entering != "PONG"
     await stage.log.heard("a connection was refused", user=alice.user, code="not-a-user")
-    assert stage.plane.status()["connections"] == 0
+    assert stage.plane.status().connections == 0
 
 
 async def test_no_cut_at_any_moment_of_entering_leaves_a_connection(stage: Stage) -> None:
@@ -109,7 +109,7 @@ async def test_no_cut_at_any_moment_of_entering_leaves_a_connection(stage: Stage
         if entering.exception() is None:
             await _closed(connection)
         await connection.client.close()
-    await eventually(lambda: stage.plane.status()["connections"] == 0)
+    await eventually(lambda: stage.plane.status().connections == 0)
 
 
 @pytest.mark.parametrize("given_again", [False, True])
@@ -134,7 +134,7 @@ async def test_no_withdrawal_at_any_moment_of_opening_leaves_a_delivery(stage: S
             answer = await opening
             if given_again:
                 await stage.plane.withdraw(reader.user, ROOM)
-            assert stage.plane.status()["deliveries"] == 0, f"step {step}: {json.dumps(answer)}"
+            assert stage.plane.status().consumers == 0, f"step {step}: {json.dumps(answer)}"
             await a.publish(data=b"secret")
             await r.client.flush()
             assert leaked.pending_msgs == 0, f"step {step}"
@@ -143,8 +143,8 @@ async def test_no_withdrawal_at_any_moment_of_opening_leaves_a_delivery(stage: S
 
 async def test_a_connection_that_ends_by_itself_is_forgotten(stage: Stage) -> None:
     async with stage.connect(stage.member(ROOM)):
-        await eventually(lambda: stage.plane.status()["connections"] == 1)
-    await eventually(lambda: stage.plane.status()["connections"] == 0)
+        await eventually(lambda: stage.plane.status().connections == 1)
+    await eventually(lambda: stage.plane.status().connections == 0)
 
 
 async def test_a_delivery_that_is_just_being_replaced_is_taken_away_too(stage: Stage, tmp_path: Path) -> None:
@@ -153,7 +153,7 @@ async def test_a_delivery_that_is_just_being_replaced_is_taken_away_too(stage: S
         reading = await a.read()
         asked = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": reading.token}
         await a.client.publish(subjects.control(a.member.user, subjects.DELIVER), json.dumps(asked).encode())
-        while stage.plane.status()["deliveries"]:  # noqa: ASYNC110 - at this very moment the old one is being ended
+        while stage.plane.status().consumers:  # noqa: ASYNC110 - at this very moment the old one is being ended
             await asyncio.sleep(0)
         (pid,) = nats_servers(tmp_path)
         freeze(pid)
@@ -164,4 +164,4 @@ async def test_a_delivery_that_is_just_being_replaced_is_taken_away_too(stage: S
         os.kill(pid, signal.SIGCONT)
         await a.closed.wait()
         await taking
-    assert stage.plane.status()["restarts"] == 0
+    assert stage.plane.status().restarts == 0

@@ -20,6 +20,6 @@ async def test_no_other_header_stops_the_messages_of_a_cluster(tmp_path: Path) -
                         await raw.publish(block, body, reply)
                 assert "error" not in await honest.publish(data=b"honest"), name
         for stage in cluster.stages.values():
-            assert stage.plane.status()["ready"]
-            assert stage.plane.status()["restarts"] == 0
-            assert stage.plane.status()["reasons"] == []
+            assert stage.plane.status().ready
+            assert stage.plane.status().restarts == 0
+            assert stage.plane.status().reasons == []

@@ -21,6 +21,11 @@ from unibus import InviteToken, connect, read_token
 from unibus.cli.health import rows
 from unibus.client.identities.identity_file import keep_identity, load_identity, state_path
 from unibus.client.requests.api import NOTICED
+from unibus.model.health import (
+    BrokerStatus,
+    Health,
+    StoreStatus,
+)
 from unibus.model.records import DIRECTORY
 
 
@@ -131,15 +136,13 @@ def test_a_question_is_answered(ada: Person, newcomer: Newcomer, room: str) -> N
 
 
 def test_health_claims_nothing_of_a_bus_that_is_down() -> None:
-    down = {"up": False, "durable": False, "stored": None, "most_stored": None}
-    found = {"status": "degraded", "founded": True, "bus_auth": "unknown", "tls": False, "bus": down}
+    found = Health(status="degraded", initialized=True, broker=BrokerStatus(up=False))
     assert [name for name, _ in rows(found)] == ["status", "node", "records", "access"]
 
 
 def test_health_claims_nothing_of_records_without_a_leader_or_a_disk() -> None:
-    store = {"engine": "kv", "durable": False, "replicas": 3, "current_replicas": 2, "leader": None}
-    bus = {"up": True, "ready": False, "jetstream": False, "durable": False, "connections": 0, "restarts": 0}
-    shown = dict(rows({"status": "degraded", "founded": True, "store": store, "bus": bus}))
+    store = StoreStatus(engine="kv", replicas=3, current_replicas=2, leader=None)
+    shown = dict(rows(Health(status="degraded", initialized=True, store=store, broker=BrokerStatus(up=True))))
     assert shown["records"] == "kv, 2 of 3 copies current, without a leader"
     assert "messages" not in shown
 

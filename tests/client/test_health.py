@@ -8,6 +8,9 @@ from aiohttp import web
 from tests.client.hostile import Server
 from unibus.client.requests.health import fetch_health
 from unibus.errors import Untrusted
+from unibus.model.health import (
+    Health,
+)
 
 
 async def test_an_answer_that_comes_in_pieces_is_read_to_its_end(server: Server) -> None:
@@ -20,10 +23,12 @@ async def test_an_answer_that_comes_in_pieces_is_read_to_its_end(server: Server)
         return response
 
     server.answers["/healthz"] = in_pieces
-    assert await fetch_health(server.url, 5) == {"status": "ok", "reasons": []}
+    assert await fetch_health(server.url, 5) == Health(status="ok")
 
 
-@pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b"{}", b"[" * 100_000])
+@pytest.mark.parametrize(
+    "body", [b"", b"<html>", b"[]", b"{}", b'{"status": "degraded", "reasons": 1}', b"[" * 100_000]
+)
 async def test_what_is_no_node_is_told_from_one(server: Server, body: bytes) -> None:
     async def other(_request: web.Request) -> web.Response:
         return web.Response(body=body)

@@ -5,6 +5,9 @@ from typing import Any
 import pytest
 
 from unibus.cluster.posture import HEAD, Asked, faults, row
+from unibus.model.health import (
+    Health,
+)
 
 WELL: dict[str, Any] = {
     "status": "ok",
@@ -16,7 +19,7 @@ WELL: dict[str, Any] = {
     "tls": True,
     "route_tls": True,
     "store": {"engine": "kv", "durable": True, "replicas": 3, "leader": "a", "quorum": True, "lag": 0},
-    "bus": {"version": "2.15.1"},
+    "broker": {"up": True, "version": "2.15.1"},
     "cluster": {"name": "unibus"},
 }
 
@@ -24,7 +27,7 @@ WELL: dict[str, Any] = {
 def node(name: str, store: dict[str, Any] | None = None, **changes: object) -> Asked:
     health = WELL | {"node": name} | changes
     health["store"] = WELL["store"] | (store or {})
-    return Asked(f"https://{name}:8470", health)
+    return Asked(f"https://{name}:8470", Health.model_validate(health))
 
 
 def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
@@ -67,11 +70,12 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
         (node("c", {"durable": False}), ["c: durability is no, on most nodes yes"]),
         (node("c", version="0.9"), ["c: version is 0.9, on most nodes 1.0"]),
         (node("c", cluster={"name": "other"}), ["c: cluster is other, on most nodes unibus"]),
-        (node("c", bus={"version": "2.14.0"}), ["c: nats-server is 2.14.0, on most nodes 2.15.1"]),
+        (node("c", broker={"version": "2.14.0"}), ["c: nats-server is 2.14.0, on most nodes 2.15.1"]),
         (node("c", status="degraded", reasons=["the disk is full"]), ["c: the disk is full"]),
-        (node("c", status="degraded", reasons=1), ["c: it is degraded and does not say why"]),
         (
-            node("c", status="degraded", reasons=["the bus is down"], bus={"up": False}, bus_auth="unknown", tls=False),
+            node(
+                "c", status="degraded", reasons=["the bus is down"], broker={"up": False}, bus_auth="unknown", tls=False
+            ),
             ["c: the bus is down"],
         ),
         (node("c", status="degraded"), ["c: it is degraded and does not say why"]),
@@ -87,6 +91,6 @@ def test_where_no_value_is_the_usual_one_all_are_told() -> None:
 
 
 def test_an_answer_that_leaves_everything_out_is_not_taken_for_well() -> None:
-    said = faults([Asked("https://a:8470", {"status": "ok"})])
+    said = faults([Asked("https://a:8470", Health(status="ok"))])
     assert len(said) == 3
-    assert row(Asked("https://a:8470", {"status": "ok"}))[1:4] == ("ok", "-", "-")
+    assert row(Asked("https://a:8470", Health(status="ok")))[1:4] == ("ok", "unknown", "no")

@@ -44,7 +44,7 @@ async def test_a_bus_is_moved_into_three_nodes(tmp_path: Path) -> None:
         ran = await migrate(source, made["n2"].url, made.token("n2"), options=("--ca", str(made.ca)))
         assert (ran.status, ran.err) == (0, "")
         assert ran.json[0]["blobs"] == 1
-        told = await made.until(lambda health: health["status"] == "ok" and health["founded"])
+        told = await made.until(lambda health: health["status"] == "ok" and health["initialized"])
         assert all(health["store"]["replicas"] == 3 for health in told.values())
         assert not any(made.token(node.name).exists() for node in made.nodes)
         (tmp_path / "spent").write_text(spent)

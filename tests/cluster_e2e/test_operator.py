@@ -57,7 +57,7 @@ async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_
             node.variables["UNIBUS_KV_REPLICAS"] = "1"
         made["n2"].variables["UNIBUS_NATS_OPERATOR"] = operator.public  # it need not be the same on all nodes
         await made.start()
-        assert {name: one["bus"]["operator"] for name, one in (await made.well()).items()} == {
+        assert {name: one["broker"]["operator"] for name, one in (await made.well()).items()} == {
             "n1": False,
             "n2": True,
             "n3": False,

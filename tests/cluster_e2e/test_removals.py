@@ -29,7 +29,7 @@ SOON = 2.0
 
 
 async def open_deliveries(whole: Cluster, node: str) -> int:
-    return int((await whole[node].health())["bus"]["deliveries"])
+    return int((await whole[node].health())["broker"]["consumers"])
 
 
 @asynccontextmanager

@@ -19,7 +19,7 @@ def told(*nodes: tuple[str, Beat, float]) -> list[Heard]:
 def test_a_node_is_alive_until_it_was_silent_for_too_long() -> None:
     fresh, old = told(("a", beat(), 1000.0), ("b", beat(), 1000.0 - ALIVE - 0.1))
     assert (fresh.alive, old.alive) == (True, False)
-    assert [node["alive"] for node in shown([fresh, old])] == [True, False]
+    assert [node.alive for node in shown([fresh, old])] == [True, False]
 
 
 @pytest.mark.parametrize("word", [b"", b"{}", b"no json", b'{"instance": 1}', b"\xff"])

@@ -108,4 +108,4 @@ async def test_who_sent_too_much_is_noted_and_counted(node: Node) -> None:
     await turned_away(node, eve.member)
     (entry,) = await refusals(node, "bus.send")
     assert (entry.actor, entry.facts["code"]) == (identity("eve").user, "rate-limited")
-    assert node.metrics.bus_cut_offs.count() == 1
+    assert node.metrics.registry.get_sample_value("unibus_broker_forced_disconnects_total") == 1

@@ -55,7 +55,7 @@ async def test_a_node_whose_clock_was_set_back_sweeps_all_the_same(tmp_path: Pat
     async with Node(told) as node, asyncio.timeout(10):
         while (await blobs.survey())[0]:  # noqa: ASYNC110 - a sweep tells nobody
             await asyncio.sleep(0.01)
-        assert "behind where it was" in str((await node.health())["reasons"])
+        assert "behind where it was" in str((await node.health()).reasons)
 
 
 @pytest.mark.parametrize("left", [None, b""], ids=["gone", "empty"])
@@ -108,7 +108,7 @@ async def test_a_users_key_is_no_operators(tmp_path: Path) -> None:
         await Node(replace(told, nats_operators=(user,))).__aenter__()
     assert nats_servers(told.data_dir) == []
     async with Node(replace(told, nats_operators=(identity("nobody").user,))) as node:
-        assert (await node.health())["bus"]["operator"] is True
+        assert (await node.health()).broker.operator is True
 
 
 async def test_what_a_node_owns_and_that_ends_by_itself_fails_it(tmp_path: Path) -> None:

@@ -16,9 +16,10 @@ from tests.support.nats_server import real_server, seeming_server
 from tests.support.processes import WAIT, kill_nats_server, nats_servers
 from unibus.daemon.main import status
 from unibus.daemon.notify import STUCK_AFTER, Manager, Pulse, address, message, watchdog_interval
+from unibus.model.health import BrokerStatus
 
-UP = {"up": True, "ready": True, "restarts": 0, "auth": "enforce", "reason": None}
-DOWN = {"up": False, "ready": False, "restarts": 0, "auth": "enforce", "reason": "nats-server ended"}
+UP = BrokerStatus(up=True, ready=True, restarts=0, auth="enforce", reason=None)
+DOWN = BrokerStatus(up=False, ready=False, restarts=0, auth="enforce", reason="nats-server ended")
 
 
 class Listener:
@@ -107,7 +108,7 @@ def test_a_bus_that_is_down_starves_nobody_while_it_is_tried_again() -> None:
     pulse, now = Pulse(0.0), 0.0
     for tries in range(1, 100):
         now += STUCK_AFTER - 1.0
-        pulse = pulse.after(DOWN | {"restarts": tries}, now)
+        pulse = pulse.after(DOWN.model_copy(update={"restarts": tries}), now)
         assert pulse.alive(now)
 
 
@@ -123,19 +124,19 @@ def test_a_bus_that_nobody_cares_for_starves_the_watchdog() -> None:
 
 async def test_it_tells_the_status_and_feeds_only_while_there_is_a_pulse(where: str, listener: Listener) -> None:
     manager = Manager({"NOTIFY_SOCKET": where, "WATCHDOG_USEC": "20000"}, os.getpid())
-    bus, now = dict(UP), 0.0
+    bus, now = UP, 0.0
     telling = asyncio.create_task(
         manager.keep_informed(lambda: bus, lambda seen: status("http here", seen), lambda: now)
     )
     try:
         assert await listener.hear() == {"STATUS": "http here, bus-auth enforce", "WATCHDOG": "1"}
-        bus |= DOWN
+        bus = DOWN
         assert "WATCHDOG" in await listener.hear()
         now = STUCK_AFTER
         while "WATCHDOG" in (heard := await listener.hear()):
             pass
         assert heard == {"STATUS": "http here, bus-auth enforce; the bus is down: nats-server ended"}
-        bus["restarts"] = 1
+        bus = DOWN.model_copy(update={"restarts": 1})
         assert await listener.hear_of("WATCHDOG") == "1"
     finally:
         telling.cancel()

@@ -60,7 +60,7 @@ async def test_a_node_with_a_certificate_that_ends_soon_is_ready(tmp_path: Path)
     authority = Authority(tmp_path / "pki")
     chain, key = authority.server(lasts=timedelta(days=6))
     async with Node(replace(options(tmp_path / "data"), tls=TlsFiles(chain, key, None))) as node:
-        assert (await node.health())["status"] == "degraded"
+        assert (await node.health()).status == "degraded"
         assert node.hindrances() == []
     await no_nats_server(tmp_path / "data")
 

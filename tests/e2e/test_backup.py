@@ -207,7 +207,7 @@ async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tm
         async with Node(replace(options(tmp_path / "soon"), http_port=port)) as soon:
             replayed = [await outcome(headers) for headers in (slow, right, fast, signed(time.time(), 4))]
             assert replayed == ["just-restored"] * 4
-            for (reason,) in ((await soon.health())["reasons"], soon.hindrances()):
+            for (reason,) in ((await soon.health()).reasons, soon.hindrances()):
                 assert re.search("restored or moved a moment ago, and takes requests in [1-6][0-9] s", reason)
         await restored(tmp_path / "backup", tmp_path / "later")
         async with Node(replace(options(tmp_path / "later"), http_port=port)) as later:

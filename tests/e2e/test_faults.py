@@ -48,7 +48,7 @@ async def health_where(daemon: Daemon, holds: Callable[[dict[str, Any]], bool], 
 
 
 def down(found: dict[str, Any]) -> bool:
-    return found["bus"]["ready"] is False
+    return found["broker"]["ready"] is False
 
 
 def well(found: dict[str, Any]) -> bool:
@@ -87,7 +87,7 @@ async def test_killed(start_daemon: StartDaemon) -> None:
     told = await daemon.heard("nats-server is down")
     assert (told["reason"], told["level"]) == ("nats-server was ended by signal 9", "error")
     assert (await daemon.heard("nats-server is back"))["restarts"] == 1
-    assert (await health_where(daemon, well))["bus"]["restarts"] == 1
+    assert (await health_where(daemon, well))["broker"]["restarts"] == 1
     await serves(daemon)
 
 

@@ -103,7 +103,7 @@ async def test_a_full_disk_is_named_and_passes(daemon: Daemon) -> None:
     assert told
     filler.unlink()
     shown = await health_where(daemon, lambda found: not well(found) and "a write had failed" in found["reasons"][0])
-    assert not shown["bus"]["ready"]
+    assert not shown["broker"]["ready"]
     await health_where(daemon, well)
     await serves(daemon)
     assert await daemon.stop() == 0
@@ -138,7 +138,7 @@ def run_dir(data_dir: Path) -> Path:
 @pytest.mark.faults
 async def test_a_node_starts_where_only_the_configuration_of_its_server_fits(data_dir: Path, run_dir: Path) -> None:
     async with on_small_disk(data_dir, run_dir, 4096) as daemon:
-        assert (await health(daemon))["bus"]["ready"]
+        assert (await health(daemon))["broker"]["ready"]
         assert await daemon.stop() == 0
 
 

@@ -281,18 +281,18 @@ async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[
         async with aiohttp.ClientSession() as session, session.get(f"{place.url}/metrics") as answer:
             shown = await answer.text()
     for line in (
-        'unibus_bus_auth_total{outcome="not-a-user"} 1.0',
-        'unibus_bus_auth_total{outcome="ok"} 1.0',
+        'unibus_broker_auth_total{outcome="not-a-user"} 1.0',
+        'unibus_broker_auth_total{outcome="ok"} 1.0',
         'unibus_http_auth_total{outcome="forbidden"} 1.0',
         'unibus_http_requests_total{route="/v1/audit",status="403"} 1.0',
         "unibus_users 2.0",
-        "unibus_bus_up 1.0",
-        "unibus_bus_restarts 0.0",
+        "unibus_broker_up 1.0",
+        "unibus_broker_restarts_total 0.0",
     ):
         assert line in shown.splitlines()
     assert user("ada") not in shown
     assert room.id not in shown
-    assert {"unibus_rooms", "unibus_records", "unibus_blob_bytes", "unibus_loop_lag_seconds"} <= {
+    assert {"unibus_rooms", "unibus_records", "unibus_blob_bytes", "unibus_event_loop_lag_seconds"} <= {
         line.split()[0] for line in shown.splitlines()
     }
 

@@ -46,8 +46,8 @@ async def the_main_job(place: Place) -> None:
 async def test_enforce_is_what_one_gets(start_daemon: StartDaemon) -> None:
     daemon: Daemon = await start_daemon()
     shown = await posture(Place(daemon.url, daemon.data_dir))
-    assert (shown["bus_auth"], shown["acl"], shown["bus"]["auth"]) == ("enforce", True, "enforce")
-    assert shown["store"]["durable"] is shown["bus"]["durable"] is True
+    assert (shown["bus_auth"], shown["acl"], shown["broker"]["auth"]) == ("enforce", True, "enforce")
+    assert shown["store"]["durable"] is shown["broker"]["durable"] is True
     assert shown["status"] == "ok"
 
 
@@ -57,7 +57,7 @@ async def test_a_weaker_mode_does_the_main_job_and_shows_itself(start_daemon: St
     place = Place(daemon.url, daemon.data_dir)
     await the_main_job(place)
     shown = await posture(place)
-    assert (shown["bus_auth"], shown["acl"], shown["bus"]["auth"]) == (mode, False, mode)
+    assert (shown["bus_auth"], shown["acl"], shown["broker"]["auth"]) == (mode, False, mode)
 
 
 async def test_warn_lets_a_stranger_in_and_says_who_it_was(start_daemon: StartDaemon) -> None:

@@ -131,7 +131,7 @@ async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: D
     again = await begin("alone")  # nothing tells that somebody has looked
     async with connect(again.url, identity("ada")) as ada:
         assert ada.id == kept.bus
-    assert not (await fetch_health(again.url, 5.0))["reasons"]
+    assert not (await fetch_health(again.url, 5.0)).reasons
     await again.kill()
     await no_nats_server(alone.data_dir)
     source = kept.copy(tmp_path / "source", stood_still_for=AGES - 4)

@@ -187,7 +187,7 @@ async def test_who_cannot_say_where_it_listens_serves_all_the_same(data_dir: Pat
         async with asyncio.timeout(WAIT):
             while True:
                 with contextlib.suppress(Unreachable):
-                    assert (await fetch_health(f"http://127.0.0.1:{http}", WAIT))["status"] == "ok"
+                    assert (await fetch_health(f"http://127.0.0.1:{http}", WAIT)).status == "ok"
                     break
                 await asyncio.sleep(0.05)
             await asyncio.sleep(0.5)  # it says where it listens once it does

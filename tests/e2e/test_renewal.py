@@ -61,7 +61,7 @@ async def shown(port: int, trust: ssl.SSLContext) -> bytes:
 
 async def on_all_listeners(daemon: Daemon, trust: ssl.SSLContext) -> list[bytes]:
     health = await fetch_health(at(daemon), 5, trust)
-    websocket = int(str(health["bus"]["websocket"]).rpartition(":")[2])
+    websocket = int(str(health.broker.websocket).rpartition(":")[2])
     return [await shown(port, trust) for port in (daemon.http_port, daemon.nats_port, websocket)]
 
 
@@ -140,7 +140,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
             await reading.until(len(sent))
         assert reading.texts[: len(sent)] == sent  # and perhaps one whose sending was cut off
         assert reading.refused == []
-    assert (await fetch_health(at(daemon), 5, trust))["bus"]["restarts"] == 0
+    assert (await fetch_health(at(daemon), 5, trust)).broker.restarts == 0
 
 
 async def test_a_removal_still_cuts_a_connection_from_before(daemon: Daemon, authority: Authority) -> None:
@@ -168,12 +168,12 @@ async def test_a_wrong_pair_is_kept_out_and_named_until_a_right_one_comes(daemon
     assert "has expired" in str((await daemon.heard("certificate not renewed"))["reason"])
     assert await on_all_listeners(daemon, trust) == before
     health = await fetch_health(at(daemon), 5, trust)
-    assert health["status"] == "degraded"
-    assert any("the certificate was not renewed" in reason for reason in health["reasons"])
+    assert health.status == "degraded"
+    assert any("the certificate was not renewed" in reason for reason in health.reasons)
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.heard("certificate renewed")
-    assert (await fetch_health(at(daemon), 5, trust))["status"] == "ok"
+    assert (await fetch_health(at(daemon), 5, trust)).status == "ok"
 
 
 async def test_who_needed_a_certificate_needs_it_after_a_renewal_too(
@@ -185,7 +185,7 @@ async def test_who_needed_a_certificate_needs_it_after_a_renewal_too(
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.heard("certificate renewed")
-    assert (await fetch_health(at(daemon), 5, make_context(authority.ca, clients.client())))["status"] == "ok"
+    assert (await fetch_health(at(daemon), 5, make_context(authority.ca, clients.client()))).status == "ok"
     for stranger in (None, authority.client()):
         with pytest.raises(Unreachable):
             await fetch_health(at(daemon), 5, make_context(authority.ca, stranger))
@@ -204,12 +204,12 @@ async def test_a_certificate_that_ends_within_days_is_told(start_daemon: StartDa
     chain, key = authority.server(lasts=timedelta(days=6))
     daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
     health = await fetch_health(at(daemon), 5, make_context(authority.ca))
-    assert health["status"] == "degraded"
-    assert any(reason.startswith("the certificate expires on") for reason in health["reasons"])
+    assert health.status == "degraded"
+    assert any(reason.startswith("the certificate expires on") for reason in health.reasons)
 
 
 async def test_a_hangup_without_certificates_changes_nothing(start_daemon: StartDaemon) -> None:
     daemon = await start_daemon()
     daemon.process.send_signal(signal.SIGHUP)
     await daemon.heard("nothing to renew: there is no certificate")
-    assert (await fetch_health(daemon.url, 5))["status"] == "ok"
+    assert (await fetch_health(daemon.url, 5)).status == "ok"

@@ -139,10 +139,9 @@ async def test_messages_travel_over_tls_and_health_reads_it_back(safe: Safe) -> 
             await room.send("over tls")
             assert await reading.until(1) == ["over tls"]
     shown = await fetch_health(safe.url, 5, safe.tls)
-    assert (shown["status"], shown["tls"], shown["bus"]["tls"]) == ("ok", True, True)
-    assert shown["tls_expires"].startswith("20")
-    assert "tls_until" not in shown["bus"]  # the same, in seconds
-    assert str(shown["bus"]["websocket"]).startswith("wss://127.0.0.1:")
+    assert (shown.status, shown.tls, shown.broker.tls) == ("ok", True, True)
+    assert str(shown.tls_expires).startswith("20")
+    assert str(shown.broker.websocket).startswith("wss://127.0.0.1:")
     view = await safe.view()
     assert (view["nats_tls"], isinstance(view["nats_ws_port"], int)) == (True, True)
 
@@ -215,7 +214,7 @@ async def test_a_websocket_is_let_in_by_the_same_rules(
     url = f"{'https' if tls else 'http'}://127.0.0.1:{daemon.http_port}"
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     health = await fetch_health(url, 5, context)
-    address = health["bus"]["websocket"]
+    address = str(health.broker.websocket)
     assert address.startswith("wss://" if tls else "ws://")
     with pytest.raises((nats.errors.Error, OSError)):
         await nats_connection(address, context)

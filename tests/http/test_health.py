@@ -5,39 +5,51 @@ from typing import Any
 import pytest
 
 from unibus.http.health import health, unready
+from unibus.model.health import (
+    BrokerStatus,
+    Health,
+    HeartbeatStatus,
+    StoreStatus,
+    TlsStatus,
+)
 
 NOW = 1_800_000_000.0
-WELL = {"ready": True, "durable": True, "auth": "enforce", "reason": None, "stored": 1, "most_stored": 100}
+WELL = {"ready": True, "durable": True, "auth": "enforce", "reason": None, "stored_bytes": 1, "max_bytes": 100}
 STORE = {"engine": "kv", "durable": True}
 
 
-def shown(**more: Any) -> dict[str, Any]:
-    said = {"store": STORE, "bus": WELL, "nodes": None, "tls": None, **more}
-    return health(node="n1", version="1", uptime=1.0, founded=True, now=NOW, **said)
+def with_models(arguments: dict[str, Any]) -> dict[str, Any]:
+    models = {"store": StoreStatus, "bus": BrokerStatus, "nodes": HeartbeatStatus, "tls": TlsStatus}
+    return {name: models[name](**value) if name in models else value for name, value in arguments.items()}
+
+
+def shown(**more: Any) -> Health:
+    said = {"store": STORE, "bus": WELL, **more}
+    return health(node="n1", version="1", uptime=1.0, founded=True, now=NOW, **with_models(said))
 
 
 @pytest.mark.parametrize(
     ("more", "told"),
     [
         ({"nodes": {"nodes": [], "reasons": ["node n3 was last heard 9 s ago"]}}, "node n3"),
-        ({"tls": {"version": "TLSv1.3", "expires": NOW + 3 * 86400, "reasons": []}}, "the certificate expires on"),
-        ({"bus": {**WELL, "stored": 95}}, "let rooms keep less"),
+        ({"tls": {"version": "TLSv1.3", "not_after": NOW + 3 * 86400, "reasons": []}}, "the certificate expires on"),
+        ({"bus": {**WELL, "stored_bytes": 95}}, "let rooms keep less"),
         ({"store": {**STORE, "durable": False}}, "power cut"),
-        ({"store": {**STORE, "forgotten_until": int(NOW) + 7200}}, "clock is 7200 s behind where it was"),
+        ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock is 7200 s behind where it was"),
     ],
     ids=["a peer is dead", "a certificate ends soon", "nine tenths are full", "not durable", "the clock was set back"],
 )
 def test_what_an_operator_should_mend_is_no_reason_to_send_clients_away(more: dict[str, Any], told: str) -> None:
     found = shown(**more)
-    assert found["status"] == "degraded"
-    assert any(told in reason for reason in found["reasons"])
-    assert unready(records=None, bus=more.get("bus", WELL)) == []
+    assert found.status == "degraded"
+    assert any(told in reason for reason in found.reasons)
+    assert unready(records=None, bus=found.broker) == []
 
 
 def test_a_bus_that_is_down_says_nothing_of_power_cuts() -> None:
     down = {**WELL, "ready": False, "durable": False, "reason": "the disk is full"}
-    assert shown(store={**STORE, "durable": False}, bus=down)["reasons"] == ["the bus is down: the disk is full"]
-    reasons = shown(store={"engine": "sqlite", "durable": False}, bus=down)["reasons"]
+    assert shown(store={**STORE, "durable": False}, bus=down).reasons == ["the bus is down: the disk is full"]
+    reasons = shown(store={"engine": "sqlite", "durable": False}, bus=down).reasons
     assert "the store does not keep what it acknowledged through a power cut" in reasons
 
 
@@ -54,4 +66,4 @@ def test_a_bus_that_is_down_says_nothing_of_power_cuts() -> None:
     ids=["bus", "records", "joining", "draining", "clock", "restored"],
 )
 def test_who_cannot_serve_is_not_ready_and_says_why(more: dict[str, Any], told: str) -> None:
-    assert unready(**{"records": None, "bus": WELL, **more}) == [told]
+    assert unready(**with_models({"records": None, "bus": WELL, **more})) == [told]

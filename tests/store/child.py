@@ -52,7 +52,7 @@ async def fill(path: Path) -> None:
     try:
         await store.append(large)
     except StorageUnavailable as error:
-        say(tight=error.message, reasons=(await store.posture())["reasons"])
+        say(tight=error.message, reasons=(await store.posture()).reasons)
 
     # Room for small writes, but not for the large one that waits in the same batch.
     resource.setrlimit(resource.RLIMIT_FSIZE, (wal.stat().st_size + 512 * 1024, hard))
@@ -70,10 +70,10 @@ async def fill(path: Path) -> None:
             await attempt
         except StorageUnavailable as error:
             say(full=error.message)
-    say(reasons=(await store.posture())["reasons"], readable=len(await store.entries("log", 0, 10)))
+    say(reasons=(await store.posture()).reasons, readable=len(await store.entries("log", 0, 10)))
 
     resource.setrlimit(resource.RLIMIT_FSIZE, (hard, hard))
-    say(reasons=(await store.posture())["reasons"])
+    say(reasons=(await store.posture()).reasons)
     await store.append(Append("log", 2, b"after"))
     say(claimed=await store.claim("full", 100))
     await store.close()

@@ -373,6 +373,6 @@ class StoreConformance(RacingConformance):
 
     async def test_the_posture_names_the_engine_and_is_durable(self, store: Store) -> None:
         posture = await store.posture()
-        assert isinstance(posture["engine"], str)
-        assert posture["durable"] is True
-        assert posture["reasons"] == []
+        assert isinstance(posture.engine, str)
+        assert posture.durable is True
+        assert posture.reasons == []

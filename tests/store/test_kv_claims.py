@@ -46,7 +46,7 @@ async def test_a_clock_that_was_ahead_and_is_set_right_revives_no_claim(
         assert not await other.claim("another of then", end)
         until = await other.forgotten()
         assert end <= until <= end + 2 * 600
-        assert (await other.posture())["forgotten_until"] == until
+        assert (await other.posture()).claims_pruned_until == until
         assert await other.claim("what is not of then", until + 1)
 
 
@@ -60,7 +60,7 @@ async def test_clocks_that_differ_a_little_keep_nobody_out(server: Server, bucke
             for store, off in ((fast, 120), (slow, -120), (right, 0)):
                 assert await store.claim(f"{turn} {off}", int(time.time()) + off + 90)
         assert await right.forgotten() == 0
-        assert (await right.posture())["forgotten_until"] is None
+        assert (await right.posture()).claims_pruned_until is None
 
 
 def test_what_is_known_of_clocks() -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -15,6 +15,7 @@ from nats.aio.client import Client
 
 from tests.store.kv_servers import WAIT, Server, jetstream, node
 from unibus.errors import NoQuorum, StorageUnavailable
+from unibus.model.health import StoreStatus
 from unibus.store.kv.bucket import NO_QUORUM
 from unibus.store.kv.engine import KvStore
 from unibus.store.port import Append, Entry, PositionTaken
@@ -172,8 +173,8 @@ async def test_without_a_majority_nothing_is_answered_and_quickly(
                 with pytest.raises(NoQuorum):
                     await attempt
             posture = await store.posture()
-            assert posture["quorum"] is False
-            assert posture["reasons"]
+            assert posture.quorum is False
+            assert posture.reasons
         finally:
             for server in servers[1:]:
                 server.send(signal.SIGCONT)
@@ -237,7 +238,7 @@ async def test_a_leader_that_nobody_answers_is_given_little_that_it_may_have_to_
 
 async def test_replicas_are_raised_in_place_under_load(servers: list[Server], bucket: str, tmp_path: Path) -> None:
     async with node(servers[0], tmp_path / "first", bucket) as store:
-        assert (await store.posture())["ha"] is False
+        assert (await store.posture()).ha is False
         enough = asyncio.Event()
         writing = asyncio.create_task(keep_appending(store, "w", enough))
         await asyncio.sleep(0.2)
@@ -251,12 +252,12 @@ async def test_replicas_are_raised_in_place_under_load(servers: list[Server], bu
             await other.sync()
             assert [entry.value for entry in await other.entries("log", 0, 100_000)] == values
             posture = await all_current(other)
-            assert (posture["replicas"], posture["ha"], posture["quorum"], posture["reasons"]) == (3, True, True, [])
+            assert (posture.replicas, posture.ha, posture.quorum, posture.reasons) == (3, True, True, [])
 
 
-async def all_current(store: KvStore) -> Mapping[str, object]:
+async def all_current(store: KvStore) -> StoreStatus:
     """The posture, once all three replicas have everything."""
     async with asyncio.timeout(WAIT):
-        while (posture := await store.posture()).get("current_replicas") != 3:  # noqa: ASYNC110 - no event is sent
+        while (posture := await store.posture()).current_replicas != 3:  # noqa: ASYNC110 - no event is sent
             await asyncio.sleep(0.05)
     return posture

@@ -105,6 +105,6 @@ async def test_a_damaged_file_is_named_and_never_read_as_empty(tmp_path: Path) -
             await store.entries("log", 0, 1000)
         with pytest.raises(StorageUnavailable, match="damaged"):
             await store.append(Append("log", 101, b"v"))
-        assert "damaged" in str((await store.posture())["reasons"])
+        assert "damaged" in str((await store.posture()).reasons)
     finally:
         await store.close()

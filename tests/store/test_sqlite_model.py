@@ -104,7 +104,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def healthy(self) -> None:
-        assert self.runner.run(self.store.posture())["reasons"] == []
+        assert self.runner.run(self.store.posture()).reasons == []
 
 
 TestAgainstModel = AgainstModel.TestCase

@@ -79,9 +79,9 @@ async def test_another_programs_lock_is_named_and_passes(tmp_path: Path, other: 
     results = await asyncio.gather(*(store.append(Append(f"{n}", 1, b"v")) for n in range(20)), return_exceptions=True)
     assert {type(result) for result in results} == {StorageUnavailable}
     assert "another program holds" in str(results[0])
-    assert "another program holds" in str((await store.posture())["reasons"])
+    assert "another program holds" in str((await store.posture()).reasons)
     other.execute("COMMIT")
-    assert (await store.posture())["reasons"] == []
+    assert (await store.posture()).reasons == []
     await store.append(Append("0", 1, b"v"))
     assert await store.logs("", "", 30) == ["0"]
     await store.close()
@@ -101,7 +101,7 @@ async def test_a_write_that_the_file_refuses_leaves_nothing_and_stops_nobody(sto
     with pytest.raises(StorageUnavailable, match="sqlite error 3091"):
         await store.append(wrong)
     await store.append(Append("wrong", 1, b"right"))
-    assert (await store.posture())["reasons"] == []
+    assert (await store.posture()).reasons == []
 
 
 async def test_a_store_whose_loop_cancels_everything_still_closes(tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def test_an_error_without_a_known_cause_never_shows_a_statement(tmp_path: Path) 
     ],
 )
 def test_durable_means_synced_before_the_answer(journal_mode: str, synchronous: int, durable: bool) -> None:
-    assert describe(journal_mode, synchronous, [])["durable"] is durable
+    assert describe(journal_mode, synchronous, []).durable is durable
 
 
 def test_of_a_batch_each_append_is_judged_for_itself() -> None:

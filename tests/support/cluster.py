@@ -103,7 +103,7 @@ class ClusterNode:
 
     async def health(self, seconds: float = 5.0) -> Health:
         """What it says of itself. Raises UnibusError when it says nothing."""
-        return await fetch_health(self.url, seconds, self._tls)
+        return (await fetch_health(self.url, seconds, self._tls)).model_dump(mode="json")
 
 
 class Cluster:

@@ -16,9 +16,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
-import unibus.client.bus  # with aiohttp's client, which the daemon's program would leave without TLS
-
-# isort: split
+import unibus.client.bus
 import unibus.daemon.main  # noqa: F401 - loaded once, here
 from unibus.cli import start
 

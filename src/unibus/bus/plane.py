@@ -28,6 +28,9 @@ from unibus.bus.server.backoff import Backoff
 from unibus.bus.server.embedded import Embedded
 from unibus.bus.server.port import Server
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
+from unibus.model.health import (
+    BrokerStatus,
+)
 from unibus.model.records import Record
 from unibus.services.ports import BusPolicy, Decided, Scaled, StreamState, Taken, Undelivered
 from unibus.tasks import end_tasks
@@ -143,43 +146,43 @@ class BusPlane:
         if self._life is not None and self._options.descriptors:
             await self._life.renew()
 
-    def status(self) -> Mapping[str, object]:
+    def status(self) -> BrokerStatus:
         """The bus's part of `/healthz`: what is read back from the server, or why there is nothing to read."""
         life = self._life
         posture = life.posture if life is not None and not self._reason else None
         reason = self._reason or (life.hindrance if life is not None else "")
         configured = life is not None and life.configured
-        return {
-            "kind": self._server.kind,
-            "up": posture is not None,
-            "ready": posture is not None and not reason,
-            "reason": self._shown(reason),
-            "reasons": [
+        return BrokerStatus(
+            kind=self._server.kind,
+            up=posture is not None,
+            ready=posture is not None and not reason,
+            reason=self._shown(reason),
+            reasons=[
                 *([] if configured or posture is None else [OTHER_CONFIGURATION]),
                 *([refused] if reason and (refused := self._server.refused()) else []),
                 *([short] if (short := self._server.shortage()) else []),
                 *([TAKEN] if self.closed else []),
                 *([EXCEEDED] if life is not None and life.quota is not None and life.quota.exceeded else []),
             ],
-            "auth": self._options.mode.value if configured else "unknown",
-            "operator": bool(self._options.operators),
-            "restarts": self._restarts,
-            "version": posture.version if posture else None,
-            "listen": posture.listen if posture else None,
-            "jetstream": posture is not None and posture.jetstream,
-            "durable": posture is not None and posture.durable,
-            "sync_interval": posture.sync_interval if posture else None,
-            "stored": posture.stored if posture else None,
-            "most_stored": posture.most_stored if posture else None,
-            "reserve": life is not None and life.reserve is not None,
-            "tls": posture is not None and posture.tls,
-            "tls_until": posture.tls_until if posture else None,
-            "websocket": posture.websocket if posture else None,
-            "cluster": life.cluster.view if life is not None and life.cluster is not None else None,
-            "connections": life.connections if life else 0,
-            "loss": self._shown(self._marker.loss),
-            "deliveries": len(life.deliveries) if life and life.deliveries else 0,
-        }
+            auth=self._options.mode.value if configured else "unknown",
+            operator=bool(self._options.operators),
+            restarts=self._restarts,
+            version=posture.version if posture else None,
+            listen=posture.listen if posture else None,
+            jetstream=posture is not None and posture.jetstream,
+            durable=posture is not None and posture.durable,
+            sync_interval=posture.sync_interval if posture else None,
+            stored_bytes=posture.stored if posture else None,
+            max_bytes=posture.most_stored if posture else None,
+            reserve=life is not None and life.reserve is not None,
+            tls=posture is not None and posture.tls,
+            tls_not_after=posture.tls_until if posture else None,
+            websocket=posture.websocket if posture else None,
+            cluster=life.cluster.view if life is not None and life.cluster is not None else None,
+            connections=life.connections if life else 0,
+            data_loss=self._shown(self._marker.loss),
+            consumers=len(life.deliveries) if life and life.deliveries else 0,
+        )
 
     def _shown(self, words: str | None) -> str | None:
         """`words`, without paths of this machine: anybody may ask for the status."""

@@ -116,8 +116,8 @@ async def _play(story: Story, url: str, home: Path) -> None:
 
     health = await fetch_health(url, 5)
     story.tell(
-        f"a daemon runs: nats-server {health['bus']['version']}, bus-auth {health['bus_auth']}",
-        held=health["status"] == "ok" and health["acl"],
+        f"a daemon runs: nats-server {health.broker.version}, bus-auth {health.bus_auth}",
+        held=health.status == "ok" and health.acl,
     )
     alice, bob, carol = (new_identity(home / f"{name}.nk") for name in ("alice", "bob", "carol"))
     token = (home / "data" / "bootstrap-token").read_text().strip()

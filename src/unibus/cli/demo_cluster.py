@@ -124,7 +124,7 @@ async def _all_agree(made: "LocalNodes") -> bool:
 
 async def _leader(made: "LocalNodes") -> "LocalNode":
     told = await made.health(made.nodes[0])
-    name = told["store"]["leader"] if told is not None else None
+    name = told.store.leader if told is not None else None
     return next(node for node in made.nodes if node.name == name)
 
 

@@ -10,16 +10,18 @@ import os
 import signal
 import sys
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from unibus.bus.server import launch
 from unibus.client.requests.health import fetch_health
 from unibus.client.requests.trust import make_context
 from unibus.cluster.local import LocalNode, authority, data_dir, environment, prepare
 from unibus.errors import StartRefused, UnibusError
+from unibus.model.health import (
+    Health,
+)
 
 WELL_WITHIN = 60.0
 END_WITHIN = 15.0
@@ -62,7 +64,7 @@ class LocalNodes:
                 start_new_session=True,  # a terminal's ctrl-c is for us, who then end all nodes
             )
 
-    async def health(self, node: LocalNode) -> Mapping[str, Any] | None:
+    async def health(self, node: LocalNode) -> Health | None:
         """What a node says of itself; None when it is silent."""
         with contextlib.suppress(UnibusError):
             return await fetch_health(node.url, _ASK_WITHIN, self.tls)
@@ -81,7 +83,7 @@ class LocalNodes:
                     f"{waiting[0].name} is not well after {WELL_WITHIN:.0f} s: see {self.log_of(waiting[0])}"
                 )
             told = await self.health(waiting[0])
-            if told is not None and told["status"] == "ok":
+            if told is not None and told.status == "ok":
                 del waiting[0]
             else:
                 await asyncio.sleep(_LOOK)

@@ -101,8 +101,8 @@ async def _amiss(node: "URL", tls: "SSLContext | None") -> str:
     from unibus.model.moving import BEING_MOVED
 
     try:
-        reasons = (await fetch_health(str(node), DEADLINE, tls)).get("reasons") or ()
+        reasons = (await fetch_health(str(node), DEADLINE, tls)).reasons
     except UnibusError:
         return ""
-    said = "; ".join(str(reason) for reason in reasons if reason != BEING_MOVED)
+    said = "; ".join(reason for reason in reasons if reason != BEING_MOVED)
     return f"; the new node says: {said}" if said else ""

@@ -47,7 +47,13 @@ def command(context: click.Context, shared: Shared, nodes: tuple[str, ...]) -> N
     wrong = faults(found)
     if shared.json:
         for node in found:
-            emit({"url": node.url, "health": node.health, "silence": node.silence or None})
+            emit(
+                {
+                    "url": node.url,
+                    "health": node.health.model_dump(mode="json") if node.health else None,
+                    "silence": node.silence or None,
+                }
+            )
         emit({"faults": wrong})
     else:
         for line in columns(HEAD, map(row, found)):

@@ -131,7 +131,7 @@ async def hindrance(shared: Shared) -> str:
         found = await fetch_health(shared.url, DEADLINE, shared.tls)
     except UnibusError as error:
         return printable(error.message)
-    return printable("; ".join(map(str, found.get("reasons", ())))) or "the bus does not answer"
+    return printable("; ".join(found.reasons)) or "the bus does not answer"
 
 
 async def one(message: bytes) -> AsyncIterator[bytes]:

@@ -11,10 +11,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from pydantic import ValidationError
+
 from unibus.cluster.nodes import Cluster, ClusterNode, bracketed
-from unibus.crypto.encoding import load_json
 from unibus.crypto.trust import trusting
 from unibus.errors import InvalidInput
+from unibus.model.health import (
+    Health,
+)
 
 DEADLINE = 5.0
 """Seconds that a node has to answer."""
@@ -35,14 +39,15 @@ class NodeHealth:
 def judge(status: int, body: bytes) -> NodeHealth:
     """The meaning of an HTTP answer to GET /healthz."""
     try:
-        told = load_json(body)
-        reasons = tuple(map(str, told["reasons"]))  # type: ignore[index]  # what it is not, is caught
-        store = told["store"]  # type: ignore[index]  # likewise
-        quorum = store["engine"] == "kv" and store["quorum"] is True
-        ok = status == 200 and told["status"] == "ok"  # type: ignore[index]  # likewise
-    except (InvalidInput, KeyError, TypeError):
+        health = Health.model_validate_json(body)
+    except ValidationError:
         return NodeHealth(answers=True, reasons=("its answer is not that of a node of a cluster",))
-    return NodeHealth(answers=True, ok=ok, quorum=quorum, reasons=reasons)
+    return NodeHealth(
+        answers=True,
+        ok=status == 200 and health.status == "ok",
+        quorum=health.store.engine == "kv" and bool(health.store.quorum),
+        reasons=tuple(health.reasons),
+    )
 
 
 def ask(cluster: Cluster, node: ClusterNode, authority: Path, deadline: float = DEADLINE) -> NodeHealth:

@@ -4,25 +4,26 @@ Pure. A node that does not answer, or leaves something out, counts as faulty.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
-Health = Mapping[str, Any]
+from unibus.model.health import (
+    Health,
+)
 
 HEAD = ("node", "status", "auth", "acl", "tls", "routes", "store", "copies", "leader", "quorum", "lag", "version")
 
-_SAME = {
-    "version": ("version",),
-    "auth": ("bus_auth",),
-    "acl": ("acl",),
-    "tls": ("tls",),
-    "route tls": ("route_tls",),
-    "store": ("store", "engine"),
-    "durability": ("store", "durable"),
-    "copies": ("store", "replicas"),
-    "cluster": ("cluster", "name"),
-    "nats-server": ("bus", "version"),
+_SAME: dict[str, Callable[[Health], object]] = {
+    "version": lambda health: health.version,
+    "auth": lambda health: health.bus_auth,
+    "acl": lambda health: health.acl,
+    "tls": lambda health: health.tls,
+    "route tls": lambda health: health.route_tls,
+    "store": lambda health: health.store.engine,
+    "durability": lambda health: health.store.durable,
+    "copies": lambda health: health.store.replicas,
+    "cluster": lambda health: health.cluster.name if health.cluster else None,
+    "nats-server": lambda health: health.broker.version,
 }
 """What must be the same on all nodes, and where it is in `/healthz`."""
 
@@ -38,7 +39,7 @@ class Asked:
     @property
     def name(self) -> str:
         """The node's name; its URL if it did not answer."""
-        return str(self.health.get("node", self.url)) if self.health is not None else self.url
+        return self.health.node if self.health and self.health.node else self.url
 
 
 def row(asked: Asked) -> tuple[str, ...]:
@@ -48,17 +49,17 @@ def row(asked: Asked) -> tuple[str, ...]:
         return (asked.name, "silent", *["-"] * (len(HEAD) - 2))
     return (
         asked.name,
-        str(found.get("status", "-")),
-        str(found.get("bus_auth", "-")),
-        _word(found.get("acl")),
-        _word(found.get("tls")),
-        _word(found.get("route_tls")),
-        _word(_at(found, "store", "engine")),
-        _word(_at(found, "store", "replicas")),
-        _word(_at(found, "store", "leader")),
-        _word(_at(found, "store", "quorum")),
-        _word(_at(found, "store", "lag")),
-        _word(found.get("version")),
+        found.status,
+        found.bus_auth,
+        _word(found.acl),
+        _word(found.tls),
+        _word(found.route_tls),
+        _word(found.store.engine),
+        _word(found.store.replicas),
+        _word(found.store.leader),
+        _word(found.store.quorum),
+        _word(found.store.lag),
+        _word(found.version),
     )
 
 
@@ -73,28 +74,26 @@ def _own_faults(asked: Asked) -> Iterator[str]:
         yield f"{name}: {asked.silence}"
         return
     if _serves(found):
-        if found.get("bus_auth") != "enforce":
-            yield f"{name}: bus auth is {found.get('bus_auth')}, not enforce"
-        if found.get("acl") is not True:
+        if found.bus_auth != "enforce":
+            yield f"{name}: bus auth is {found.bus_auth}, not enforce"
+        if not found.acl:
             yield f"{name}: subjects are not limited to members (acl)"
-        if found.get("tls") is not True:
+        if not found.tls:
             yield f"{name}: clients are not served over tls"
-    if _at(found, "store", "engine") == "kv":
-        if found.get("cluster") and found.get("route_tls") is not True:
+    if found.store.engine == "kv":
+        if found.cluster and not found.route_tls:
             yield f"{name}: the routes between the nodes have no mutual tls"
-        if _at(found, "store", "quorum") is not True:
+        if not found.store.quorum:
             yield f"{name}: there is no quorum"
-    reasons = found.get("reasons")
-    reasons = reasons if isinstance(reasons, list) else []
-    yield from (f"{name}: {reason}" for reason in reasons)
-    if found.get("status") != "ok" and not reasons:
-        yield f"{name}: it is {found.get('status')} and does not say why"
+    yield from (f"{name}: {reason}" for reason in found.reasons)
+    if found.status != "ok" and not found.reasons:
+        yield f"{name}: it is {found.status} and does not say why"
 
 
 def _differences(nodes: Sequence[Asked]) -> Iterator[str]:
     there = [node for node in nodes if node.health is not None and _serves(node.health)]
-    for what, path in _SAME.items():
-        values = {node.name: _word(_at(node.health or {}, *path)) for node in there}
+    for what, read in _SAME.items():
+        values = {node.name: _word(read(node.health)) for node in there if node.health}
         counted = Counter(values.values())
         if len(counted) < 2:
             continue
@@ -112,14 +111,7 @@ def _namesakes(nodes: Sequence[Asked]) -> Iterator[str]:
 
 def _serves(found: Health) -> bool:
     """Whether its nats-server runs. How a node without one serves cannot be seen, and it says itself why it is down."""
-    return _at(found, "bus", "up") is not False
-
-
-def _at(found: Health, *path: str) -> object:
-    value: object = found
-    for name in path:
-        value = value.get(name) if isinstance(value, Mapping) else None
-    return value
+    return found.broker.up or found.status == "ok"
 
 
 def _word(value: object) -> str:

@@ -10,6 +10,9 @@ from dataclasses import dataclass
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
+from unibus.model.health import (
+    NodeStatus,
+)
 
 ALIVE = 5.0
 """Seconds for which a node counts as alive after it was last heard."""
@@ -107,16 +110,16 @@ def disagreement(heard: Sequence[Heard], own: str, rules: Rules) -> str | None:
     return None
 
 
-def shown(heard: Sequence[Heard]) -> list[dict[str, object]]:
+def shown(heard: Sequence[Heard]) -> list[NodeStatus]:
     """The nodes as `/healthz` shows them."""
     return [
-        {
-            "name": node.name,
-            "alive": node.alive,
-            "heard": round(node.ago, 1),
-            "version": node.beat.version if node.beat else None,
-            "draining": node.beat.draining if node.beat else None,
-        }
+        NodeStatus(
+            name=node.name,
+            alive=node.alive,
+            last_seen_seconds=round(node.ago, 1),
+            version=node.beat.version if node.beat else None,
+            draining=node.beat.draining if node.beat else None,
+        )
         for node in heard
     ]
 

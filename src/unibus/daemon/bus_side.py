@@ -74,7 +74,7 @@ class BusTrail:
 
     def decided(self, user: str, host: str, error: UnibusError | None) -> None:
         """See `services.ports.Decided`."""
-        self._metrics.bus_decided(error.code if error else "ok")
+        self._metrics.broker_auth.labels(error.code if error else "ok").inc()
         if error is None:
             return
         ORIGIN.set(host)
@@ -97,7 +97,7 @@ class BusTrail:
 
     def cut_off(self, user: str, error: UnibusError) -> None:
         """Note that `user` asked too much of the bus and was cut off."""
-        self._metrics.bus_cut_offs.inc()
+        self._metrics.forced_disconnects.inc()
         self._refused("bus.send", error, user, None, None)
 
     def _refused(self, action: str, error: UnibusError, actor: str, room: str | None, claimed: str | None) -> None:

@@ -7,13 +7,16 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.options import BusOptions
 from unibus.daemon.bus_side import bus_options
 from unibus.daemon.options import Options
+from unibus.model.health import (
+    TlsStatus,
+)
 
 if TYPE_CHECKING:
     from unibus.daemon.route_tls import RouteCertificates
@@ -48,7 +51,7 @@ class NodeCertificates:
         if self.served is not None:
             await self.served.look(self._options.http_host, port)
 
-    def status(self) -> dict[str, Any] | None:
+    def status(self) -> TlsStatus | None:
         """What `/healthz` is told of what clients see; None without TLS."""
         return self.served.status() if self.served is not None else None
 

@@ -9,7 +9,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from structlog.stdlib import BoundLogger
 
@@ -18,6 +18,9 @@ from unibus.crypto.httpsig import WINDOW
 from unibus.daemon.beats import Beat, Heard, Rules, clock_off, disagreement, hear, namesake, shown, urls
 from unibus.daemon.options import Options
 from unibus.errors import StartRefused, StorageUnavailable
+from unibus.model.health import (
+    HeartbeatStatus,
+)
 
 if TYPE_CHECKING:
     from unibus.store.kv.engine import KvStore
@@ -106,7 +109,7 @@ class Joining:
         """Whether this node's clock agrees with those of the other nodes."""
         return self.joined and abs(clock_off(self.heard(), self._name)) <= CLOCK_SECONDS
 
-    def status(self) -> dict[str, Any] | None:
+    def status(self) -> HeartbeatStatus | None:
         """What `/healthz` shows of the other nodes, with what is wrong about them in `reasons`; None without `kv`."""
         if self.kv is None:
             return None
@@ -120,7 +123,7 @@ class Joining:
             reasons.append("this node has not joined the others yet")
         if self.draining:
             reasons.append("this node is about to end: use another one")
-        return {"nodes": shown(heard), "reasons": reasons}
+        return HeartbeatStatus(nodes=shown(heard), reasons=reasons)
 
     def _objection(self, heard: list[Heard]) -> str | None:
         return namesake(heard, self._name, self._instance) or disagreement(heard, self._name, self._rules)

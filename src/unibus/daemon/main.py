@@ -1,7 +1,6 @@
 """`unibus-membershipd`: reads the options, runs one node, and turns an error into a single line."""
 
 import asyncio
-import gc
 import os
 import resource
 import shlex
@@ -9,16 +8,12 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
 import structlog
 import uvloop
 
-import unibus.daemon.lean  # noqa: F401 - before everything that loads aiohttp
-
-# isort: split
 from unibus import __version__
 from unibus.daemon.data_dir import TOKEN
 from unibus.daemon.logs import configure
@@ -28,21 +23,15 @@ from unibus.daemon.options import Options, check, flags, service_manager
 from unibus.daemon.sections import Sectioned
 from unibus.errors import UnibusError
 from unibus.model.addresses import host_port, reached_at
+from unibus.model.health import (
+    BrokerStatus,
+)
 from unibus.tasks import end_tasks
 from unibus.usage import usage_line
 
 log = structlog.stdlib.get_logger("unibus.node")
 
 PROGRAM = "unibus-membershipd"
-SWITCH_SECONDS = 0.0005
-"""How long the event loop may keep a thread waiting that has something to do. Commits are made in a thread, which asks
-for the interpreter at every step of SQLite's: with Python's 5 ms a busy loop nearly doubled the time of a request.
-"""
-GARBAGE = (20_000, 20, 50)
-"""After how many more objects the interpreter looks for those that only refer to each other, and how seldom for older
-ones. A request makes hundreds, nearly all of which go by themselves: with Python's 700 the search took a sixth of a
-signed append's time.
-"""
 OPEN_FILES = 65_536
 """As many as the units of `deploy` allow. A shell's 1024 are too few for the HTTP connections that are refused, so
 whoever opened those would keep the node from its own files."""
@@ -67,8 +56,6 @@ def command(**given: object) -> None:
     try:
         options = check(**given)  # type: ignore[arg-type]  # click has made the types that `flags` names
         configure()
-        sys.setswitchinterval(SWITCH_SECONDS)
-        gc.set_threshold(*GARBAGE)
         usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         if 0 <= usual < OPEN_FILES:  # below 0 is no limit
             resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES if most < 0 else min(OPEN_FILES, most), most))
@@ -157,9 +144,9 @@ async def _renew_at(hangups: asyncio.Event, node: Node, manager: Manager) -> Non
         manager.tell(READY="1")
 
 
-def status(where: str, bus: Mapping[str, object]) -> str:
+def status(where: str, bus: BrokerStatus) -> str:
     """The one line that a service manager shows: where the node listens, and what is wrong with its bus."""
-    return f"{where}, bus-auth {bus['auth']}" + ("" if bus["ready"] else f"; the bus is down: {bus['reason']}")
+    return f"{where}, bus-auth {bus.auth}" + ("" if bus.ready else f"; the bus is down: {bus.reason}")
 
 
 def greeting(options: Options, http_port: int, nats_port: int, *, founded: bool, program: str) -> list[str]:

@@ -7,7 +7,7 @@ import asyncio
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Self
 
 import structlog
 
@@ -18,7 +18,6 @@ from unibus.daemon.bus_side import BusTrail, nats_place
 from unibus.daemon.certificates import NodeCertificates
 from unibus.daemon.data_dir import BACKUP, MOVING, DataDir
 from unibus.daemon.engines import open_engine
-from unibus.daemon.gauges import gauges
 from unibus.daemon.joining import Joining
 from unibus.daemon.options import Options
 from unibus.daemon.serving import Parts, serve
@@ -26,6 +25,10 @@ from unibus.errors import BusUnavailable, JustRestored, StartRefused, StorageUna
 from unibus.http.auth import check_open
 from unibus.http.health import health, unready
 from unibus.http.metrics import Metrics
+from unibus.model.health import (
+    Health,
+    StoreStatus,
+)
 from unibus.model.records import DIRECTORY
 from unibus.services.abandoned import Abandoned
 from unibus.services.audit import Audit
@@ -99,7 +102,7 @@ class Node:
             self.audit = Audit(self.store, options.node_name, time.time)
             stack.push_async_callback(self.audit.close)
             gate = Gate(self.books, self.store)
-            self.metrics = Metrics(gauges(self.books.directory, lambda: self.bus.status()))  # noqa: PLW0108 - there is no bus yet
+            self.metrics = Metrics()
             self._followed = Followed(self.store)
             self.blobs = Blobs(
                 *(self.books, gate, self._engine.blobs, self.audit, time.time, options.blobs),
@@ -126,6 +129,7 @@ class Node:
                 *(self.books, gate, self.store, self.blobs, self.bus, self.audit, time.time),
                 grace=options.abandoned_seconds,
             )
+            self.metrics.track(self.books.directory, self.bus.status)
             self._bus_begun.set()
             await self.bus.start()
             stack.push_async_callback(self.bus.stop)
@@ -201,7 +205,7 @@ class Node:
             raise StorageUnavailable(error.message) from error
 
     async def _bus_is_durable(self) -> bool:
-        return bool(self.bus.status()["durable"])
+        return self.bus.status().durable
 
     async def _take_up_first(self) -> None:
         await self._take_up()
@@ -263,7 +267,7 @@ class Node:
             self.data_dir.spend_token()
 
     def _begin_upkeep(self) -> None:
-        held, ready = self.metrics.held, self.books.check_current
+        held, ready = self.metrics.totals, self.books.check_current
         for name, work in {
             "data directory watch": self.data_dir.watch(),
             "loop watch": watch_loop(self.metrics.loop_lag.set),
@@ -316,12 +320,12 @@ class Node:
             self._joining.draining = True
             await asyncio.sleep(DRAINING)
 
-    async def health(self) -> dict[str, Any]:
+    async def health(self) -> Health:
         """What `/healthz` shows."""
         try:
             store = await self.store.posture()
         except StorageUnavailable as error:
-            store = {"engine": self._options.store, "durable": False, "reasons": [error.message]}
+            store = StoreStatus(engine=self._options.store, reasons=[error.message])
         return health(
             node=self._options.node_name,
             version=__version__,

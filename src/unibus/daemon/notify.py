@@ -11,15 +11,15 @@ from dataclasses import dataclass, replace
 
 from unibus.bus.life import READY_WITHIN, STOP_GRACE
 from unibus.bus.server.backoff import LONGEST
+from unibus.model.health import (
+    BrokerStatus,
+)
 
 STUCK_AFTER = READY_WITHIN + LONGEST + 6 * STOP_GRACE
 """Seconds in which nats-server is either up or was started once more, however badly the machine is doing."""
 _LONGEST_STATUS = 250
 _SEND_WITHIN = 0.2
 _STATUS_EVERY = 15.0
-
-Bus = Mapping[str, object]
-"""The bus's part of `/healthz`."""
 
 
 def message(fields: Mapping[str, str]) -> bytes:
@@ -55,10 +55,10 @@ class Pulse:
     at: float
     restarts: object = 0
 
-    def after(self, bus: Bus, now: float) -> "Pulse":
+    def after(self, bus: BrokerStatus, now: float) -> "Pulse":
         """The pulse after a look at the bus."""
-        cared_for = bus["up"] or bus["restarts"] != self.restarts
-        return replace(self, at=now, restarts=bus["restarts"]) if cared_for else self
+        cared_for = bus.up or bus.restarts != self.restarts
+        return replace(self, at=now, restarts=bus.restarts) if cared_for else self
 
     def alive(self, now: float) -> bool:
         """Whether there is any point in going on as we are."""
@@ -81,7 +81,7 @@ class Manager:
             to_manager.sendto(message(fields), self._address)
 
     async def keep_informed(
-        self, look: Callable[[], Bus], said: Callable[[Bus], str], clock: Callable[[], float]
+        self, look: Callable[[], BrokerStatus], said: Callable[[BrokerStatus], str], clock: Callable[[], float]
     ) -> None:
         """Tell what is `said` of each `look` at the bus, and feed the watchdog from this loop while there is a pulse.
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from structlog.stdlib import BoundLogger
@@ -33,6 +33,9 @@ from unibus.http.problems import answering
 from unibus.http.purging import PurgeApi
 from unibus.http.routing import route
 from unibus.http.site import Site, telling
+from unibus.model.health import (
+    Health,
+)
 from unibus.services.abandoned import Abandoned
 from unibus.services.audit import Audit
 from unibus.services.backups import Backups
@@ -70,7 +73,7 @@ class Parts:
     cluster: Nodes
     audit: Audit
     metrics: Metrics
-    look: Callable[[], Awaitable[dict[str, Any]]]
+    look: Callable[[], Awaitable[Health]]
     hindrances: Callable[[], list[str]]
     nats: Callable[[], NatsPlace]
     nodes: Callable[[], list[str]]
@@ -105,7 +108,7 @@ async def serve(parts: Parts, stack: AsyncExitStack) -> int:
             tls=context,
             draining=parts.draining,
         )
-        parts.metrics.watch("http_connections", "open HTTP connections", lambda: site.connections)
+        parts.metrics.http_connections.set_function(lambda: site.connections)
         await site.start()
     except OSError as error:
         why = reason_by_number(error)

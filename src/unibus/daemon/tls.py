@@ -10,7 +10,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Self
+from typing import Self
 
 from cryptography import x509
 from structlog.typing import FilteringBoundLogger
@@ -21,6 +21,9 @@ from unibus.daemon.memory_files import fill, memory_file, path_of, read_file
 from unibus.daemon.tls_files import TlsFiles
 from unibus.errors import BusUnavailable, InvalidInput, StartRefused
 from unibus.model.addresses import reached_at
+from unibus.model.health import (
+    TlsStatus,
+)
 
 LOOK_WITHIN = 10.0
 
@@ -83,10 +86,10 @@ class Certificates:
             self._trouble = ""
             self._log.info("certificate renewed", expires=self._shown and self._shown[1])
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> TlsStatus:
         """What `/healthz` is told: the protocol that was negotiated, the end of validity in Unix seconds, `reasons`."""
         version, expires = self._shown or (None, None)
-        return {"version": version, "expires": expires, "reasons": [self._trouble] if self._trouble else []}
+        return TlsStatus(version=version, not_after=expires, reasons=[self._trouble] if self._trouble else [])
 
     def _open(self) -> None:
         self._pair = memory_file("unibus-pair")

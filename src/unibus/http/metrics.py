@@ -1,60 +1,81 @@
-"""`/metrics`, for Prometheus: counts and times. No user, room or address is ever a label."""
+"""Prometheus metrics, served at `/metrics`.
 
-from collections.abc import Callable, Mapping
+Label values come from fixed sets. A user, room or address is never a label: the endpoint is public, and every value
+stays in memory.
+"""
+
+from collections.abc import Callable, Iterable
 
 from aiohttp import web
-from multidict import istr
+from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Counter, Gauge, Histogram, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
 
 from unibus.errors import UnibusError
-from unibus.http.meters import Count, Counter, Gauge, Histogram, Meter, Times, exposition
 from unibus.http.operations import Answer, Asker, Operation
+from unibus.model.directory import Directory
+from unibus.model.health import (
+    BrokerStatus,
+)
 from unibus.services.audit import ACTOR, NOBODY
 
 AUTH_STATUSES = {401, 403}
-_SIGNATURE = istr("Signature")
+
+
+class _StateCollector(Collector):
+    """Reads the directory and the broker's status once per scrape."""
+
+    def __init__(self, directory: Directory, broker_status: Callable[[], BrokerStatus]) -> None:
+        self._directory = directory
+        self._broker_status = broker_status
+
+    def collect(self) -> Iterable[Metric]:
+        directory, broker = self._directory, self._broker_status()
+        return [
+            GaugeMetricFamily("unibus_users", "Active users.", len(directory.users) - len(directory.revoked)),
+            GaugeMetricFamily("unibus_directory_records", "Records in the directory.", directory.head.sequence),
+            GaugeMetricFamily("unibus_broker_up", "Whether nats-server is ready.", broker.ready),
+            GaugeMetricFamily("unibus_broker_connections", "Open member connections.", broker.connections),
+            GaugeMetricFamily("unibus_broker_consumers", "Active member consumers.", broker.consumers),
+            CounterMetricFamily("unibus_broker_restarts", "Restarts of nats-server.", broker.restarts),
+        ]
 
 
 class Metrics:
-    """The meters of one node. `gauges` are read when somebody asks."""
+    """One node's metrics, in a registry of its own."""
 
-    def __init__(self, gauges: Mapping[str, tuple[str, Callable[[], float]]]) -> None:
-        self._requests = Counter("unibus_http_requests", "HTTP requests answered", "route", "status")
-        self._seconds = Histogram(
-            "unibus_http_request_seconds",
-            "time from a request's headers to its answer",
-            "route",
-            (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1, 5, 30),
+    def __init__(self) -> None:
+        self.registry = CollectorRegistry()
+        self._requests = self.counter("http_requests", "Completed HTTP requests.", "route", "status")
+        self._duration = Histogram(
+            "unibus_http_request_duration_seconds",
+            "Time from a request's headers to its response.",
+            ["route"],
+            buckets=(0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1, 5, 30),
+            registry=self.registry,
         )
-        self._auth = Counter("unibus_http_auth", "outcomes of signed requests", "outcome")
-        self._ends: dict[tuple[web.AbstractResource | None, int], tuple[Count, Times]] = {}
-        self._auth_ok = self._auth.at("ok")
-        self.loop_lag = Gauge("unibus_loop_lag_seconds", "how late the event loop last was")
-        self._bus_auth = Counter("unibus_bus_auth", "outcomes of connections to the bus", "outcome")
-        self.bus_cut_offs = Counter(
-            "unibus_bus_cut_offs", "times that a user was cut off from the bus for asking too much of it"
-        )
-        self.held = {
-            name: Gauge(f"unibus_{name}", text)
-            for name, text in (
-                ("rooms", "rooms, archived ones among them"),
-                ("records", "records of the directory and of all rooms"),
-                ("blob_bytes", "bytes of stored blobs"),
-            )
+        self._auth = self.counter("http_auth", "Authentication attempts of HTTP requests.", "outcome")
+        self.http_connections = self.gauge("http_connections", "Open HTTP connections.")
+        self.loop_lag = self.gauge("event_loop_lag_seconds", "Most recent scheduling delay of the event loop.")
+        self.broker_auth = self.counter("broker_auth", "Authentication attempts of NATS connections.", "outcome")
+        self.forced_disconnects = self.counter("broker_forced_disconnects", "Users disconnected for exceeding a limit.")
+        self.totals = {
+            "rooms": self.gauge("rooms", "Rooms, including archived ones."),
+            "records": self.gauge("records", "Records in the directory and all rooms."),
+            "blob_bytes": self.gauge("blob_bytes", "Total size of stored blobs."),
         }
-        self._meters: list[Meter] = [
-            *(self._requests, self._seconds, self._auth, self.loop_lag, self._bus_auth, self.bus_cut_offs),
-            *self.held.values(),
-        ]
-        for name, (text, read) in gauges.items():
-            self.watch(name, text, read)
 
-    def bus_decided(self, outcome: str) -> None:
-        """Count a connection to the bus: `ok`, or the code of what it was refused for."""
-        self._bus_auth.inc(outcome)
+    def counter(self, name: str, description: str, *labels: str) -> Counter:
+        """Register the counter `unibus_<name>_total`."""
+        return Counter(name, description, labels, namespace="unibus", registry=self.registry)
 
-    def watch(self, name: str, text: str, read: Callable[[], float]) -> None:
-        """Add the gauge `name`, which shows what `read` returns whenever it is requested."""
-        self._meters.append(Gauge(f"unibus_{name}", text, read))
+    def gauge(self, name: str, description: str, *labels: str) -> Gauge:
+        """Register the gauge `unibus_<name>`."""
+        return Gauge(name, description, labels, namespace="unibus", registry=self.registry)
+
+    def track(self, directory: Directory, broker_status: Callable[[], BrokerStatus]) -> None:
+        """Export the current state of the directory and the broker at every scrape."""
+        self.registry.register(_StateCollector(directory, broker_status))
 
     def begins(self, request: web.Request) -> None:
         """See `Watcher.begins`."""
@@ -63,28 +84,23 @@ class Metrics:
         """See `Watcher.ends`: every request is counted."""
         # The pattern, not the path: paths hold room ids, and a stranger could make any number of them.
         resource = request.match_info.route.resource
-        ends = self._ends.get((resource, status))
-        if ends is None:
-            route = resource.canonical if resource is not None else "none"
-            ends = self._ends[resource, status] = self._requests.at(route, str(status)), self._seconds.at(route)
-        count, times = ends
-        count.number += 1
-        times.observe(seconds)
-        if _SIGNATURE in request.headers or status == 401:
+        route = resource.canonical if resource is not None else "none"
+        self._requests.labels(route, status).inc()
+        self._duration.labels(route).observe(seconds)
+        if "Signature" in request.headers or status == 401:
             proven = ACTOR.get() != NOBODY
             if error is not None and (status in AUTH_STATUSES or not proven):
-                self._auth.inc(error.code)
+                self._auth.labels(error.code).inc()
             elif proven:
-                self._auth_ok.number += 1
+                self._auth.labels("ok").inc()
 
     def operation(self) -> Operation:
         """The route for Prometheus."""
 
         async def metrics(_request: web.Request) -> web.Response:
             """What this node did, for Prometheus."""
-            shown = exposition(self._meters)
-            return web.Response(body=shown.text, headers={"Content-Type": shown.content_type})
+            return web.Response(body=generate_latest(self.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
         return Operation(
-            "GET", "/metrics", metrics, Asker.ANYBODY, [Answer(200, "the meters", "text/plain")], head=True
+            "GET", "/metrics", metrics, Asker.ANYBODY, [Answer(200, "the metrics", "text/plain")], head=True
         )

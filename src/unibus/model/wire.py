@@ -4,7 +4,7 @@ Records travel as their compact JWS text, sealed keys as base64url. What a serve
 this form: the client verifies what is inside.
 """
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -198,27 +198,3 @@ class BlobsPage(Strict):
 
     blobs: list[BlobView]
     next: str | None
-
-
-class HealthView(Strict):
-    """A node's health and posture. `uptime` is in seconds; `store` and `bus` are what those say of themselves.
-
-    `bus_auth` is read back from nats-server, and `unknown` when that runs with another configuration than this node's.
-    `cluster` is what the node sees of the others, null on a node that is alone.
-    """
-
-    status: Literal["ok", "degraded"]
-    reasons: list[str]
-    node: str
-    version: str
-    uptime: float
-    founded: bool
-    bus_auth: Literal["off", "warn", "enforce", "unknown"]
-    acl: bool
-    tls: bool
-    tls_expires: str | None
-    route_tls: bool | None
-    route_tls_expires: str | None
-    store: dict[str, Any]
-    bus: dict[str, Any]
-    cluster: dict[str, Any] | None

@@ -11,6 +11,10 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
+from unibus.model.health import (
+    StoreStatus,
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Entry:
@@ -125,8 +129,8 @@ class Store(Protocol):
     async def counts(self, prefix: str) -> Counts:
         """How many logs there are whose names start with `prefix`, and how many entries in all of them."""
 
-    async def posture(self) -> Mapping[str, object]:
-        """The engine's settings, read back from what really runs: at least `engine` (str) and `durable` (bool)."""
+    async def posture(self) -> StoreStatus:
+        """The engine's settings, read back from what really runs."""
 
     async def close(self) -> None:
         """Finish what was begun and let go of files and connections. Safe to call twice."""

@@ -11,6 +11,11 @@ from pydantic import BaseModel, ValidationError
 from unibus.bus.messages.replicas import Copies
 from unibus.bus.server.posture import Routes
 from unibus.errors import BusUnavailable
+from unibus.model.health import (
+    ClusterStatus,
+    RouteStatus,
+    StreamStatus,
+)
 from unibus.model.subjects import STREAM
 
 
@@ -70,16 +75,16 @@ def unkept(messages: Copies | None) -> str:
     return ""
 
 
-def shown(routes: Routes, peers: Sequence[Peer], streams: Mapping[str, Copies]) -> dict[str, object]:
+def shown(routes: Routes, peers: Sequence[Peer], streams: Mapping[str, Copies]) -> ClusterStatus:
     """The cluster's part of `/healthz`. `streams` are those JetStream described; without any there is no quorum."""
-    return {
-        "name": routes.cluster,
-        "size": routes.size,
-        "leader": routes.leader,
-        "quorum": bool(streams) and all(copies.quorum for copies in streams.values()),
-        "ha": STREAM in streams and all(copies.replicas >= 3 for copies in streams.values()),
-        "route_tls": routes.tls,
-        "route_tls_until": routes.tls_until,
-        "peers": [asdict(peer) for peer in peers],
-        "streams": {name: {**asdict(copies), "quorum": copies.quorum} for name, copies in streams.items()},
-    }
+    return ClusterStatus(
+        name=routes.cluster,
+        size=routes.size,
+        leader=routes.leader,
+        quorum=bool(streams) and all(copies.quorum for copies in streams.values()),
+        ha=STREAM in streams and all(copies.replicas >= 3 for copies in streams.values()),
+        route_tls=routes.tls,
+        route_tls_not_after=routes.tls_until,
+        peers=[RouteStatus(**asdict(peer)) for peer in peers],
+        streams={name: StreamStatus(**asdict(copies), quorum=copies.quorum) for name, copies in streams.items()},
+    )

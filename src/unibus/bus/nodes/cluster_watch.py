@@ -19,6 +19,9 @@ from unibus.bus.nodes import cluster_view
 from unibus.bus.options import BusOptions
 from unibus.bus.server.posture import Posture, leading
 from unibus.errors import BusUnavailable
+from unibus.model.health import (
+    ClusterStatus,
+)
 from unibus.model.subjects import STREAM
 from unibus.tasks import end_tasks
 
@@ -56,7 +59,7 @@ class ClusterWatch:
         self._swept: frozenset[str] = frozenset()
         self._sweeping: asyncio.Task[None] | None = None
         self.reason = "waiting for the cluster"
-        self.view: dict[str, object] = {}
+        self.view: ClusterStatus | None = None
         self.peers: tuple[str, ...] = ()
 
     async def look(self, posture: Posture) -> None:

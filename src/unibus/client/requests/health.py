@@ -2,18 +2,20 @@
 
 import contextlib
 import ssl
-from typing import Any
 
 import aiohttp
+from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client.requests.exchange import new_session, read_whole, unreachable
 from unibus.client.requests.nodes import parse_urls
-from unibus.crypto.encoding import load_json
-from unibus.errors import InvalidInput, Unreachable, Untrusted
+from unibus.errors import Unreachable, Untrusted
+from unibus.model.health import (
+    Health,
+)
 
 
-async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = None) -> dict[str, Any]:
+async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = None) -> Health:
     """What the `/healthz` of a node shows, ok or degraded; of several, with commas between them, the first to answer.
 
     Each may take `seconds`. Raises Unreachable, CertificateRefused, Untrusted.
@@ -25,20 +27,17 @@ async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = No
     return await _fetch(last, seconds, tls)
 
 
-async def _fetch(node: URL, seconds: float, tls: ssl.SSLContext | None) -> dict[str, Any]:
+async def _fetch(node: URL, seconds: float, tls: ssl.SSLContext | None) -> Health:
     address = node / "healthz"
     try:
         async with (
             new_session(tls, aiohttp.ClientTimeout(total=seconds)) as session,
             session.get(address, allow_redirects=False) as response,
         ):
-            answer = load_json(await read_whole(response))
+            return Health.model_validate_json(await read_whole(response))
     except TimeoutError as error:
         raise Unreachable(f"{node} did not answer within {seconds:g} s") from error
     except (aiohttp.ClientError, OSError) as error:
         raise unreachable(address.origin(), error) from error
-    except InvalidInput as error:
+    except ValidationError as error:
         raise Untrusted(f"{address} does not answer as a unibus node does") from error
-    if not isinstance(answer, dict) or "status" not in answer:
-        raise Untrusted(f"{address} does not answer as a unibus node does")
-    return answer

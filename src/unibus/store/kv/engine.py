@@ -17,6 +17,9 @@ import nats.errors
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StorageUnavailable
+from unibus.model.health import (
+    StoreStatus,
+)
 from unibus.store.kv.claims import KvClaims
 from unibus.store.kv.entry import node_key
 from unibus.store.kv.follower import Applied, NodeBeat
@@ -189,15 +192,20 @@ class KvStore:
         async with told("this node did not catch up with the cluster in time: try again"):
             await self._node.sync()
 
-    async def posture(self) -> Mapping[str, object]:
+    async def posture(self) -> StoreStatus:
         """See `Store.posture`, and `store.kv.posture.describe` for the keys."""
         self._require_open()
         info = None
         with contextlib.suppress(StorageUnavailable, nats.errors.Error, OSError, TimeoutError):
             info = await self._node.bucket.info(_POSTURE_WITHIN)
         durable = await self._durable()
-        found = describe(info, self.current(), self._node.progress.applied, durable=durable)
-        return {**found, "forgotten_until": self._claims.forgotten or None}
+        return describe(
+            info,
+            self.current(),
+            self._node.progress.applied,
+            durable=durable,
+            pruned_until=self._claims.forgotten or None,
+        )
 
     async def close(self) -> None:
         """See `Store.close`."""

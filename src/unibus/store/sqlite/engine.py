@@ -7,7 +7,7 @@ and never wait for writes. Must never answer for anything that is not on disk.
 import asyncio
 import sqlite3
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any, Self
@@ -15,6 +15,9 @@ from typing import Any, Self
 import aiosqlite
 
 from unibus.errors import InvalidInput, StartRefused, StorageUnavailable, reason_of
+from unibus.model.health import (
+    StoreStatus,
+)
 from unibus.store.port import NO_TEXT, PAGE_BYTES, Append, Counts, Entry
 from unibus.store.sqlite.commit import FORGOTTEN, STATEMENTS
 from unibus.store.sqlite.errors import CLOSED, Condition, primary_code, unavailable
@@ -180,11 +183,10 @@ class SqliteStore:
         ((logs, entries),) = await self._ask(self._counting, _COUNTS if few else _COUNTS_BESIDE, *found)
         return Counts(logs, entries)
 
-    async def posture(self) -> Mapping[str, object]:
+    async def posture(self) -> StoreStatus:
         """See `Store.posture`. `reasons` lists known problems; it is empty when all is well.
 
-        `forgotten_until` is the Unix time up to which claims were dropped, or None. After a failed write this tries a
-        meaningless one, to see whether the problem is still there.
+        After a failed write this tries a probe write, to see whether the problem is still there.
         """
         if self._condition.cannot_write:
             with suppress(StorageUnavailable):
@@ -197,7 +199,7 @@ class SqliteStore:
             journal_mode, synchronous = await self._writer.ask(_settings)
         except sqlite3.Error as error:
             raise self._condition.refused(error, writing=False) from error
-        return {**describe(journal_mode, synchronous, self._condition.reasons), "forgotten_until": forgotten}
+        return describe(journal_mode, synchronous, self._condition.reasons, pruned_until=forgotten)
 
     async def close(self) -> None:
         """See `Store.close`."""
@@ -261,18 +263,21 @@ def _settings(db: sqlite3.Connection) -> tuple[str, int]:
     return journal_mode, synchronous
 
 
-def describe(journal_mode: str, synchronous: int, reasons: Sequence[str]) -> Mapping[str, object]:
+def describe(
+    journal_mode: str, synchronous: int, reasons: Sequence[str], *, pruned_until: int | None = None
+) -> StoreStatus:
     """The posture of an engine that runs with these settings (SQLite's `PRAGMA journal_mode` and `synchronous`).
 
     Durable means that a commit is synced before it is answered: https://www.sqlite.org/pragma.html#pragma_synchronous.
     """
-    return {
-        "engine": "sqlite",
-        "durable": journal_mode not in ("memory", "off") and SYNCHRONOUS[synchronous] in ("full", "extra"),
-        "journal_mode": journal_mode,
-        "synchronous": SYNCHRONOUS[synchronous],
-        "reasons": list(reasons),
-    }
+    return StoreStatus(
+        engine="sqlite",
+        durable=journal_mode not in ("memory", "off") and SYNCHRONOUS[synchronous] in ("full", "extra"),
+        journal_mode=journal_mode,
+        synchronous=SYNCHRONOUS[synchronous],
+        reasons=list(reasons),
+        claims_pruned_until=pruned_until,
+    )
 
 
 def _name(text: str) -> bytes:

@@ -13,19 +13,19 @@ from typing import cast
 from bench.harness import several
 from bench.wire import Refused
 from unibus.crypto.encoding import b64u
-from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.nats_login import NatsLogin
 
 _CONNECT = (
     'CONNECT {{"verbose":false,"pedantic":false,"lang":"x","version":"1","protocol":1,"nkey":"{}","sig":"{}",'
-    '"auth_token":"rooms="}}\r\nPING\r\n'
+    '"auth_token":"{}"}}\r\nPING\r\n'
 )
 
 
 class _Dial(asyncio.Protocol):
     """One connection, until it is let in."""
 
-    def __init__(self, key: SigningKey, done: "asyncio.Future[None]") -> None:
-        self._key = key
+    def __init__(self, login: NatsLogin, done: "asyncio.Future[None]") -> None:
+        self._key, self._token = login.key, login.token([])
         self._done = done
         self._received = b""
         self._greeted = False
@@ -56,12 +56,12 @@ class _Dial(asyncio.Protocol):
         elif line.startswith(b"INFO") and b'"nonce"' in line and not self._greeted:
             self._greeted = True
             nonce = json.loads(line[4:])["nonce"].encode()
-            text = _CONNECT.format(self._key.public, b64u(self._key.sign_nonce(nonce)))
+            text = _CONNECT.format(self._key.public, b64u(self._key.sign_nonce(nonce)), self._token)
             self._transport.write(text.encode("ascii"))
 
 
-async def rate(port: int, keys: Sequence[SigningKey], count: int, at_once: int) -> float:
-    """Connections a second that the server lets in, `at_once` under way, each as the next of `keys` in turn.
+async def rate(port: int, logins: Sequence[NatsLogin], count: int, at_once: int) -> float:
+    """Connections a second that the server lets in, `at_once` under way, each as the next of `logins` in turn.
 
     Raises Refused, OSError.
     """
@@ -69,7 +69,7 @@ async def rate(port: int, keys: Sequence[SigningKey], count: int, at_once: int) 
 
     async def dial(number: int) -> None:
         done = loop.create_future()
-        await loop.create_connection(partial(_Dial, keys[number % len(keys)], done), "127.0.0.1", port)
+        await loop.create_connection(partial(_Dial, logins[number % len(logins)], done), "127.0.0.1", port)
         await done
 
     return (await several(range(count), dial, at_once))[0]

@@ -29,8 +29,11 @@ from unibus.client.connection import CONNECT_SECONDS
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
 
 FIRST_A_SECOND = 400  # come at the beginning: that is not what is measured
+STATIC_BUS = "static"
+"""The bus id for logins to a plain nats-server that lists the keys in its configuration."""
 
 
 def identities(secret: bytes, count: int) -> list[Identity]:
@@ -67,6 +70,7 @@ class Herd:
         self._url = url
         self._nats_port = nats_port
         self._users = users
+        self._logins: dict[str, NatsLogin] = {}
         self._up = self._tries = self._refused = 0
         self._back: dict[int, float] = {}
 
@@ -102,13 +106,18 @@ class Herd:
                 pass
         raise AssertionError
 
+    def _login(self, user: Identity, bus: str) -> NatsLogin:
+        if user.user not in self._logins:
+            self._logins[user.user] = user.nats_login(bus)
+        return self._logins[user.user]
+
     async def _try(self, user: Identity) -> Wire:
         if self._url is None:
-            return await connect(self._nats_port, user.signing, [])
+            return await connect(self._nats_port, self._login(user, STATIC_BUS), [])
         head, body = await answer(self._url / "v1/bus", {})
         told, given = json.loads(body), nonce_in(head)
         try:
-            wire = await connect(int(told["nats_port"]), user.signing, [])
+            wire = await connect(int(told["nats_port"]), self._login(user, told["bus"]), [])
         except Refused:
             await self._news(user, told["bus"], given)  # is this user still on the bus?
             raise

@@ -26,7 +26,7 @@ from bench.cases.scale import lived, started
 from bench.harness import Sample
 from bench.prepared import prepare
 from bench.processes import resident
-from bench.programs import daemon, daemon_process, fresh, nats_port, nats_server
+from bench.programs import bus_id, daemon, daemon_process, fresh, nats_port, nats_server
 from bench.rooms import first_message, place
 from bench.stage import stage
 from bench.svg import Chart, draw
@@ -91,13 +91,13 @@ async def connections(where: Path, sizes: Sequence[int], effort: Effort) -> Asyn
     (room,) = await prepare(where / "unibus", owner, named, 1)
     wires: list[Wire] = []
     async with daemon(where, "--max-nats-connections", str(max(sizes) + AT_ONCE)) as (url, data):
-        port = await nats_port(url)
+        port, bus = await nats_port(url), await bus_id(url)
         try:
             for size in sizes:
                 while len(wires) < size:
                     some = users[len(wires) : min(size, len(wires) + AT_ONCE)]
-                    wires += await asyncio.gather(*(connect(port, user.signing, []) for user in some))
-                more = [await connect(port, owner.signing, [room]) for _ in range(effort.times)]
+                    wires += await asyncio.gather(*(connect(port, user.nats_login(bus), []) for user in some))
+                more = [await connect(port, owner.nats_login(bus), [room]) for _ in range(effort.times)]
                 for wire in more:
                     wire.close()
                 yield (

@@ -156,6 +156,12 @@ async def nats_port(url: str) -> int:
         return int((await answer.json())["nats_port"])
 
 
+async def bus_id(url: str) -> str:
+    """Fetch the id of the bus that the daemon at `url` serves."""
+    async with aiohttp.ClientSession() as session, session.get(f"{url}/v1/bus") as response:
+        return str((await response.json())["bus"])
+
+
 def nats_server(data: Path) -> int:
     """The process of the nats-server that works on the data directory `data`. Raises StartRefused."""
     config = str(data / "run" / "nats-server.conf").encode()

@@ -19,7 +19,7 @@ import uvloop
 from bench.harness import percentile
 from bench.internals import context_of
 from bench.prepared import prepare
-from bench.programs import daemon, nats_port
+from bench.programs import bus_id, daemon, nats_port
 from bench.wire import Wire, connect
 from unibus.client.bus import Bus
 from unibus.client.bus import connect as enter
@@ -91,12 +91,12 @@ async def crowd(directory: Path, others: int, victims: int) -> AsyncIterator[Pla
     named = [(f"user-{number}", user) for number, user in enumerate(users)]
     rooms = await prepare(directory / "unibus", owner, named, victims)
     async with daemon(directory) as (url, _):
-        port = await nats_port(url)
+        port, id_ = await nats_port(url), await bus_id(url)
         wires: list[Wire] = []
         try:
             for first in range(victims, len(users), 50):
                 at_once = users[first : first + 50]
-                wires += await asyncio.gather(*(connect(port, user.signing, []) for user in at_once))
+                wires += await asyncio.gather(*(connect(port, user.nats_login(id_), []) for user in at_once))
             async with enter(url, owner) as bus:
                 yield Place(bus, port, list(zip(users[:victims], rooms, strict=True)))
         finally:
@@ -108,7 +108,7 @@ async def cut(place: Place, victim: Identity, room: str, loses: Loses) -> Cut:
     """Have `victim`, who is connected and in `room`, lose something. Raises TimeoutError if it stays connected."""
     bus = place.bus
     await (await bus.room(room)).add(victim.user)
-    wire = await connect(place.nats_port, victim.signing, [room])
+    wire = await connect(place.nats_port, victim.nats_login(place.bus.id), [room])
     try:
         change = await loses(bus, victim, room)
         ending = asyncio.create_task(wire.ended())

@@ -18,13 +18,14 @@ import uvloop
 
 from bench.prepared import prepare
 from bench.processes import resident
-from bench.programs import daemon, nats_port, nats_server
+from bench.programs import bus_id, daemon, nats_port, nats_server
 from bench.wire import Refused, connect
 from unibus.bus.keys import BusKeys
 from unibus.bus.login import callout_core
 from unibus.bus.login.permissions import permissions
 from unibus.client.bus import connect as enter
 from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
 from unibus.services.ports import Grants
 
 ROOMS = 10_000
@@ -52,6 +53,7 @@ class Place:
     server: int
     owner: Identity
     rooms: Sequence[str]
+    login: NatsLogin
 
 
 @asynccontextmanager
@@ -60,16 +62,16 @@ async def place(directory: Path, rooms: int) -> AsyncIterator[Place]:
     owner = Identity.from_secret(secrets.token_bytes(32))
     made = await prepare(directory / "unibus", owner, [], rooms)
     async with daemon(directory) as (url, data):
-        yield Place(url, await nats_port(url), nats_server(data), owner, made)
+        yield Place(url, await nats_port(url), nats_server(data), owner, made, owner.nats_login(await bus_id(url)))
 
 
 async def cost(where: Place, carried: int, connections: int) -> Cost:
     """Measure `connections` that carry so many rooms each. Raises Refused."""
     rooms = where.rooms[:carried]
-    wires = [await connect(where.nats_port, where.owner.signing, rooms)]
+    wires = [await connect(where.nats_port, where.login, rooms)]
     try:
         before = resident(where.server)
-        wires += [await connect(where.nats_port, where.owner.signing, rooms) for _ in range(connections)]
+        wires += [await connect(where.nats_port, where.login, rooms) for _ in range(connections)]
         grown = resident(where.server) - before
     finally:
         for wire in wires:
@@ -96,7 +98,7 @@ async def first_message(where: Place) -> float:
 async def refusal(where: Place, rooms: Sequence[str] | None) -> str:
     """How a connection that would carry too many rooms is refused."""
     try:
-        wire = await connect(where.nats_port, where.owner.signing, rooms)
+        wire = await connect(where.nats_port, where.login, rooms)
     except Refused as refused:
         return str(refused)
     wire.close()

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from unibus.crypto.encoding import b64u
-from unibus.crypto.nkeys import SigningKey
+from unibus.crypto.nats_login import NatsLogin
 from unibus.model.subjects import events
 
 
@@ -39,18 +39,17 @@ class Wire:
         self.writer.transport.abort()
 
 
-async def connect(port: int, key: SigningKey, rooms: Sequence[str] | None) -> Wire:
-    """Connect as `key` and open `rooms`, or all there are; hears announcements. Raises Refused, OSError."""
+async def connect(port: int, login: NatsLogin, rooms: Sequence[str] | None) -> Wire:
+    """Connect with `login` and open `rooms`, or all there are; hears announcements. Raises Refused, OSError."""
     began = time.perf_counter()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         nonce = await _greeted(reader)
         told: dict[str, object] = {"verbose": False, "pedantic": False, "lang": "x", "version": "1", "protocol": 1}
-        told |= {"nkey": key.public, "sig": b64u(key.sign_nonce(nonce.encode()))}
-        if rooms is not None:
-            told["auth_token"] = "rooms=" + ",".join(rooms)
+        signature = b64u(login.key.sign_nonce(nonce.encode()))
+        told |= {"nkey": login.key.public, "sig": signature, "auth_token": login.token(rooms)}
         line = b"CONNECT " + json.dumps(told).encode() + b"\r\n"
-        writer.write(line + b"PING\r\nSUB " + events(key.public).encode() + b" 1\r\n")
+        writer.write(line + b"PING\r\nSUB " + events(login.user).encode() + b" 1\r\n")
         while (word := await reader.readline()).startswith(b"INFO"):
             pass
     except BaseException:

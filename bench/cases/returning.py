@@ -15,7 +15,7 @@ from itertools import count
 
 from bench import promises
 from bench.harness import Case, Metric, Sample, Side, percentile
-from bench.herd import Up, identities
+from bench.herd import STATIC_BUS, Up, identities
 from bench.herded import Herded, herded
 from bench.plan import Plan
 from bench.prepared import prepare
@@ -44,6 +44,7 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
     where, secret, owner = fresh(stage.directory / "herd"), secrets.token_bytes(32), _somebody()
     users = identities(secret, plan.herd)
     (room,) = await prepare(where / "unibus", owner, [(f"user-{n}", user) for n, user in enumerate(users)], 1)
+    keys = {"authorization": {"users": [{"nkey": user.nats_login(STATIC_BUS).key.public} for user in users]}}
     http, nats, static_port = free_ports(3)
     url = f"http://127.0.0.1:{http}"
 
@@ -54,7 +55,6 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
 
     @asynccontextmanager
     async def static() -> AsyncIterator[Sequence[int]]:
-        keys = {"authorization": {"users": [{"nkey": user.user} for user in users]}}
         async with nats_child(where / f"static-{next(lives)}", keys, static_port) as server:
             yield (server.pid,)
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import cached_property
 
 import nats.errors
 import structlog
@@ -18,7 +19,8 @@ from nats.aio.msg import Msg
 
 from unibus.bus.plane import BusPlane
 from unibus.crypto.encoding import b64u
-from unibus.crypto.nkeys import SigningKey, encode_seed
+from unibus.crypto.nats_login import NatsLogin
+from unibus.crypto.nkeys import SigningKey
 from unibus.errors import NotAUser, NotFound
 from unibus.model import subjects
 from unibus.services.ports import Grants
@@ -26,6 +28,8 @@ from unibus.services.ports import Grants
 Login = Callable[[str], Mapping[str, object]]
 """What a client puts into its CONNECT, given the server's nonce."""
 ROOM, OTHER_ROOM = "a" * 26, "b" * 26
+BUS = b64u(bytes(32))
+"""The bus id of a `TablePolicy`."""
 WAIT = 20.0
 
 
@@ -43,6 +47,9 @@ class TablePolicy:
         self.gate = asyncio.Event()
         self.gate.set()
         self.failure: Exception | None = None
+
+    def bus_id(self) -> str:
+        return BUS
 
     async def admit(self, user: str, rooms: Sequence[str] | None) -> Grants:
         if user not in self.rooms:
@@ -82,9 +89,18 @@ class Clock:
 
 @dataclass(frozen=True)
 class Member:
-    """An identity with its seed."""
+    """An identity key on one bus. For a real daemon, pass its id as `bus`: `Place.found` returns it."""
 
     key: SigningKey = field(default_factory=lambda: SigningKey.from_seed(os.urandom(32)))
+    bus: str = BUS
+
+    @cached_property
+    def login(self) -> NatsLogin:
+        return NatsLogin.derive(self.key, self.bus)
+
+    def token(self, rooms: str | None = None) -> str:
+        """The auth token, with `rooms` (`rooms=<id>,<id>`) appended unchecked."""
+        return self.login.token() if rooms is None else f"{self.login.token()};{rooms}"
 
     @property
     def user(self) -> str:
@@ -145,8 +161,8 @@ class Connection:
 
         await self.client.connect(
             f"nats://127.0.0.1:{port}",
-            nkeys_seed_str=encode_seed("U", self.member.key.seed),
-            token=rooms,
+            nkeys_seed_str=self.member.login.seed,
+            token=self.member.token(rooms),
             inbox_prefix=subjects.inbox_prefix(self.member.user),
             allow_reconnect=False,
             max_reconnect_attempts=1,
@@ -262,7 +278,8 @@ async def shake_hands(port: int, options: Login) -> str:
 
 def signed(member: Member, nonce: str) -> dict[str, str]:
     """The login of `member` as clients other than nats-py write it."""
-    return {"nkey": member.user, "sig": b64u(member.key.sign(nonce.encode()))}
+    key = member.login.key
+    return {"nkey": key.public, "sig": b64u(key.sign(nonce.encode())), "auth_token": member.token()}
 
 
 def login_of(member: Member, **changed: object) -> Login:

@@ -7,16 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.bus.stage import OTHER_ROOM, ROOM, WAIT, Member, Stage, can_connect, login_of, shake_hands, signed
+from tests.bus.stage import BUS, OTHER_ROOM, ROOM, WAIT, Member, Stage, can_connect, login_of, shake_hands, signed
 from tests.bus.test_limits import log_in
 from unibus.bus.login.callout import RECALLS_AT_ONCE
+from unibus.crypto.encoding import b64u
+from unibus.crypto.nats_login import certify
 from unibus.errors import UnibusError
 
 PONG, REFUSED = "PONG", "-ERR 'Authorization Violation'"
 
 
 def _standard(member: Member, nonce: str) -> dict[str, str]:
-    return {"nkey": member.user, "sig": base64.b64encode(member.key.sign(nonce.encode())).decode()}
+    return {**signed(member, nonce), "sig": base64.b64encode(member.login.key.sign(nonce.encode())).decode()}
 
 
 @pytest.mark.parametrize("login", [signed, _standard], ids=["url-safe without padding", "standard with padding"])
@@ -34,21 +36,36 @@ async def test_a_stranger_with_a_good_signature_is_refused(stage: Stage) -> None
 
 
 def _attempts(alice: Member, mallory: Member) -> Mapping[str, Callable[[str], Mapping[str, object]]]:
+    public = {"nkey": alice.login.key.public, "auth_token": alice.token()}
+
+    def identity_key(nonce: str) -> dict[str, str]:
+        return {"nkey": alice.user, "sig": b64u(alice.key.sign(nonce.encode()))}
+
     return {
+        "the identity key": identity_key,
+        "the identity key, certified": lambda nonce: {
+            **identity_key(nonce),
+            "auth_token": certify(alice.key, alice.user, BUS),
+        },
+        "no certificate": login_of(alice, auth_token=None),
+        "another's certificate": login_of(mallory, auth_token=alice.token()),
+        "certified by the login key": login_of(
+            mallory, auth_token=certify(alice.login.key, mallory.login.key.public, BUS)
+        ),
         "nothing": lambda _: {},
-        "no signature": lambda _: {"nkey": alice.user},
-        "another's signature": lambda nonce: {**signed(mallory, nonce), "nkey": alice.user},
+        "no signature": lambda _: public,
+        "another's signature": lambda nonce: {**signed(mallory, nonce), **public},
         "old nonce": lambda _: signed(alice, "an older nonce"),
-        "empty signature": lambda _: {"nkey": alice.user, "sig": ""},
-        "not base64": lambda _: {"nkey": alice.user, "sig": "!!!!"},
-        "short signature": lambda _: {"nkey": alice.user, "sig": "AAAA"},
+        "empty signature": lambda _: {**public, "sig": ""},
+        "not base64": lambda _: {**public, "sig": "!!!!"},
+        "short signature": lambda _: {**public, "sig": "AAAA"},
         "not an nkey": lambda nonce: {**signed(alice, nonce), "nkey": "U" * 56},
         "an account's nkey": lambda nonce: {**signed(alice, nonce), "nkey": "A" + alice.user[1:]},
         "user and password": lambda _: {"user": alice.user, "pass": "x"},
-        "a bare token": lambda _: {"auth_token": alice.user},
+        "a bare token": lambda _: {"auth_token": alice.token()},
         "a foreign JWT": lambda nonce: {"jwt": "e30.e30.e30", "sig": signed(alice, nonce)["sig"]},
-        "rooms that are none": lambda nonce: {**signed(alice, nonce), "auth_token": "rooms=*"},
-        "a token of no known form": lambda nonce: {**signed(alice, nonce), "auth_token": "x"},
+        "rooms that are none": lambda nonce: {**signed(alice, nonce), "auth_token": alice.token("rooms=*")},
+        "a token of no known form": lambda nonce: {**signed(alice, nonce), "auth_token": alice.token("x")},
     }
 
 
@@ -102,7 +119,7 @@ async def test_a_connection_stays_who_it_was_with_its_rooms_whatever_it_says_lat
     """nats-server takes a second login, and before 2.12.8 leaves what was subscribed to: a removal must find that."""
     mallory = stage.member(ROOM)
     reader, writer = await log_in(stage.plane.client_port, mallory)
-    later = f'CONNECT {{"nkey": "{mallory.user}", "auth_token": "rooms="}}\r\nPING\r\n'
+    later = f'CONNECT {{"nkey": "{mallory.login.key.public}", "auth_token": "{mallory.token("rooms=")}"}}\r\nPING\r\n'
     writer.write(later.encode())
     while (line := await reader.readline()).startswith(b"INFO"):
         pass

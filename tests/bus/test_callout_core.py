@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from nacl.public import Box, PrivateKey, PublicKey
 
-from tests.bus.stage import Member, signed
+from tests.bus.stage import BUS, Member, signed
 from unibus.bus.keys import BusKeys
 from unibus.bus.login import callout_core, natsjwt
 from unibus.bus.login.permissions import EVERYTHING
@@ -58,7 +58,7 @@ def _read(claims: Claims, now: int = NOW) -> callout_core.Attempt:
 
 def test_a_good_request_names_the_user_that_signed() -> None:
     attempt = _read(_claims())
-    assert (callout_core.prove(attempt), attempt.cid, attempt.host) == (ALICE.user, 7, "127.0.0.1")
+    assert (callout_core.prove(attempt, BUS), attempt.cid, attempt.host) == (ALICE.user, 7, "127.0.0.1")
     assert callout_core.wished_rooms(attempt) is None
 
 
@@ -130,7 +130,9 @@ def test_a_token_of_another_algorithm_is_refused() -> None:
         ({}, {"sig": ""}, SignatureMissing),
         ({"nonce": ""}, {}, SignatureMissing),
         ({"nonce": "another"}, {}, SignatureInvalid),
-        ({}, signed(MALLORY, NONCE) | {"nkey": ALICE.user}, SignatureInvalid),
+        ({}, {"sig": signed(MALLORY, NONCE)["sig"]}, SignatureInvalid),
+        ({}, {"auth_token": ""}, SignatureMissing),
+        ({}, {"auth_token": "é.é"}, SignatureInvalid),
         ({}, {"sig": "é"}, SignatureInvalid),
         ({}, {"sig": "A"}, SignatureInvalid),
         ({}, {"nkey": KEYS.issuer.public}, SignatureInvalid),
@@ -145,7 +147,7 @@ def test_an_identity_that_is_not_proven_is_refused(
     claims["nats"]["client_info"].update(client)
     claims["nats"]["connect_opts"].update(connect)
     with pytest.raises(refusal):
-        callout_core.prove(_read(claims))
+        callout_core.prove(_read(claims), BUS)
 
 
 @pytest.mark.parametrize(
@@ -158,14 +160,14 @@ def test_an_identity_that_is_not_proven_is_refused(
 )
 def test_a_connection_says_which_rooms_it_opens(token: str, rooms: tuple[str, ...]) -> None:
     claims = _claims()
-    claims["nats"]["connect_opts"]["auth_token"] = token
+    claims["nats"]["connect_opts"]["auth_token"] = ALICE.token(token)
     assert callout_core.wished_rooms(_read(claims)) == rooms
 
 
 @pytest.mark.parametrize("token", ["x", "a" * 26, "rooms=*", "rooms=,", "rooms=" + "A" * 26, "rooms=" + "a" * 26 + ","])
 def test_rooms_that_are_none_are_refused(token: str) -> None:
     claims = _claims()
-    claims["nats"]["connect_opts"]["auth_token"] = token
+    claims["nats"]["connect_opts"]["auth_token"] = ALICE.token(token)
     with pytest.raises(InvalidInput):
         callout_core.wished_rooms(_read(claims))
 

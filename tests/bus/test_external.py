@@ -346,8 +346,8 @@ async def test_a_user_whom_the_operator_put_among_the_members_is_sent_away(tmp_p
     intruder = Member()
 
     def add(block: Block) -> None:
-        block["accounts"]["BUS"]["users"].append({"nkey": intruder.user})
-        block["authorization"]["auth_callout"]["auth_users"].append(intruder.user)
+        block["accounts"]["BUS"]["users"].append({"nkey": intruder.login.key.public})
+        block["authorization"]["auth_callout"]["auth_users"].append(intruder.login.key.public)
 
     async with nats_server(home, spoilt(home, keys, add)) as server:
         plane = make_plane(tmp_path, server, keys, policy, log)

@@ -1,12 +1,15 @@
 """`unibus identity new|show`: made once, kept private, never overwritten, never read when others can."""
 
+import asyncio
 import os
 import shlex
 from pathlib import Path
 
+import aiohttp
+import nats
 import pytest
 
-from tests.cli.commands import Person
+from tests.cli.commands import Person, Town
 from unibus.crypto.identity import Identity, read_card
 
 
@@ -75,7 +78,7 @@ def test_an_identity_that_others_can_read_is_refused(person: Person, mode: int) 
 def test_a_file_that_holds_no_seed_is_refused_and_not_repeated(person: Person, content: bytes) -> None:
     path = person.write("wrong.nk", content)
     said = person.refused("--identity", "wrong.nk", "identity", "show")
-    assert said.startswith("wrong.nk does not hold a NATS user seed (SU…): ")
+    assert said.startswith("wrong.nk is not a unibus identity file: ")
     assert not content or content.decode(errors="replace") not in said
     assert path.read_bytes() == content
 
@@ -101,3 +104,21 @@ def test_beside_an_identity_that_is_a_mounted_secret_nothing_is_written(ada: Per
     service.does("blob", "put", room, "secrets/ada.nk", "--name", "a file")
     assert [path.name for path in service.home.joinpath("secrets").iterdir()] == ["ada.nk"]
     assert {path.name for path in service.home.joinpath("kept").iterdir()} == {"ada", "ada.uploads"}
+
+
+def test_nats_seed_prints_credentials_that_a_stock_client_can_use(ada: Person, town: Town) -> None:
+    (login,) = ada.values("identity", "nats-seed")
+    assert ada.does("identity", "nats-seed", "--token").strip() == login["token"]
+    without_state = ada.run("--state", "new.state", "identity", "nats-seed")
+    assert without_state.out.strip() == login["seed"]
+    seed_file = ada.write("nats.seed", without_state.out)
+    assert "this is a NATS seed" in ada.refused("--identity", "nats.seed", "identity", "show")
+
+    async def log_in() -> None:
+        async with aiohttp.request("GET", f"{town.url}/v1/bus") as response:
+            url = f"nats://127.0.0.1:{(await response.json())['nats_port']}"
+        client = await nats.connect(url, nkeys_seed=str(seed_file), token=login["token"], allow_reconnect=False)
+        await client.flush()
+        await client.close()
+
+    asyncio.run(log_in())

@@ -86,9 +86,10 @@ async def test_a_nonce_is_signed_and_the_seed_is_not_shown(server: Server, fake:
     async with asyncio.timeout(10), connect(server.url, BOB) as bus:
         context_of(bus).link.start()
         said = await fake.connects.get()
-    assert said["nkey"] == BOB.user
-    assert base64.b64decode(str(said["sig"])) == BOB.signing.sign(b"an-honest-nonce")
+    assert said["nkey"] == BOB.nats_login(bus.id).key.public
+    assert base64.b64decode(str(said["sig"])) == BOB.nats_login(bus.id).key.sign(b"an-honest-nonce")
     assert BOB.seed not in json.dumps(said)
+    assert BOB.nats_login(bus.id).seed not in json.dumps(said)
 
 
 def seal(
@@ -179,7 +180,7 @@ async def test_a_link_outlives_a_clock_that_is_wrong_for_a_while(server: Server,
         await asked.wait()
         server.answers.clear()
         server.nats_port = there
-        assert (await fake.connects.get())["nkey"] == BOB.user
+        assert (await fake.connects.get())["nkey"] == BOB.nats_login(bus.id).key.public
 
 
 async def test_a_link_ends_when_what_says_where_the_bus_is_makes_no_sense(server: Server) -> None:
@@ -221,7 +222,7 @@ async def test_a_link_outlives_a_control_plane_that_stumbles(server: Server, fak
             await asked.get()
         assert fake.connects.empty()
         server.answers.clear()
-        assert (await fake.connects.get())["nkey"] == BOB.user
+        assert (await fake.connects.get())["nkey"] == BOB.nats_login(bus.id).key.public
 
 
 async def test_a_connection_that_ends_while_signals_are_subscribed_to_is_replaced_at_once(

@@ -20,7 +20,7 @@ async def linked(
 ) -> AsyncIterator[Link]:
     """A link whose questions the test answers."""
     link = Link(
-        ADA,
+        ADA.nats_login("bus"),
         locate=locate,
         allowed=allowed,
         may_hear=lambda _: True,

@@ -61,7 +61,7 @@ class Stage:
         self.ups = 0
         self.refuse: Callable[[int], Exception | None] = lambda _: None
         self.link = Link(
-            ADA,
+            ADA.nats_login("bus"),
             locate=self.locate,
             allowed=self.allowed,
             may_hear=lambda _: True,

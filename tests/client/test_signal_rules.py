@@ -118,7 +118,7 @@ async def test_rooms_that_are_heard_do_not_push_each_other_off_the_connection() 
         raise AssertionError("nothing connects here")
 
     link = Link(
-        ADA,
+        ADA.nats_login("bus"),
         locate=unasked,
         allowed=unasked,
         may_hear=lambda _: True,

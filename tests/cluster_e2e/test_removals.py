@@ -35,12 +35,13 @@ async def open_deliveries(whole: Cluster, node: str) -> int:
 @asynccontextmanager
 async def stock_client(whole: Cluster, node: str, name: str) -> AsyncIterator[Client]:
     """A NATS client of a member at a node, which goes nowhere else."""
-    client = Client()
+    client, login = Client(), identity(name).nats_login(whole.bus_id)
     await client.connect(
         f"tls://127.0.0.1:{whole[node].place.nats_port}",
         tls=whole.tls,
         tls_handshake_first=True,
-        nkeys_seed_str=identity(name).seed,
+        nkeys_seed_str=login.seed,
+        token=login.token(),
         allow_reconnect=False,
         max_reconnect_attempts=1,
     )

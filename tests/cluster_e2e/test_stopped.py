@@ -22,13 +22,14 @@ STOPS = {"Nats-Expected-Last-Msg-Id": "nobody's"}
 async def stop_the_messages(made: Cluster, node: ClusterNode, room: str) -> None:
     """What mallory does, with a stock client."""
     url = f"tls://127.0.0.1:{node.place.nats_port}"
-    client = Client()
+    client, login = Client(), identity("mallory").nats_login(made.bus_id)
     try:
         await client.connect(
             url,
             tls=made.tls,
             tls_handshake_first=True,
-            nkeys_seed_str=identity("mallory").seed,
+            nkeys_seed_str=login.seed,
+            token=login.token(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
         )

@@ -10,6 +10,7 @@ from tests.builders import identity
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import EMPTY
+from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInput
 from unibus.model.bodies import UserRevoke
 from unibus.model.records import DIRECTORY, write_record
@@ -122,7 +123,7 @@ def test_a_key_of_another_size_is_refused(size: int) -> None:
 
 def test_a_seed_has_one_text_only() -> None:
     # 36 bytes leave two unused bits in the last character, which base32 decoders ignore.
-    seed = identity("ada").seed
+    seed = nkeys.encode_seed("U", identity("ada").signing.seed)
     others = [seed[:-1] + last for last in "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567" if last != seed[-1]]
     for other in others:
         with pytest.raises(InvalidInput):
@@ -132,9 +133,10 @@ def test_a_seed_has_one_text_only() -> None:
 
 def test_errors_and_reprs_never_show_a_secret() -> None:
     ada = identity("ada")
-    with pytest.raises(InvalidInput) as caught:
-        nkeys.decode_seed(ada.seed[:-1] + ("A" if ada.seed[-1] != "A" else "B"))
-    assert ada.seed[2:20] not in str(caught.value)
+    for parse, seed in ((nkeys.decode_seed, ada.nats_login("bus").seed), (Identity.from_seed, ada.seed)):
+        with pytest.raises(InvalidInput) as caught:
+            parse(seed[:-1] + ("A" if seed[-1] != "A" else "B"))
+        assert seed[20:40] not in str(caught.value)
     for shown in (repr(ada), repr(ada.signing), str(ada.sealing)):
         assert ada.seed not in shown
         assert ada.signing.seed.hex() not in shown

@@ -32,6 +32,10 @@ async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[
     await no_nats_server(data_dir)
 
 
+def member_of(node: Node, name: str) -> Member:
+    return Member(identity(name).signing, node.books.directory.bus or "")
+
+
 async def refusals(node: Node, action: str) -> list[AuditEntry]:
     """The refusals of that kind in the trail."""
     await node.audit.close()
@@ -47,7 +51,7 @@ async def turned_away(node: Node, member: Member) -> None:
 
 
 async def test_a_delivery_of_a_foreign_room_is_noted_with_user_and_room(node: Node) -> None:
-    eve = Connection(Member(identity("eve").signing))
+    eve = Connection(member_of(node, "eve"))
     await eve.open(node.bus.client_port, None)
     for _ in range(ACTOR_AT_ONCE + 5):
         assert "error" in await eve.ask({"room": ROOM, "token": TOKEN, "after": 0})
@@ -63,7 +67,7 @@ async def test_a_delivery_of_a_foreign_room_is_noted_with_user_and_room(node: No
 
 
 async def test_a_request_that_is_none_is_noted_without_a_room(node: Node) -> None:
-    eve = Connection(Member(identity("eve").signing))
+    eve = Connection(member_of(node, "eve"))
     await eve.open(node.bus.client_port, None)
     await eve.ask(b"no request")
     await eve.client.close()
@@ -73,7 +77,7 @@ async def test_a_request_that_is_none_is_noted_without_a_room(node: Node) -> Non
 
 @pytest.mark.parametrize("node", ["warn"], indirect=True)
 async def test_where_anybody_may_ask_in_any_name_nobody_is_the_actor(node: Node) -> None:
-    eve = Connection(Member(identity("eve").signing))
+    eve = Connection(member_of(node, "eve"))
     await eve.open(node.bus.client_port, None)
     await eve.client.request(f"ctl.{identity('ada').user}.deliver", b"no request", timeout=5)
     await eve.client.close()
@@ -82,7 +86,7 @@ async def test_where_anybody_may_ask_in_any_name_nobody_is_the_actor(node: Node)
 
 
 async def test_a_proven_identity_that_is_refused_is_the_actor(node: Node) -> None:
-    stranger = Member(identity("stranger").signing)
+    stranger = member_of(node, "stranger")
     await turned_away(node, stranger)
     (entry,) = await refusals(node, "bus.connect")
     assert (entry.actor, entry.facts["code"], entry.origin) == (stranger.user, "not-a-user", "127.0.0.1")
@@ -90,15 +94,15 @@ async def test_a_proven_identity_that_is_refused_is_the_actor(node: Node) -> Non
 
 
 async def test_an_identity_that_is_only_claimed_is_not(node: Node) -> None:
-    mallory = Member(identity("mallory").signing)
-    forged = login_of(mallory, nkey=identity("eve").user)
+    mallory = member_of(node, "mallory")
+    forged = login_of(mallory, auth_token=member_of(node, "eve").token())
     assert (await shake_hands(node.bus.client_port, forged)).startswith("-ERR")
     (entry,) = await refusals(node, "bus.connect")
     assert (entry.actor, entry.facts["claimed"]) == ("-", identity("eve").user)
 
 
 async def test_who_sent_too_much_is_noted_and_counted(node: Node) -> None:
-    eve = Connection(Member(identity("eve").signing))
+    eve = Connection(member_of(node, "eve"))
     await eve.open(node.bus.client_port, None)
     with contextlib.suppress(nats.errors.Error):  # it may be cut off while it still sends
         for _ in range(2 * MESSAGES_AT_ONCE):  # too much also where that takes seconds

@@ -14,8 +14,8 @@ TURNS = 20
 async def test_who_has_seen_every_id_so_far_cannot_swallow_the_next(node: tuple[Node, Place]) -> None:
     """Mallory, a member of the room, sees each frame with its id, and spends all ids that she could guess from that."""
     running, place = node
-    await place.found("mallory")
-    mallory = Connection(Member(identity("mallory").signing))
+    bus = await place.found("mallory")
+    mallory = Connection(Member(identity("mallory").signing, bus))
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
         await room.add("mallory")

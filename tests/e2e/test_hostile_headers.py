@@ -46,7 +46,7 @@ async def scene(node: tuple[Node, Place]) -> AsyncIterator[Scene]:
         reading = await stack.enter_async_context(tail(room))
         await theirs.send("first")
         await reading.until(1)
-        member = Member(identity("mallory").signing)
+        member = Member(identity("mallory").signing, ada.id)
         raw = await stack.enter_async_context(raw_member(running.bus.client_port, member))
         connection = await context_of(ada).link.connection(room.id, write=False)
         yield Scene(ada, room, reading, theirs, raw, connection)

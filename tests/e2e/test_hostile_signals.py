@@ -86,7 +86,7 @@ async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
         plans = await ada.create_room("plans")
         for name in ("bob", "cyd"):
             await plans.add(name)
-        wire = Connection(Member(identity("eve").signing))
+        wire = Connection(Member(identity("eve").signing, ada.id))
         await wire.open((await context_of(ada).api.bus_view()).nats_port, None)
         ending.push_async_callback(wire.closed.wait)
         ending.push_async_callback(wire.client.close)

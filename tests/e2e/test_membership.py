@@ -263,11 +263,13 @@ async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
         await room.send("counted")
+        login = identity("eve").nats_login(ada.id)
         stranger = nats.aio.client.Client()
         with pytest.raises(nats.errors.Error):
             await stranger.connect(
                 f"nats://127.0.0.1:{running.bus.client_port}",
-                nkeys_seed_str=identity("eve").seed,
+                nkeys_seed_str=login.seed,
+                token=login.token(),
                 allow_reconnect=False,
                 max_reconnect_attempts=1,
             )

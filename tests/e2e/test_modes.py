@@ -7,13 +7,13 @@ from typing import Any
 import aiohttp
 import nats
 import pytest
+from nats.aio.client import Client
 
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
-from unibus.client.connection import Client
 from unibus.errors import NotFound
 from unibus.model.bodies import UserRename
 from unibus.model.subjects import events
@@ -62,13 +62,13 @@ async def test_a_weaker_mode_does_the_main_job_and_shows_itself(start_daemon: St
 
 async def test_warn_lets_a_stranger_in_and_says_who_it_was(start_daemon: StartDaemon) -> None:
     daemon: Daemon = await start_daemon("--bus-auth", "warn")
-    await Place(daemon.url, daemon.data_dir).found()
+    bus = await Place(daemon.url, daemon.data_dir).found()
     stranger = identity("stranger")
-    client = Client(stranger.signing)
+    client, login = Client(), stranger.nats_login(bus)
     await client.connect(
         f"nats://127.0.0.1:{daemon.nats_port}",
-        signature_cb=client.prove,
-        token="rooms=",  # noqa: S106 - what a connection asks for, no secret
+        nkeys_seed_str=login.seed,
+        token=login.token(),
         allow_reconnect=False,
     )
     await client.close()

@@ -20,7 +20,6 @@ from tests.support.people import WAIT, tail
 from tests.support.pki import Authority
 from tests.support.processes import kill_nats_server
 from unibus import Room, connect
-from unibus.client.connection import Client
 from unibus.client.identities.founding import create_bus
 from unibus.client.requests.health import fetch_health
 from unibus.client.requests.trust import make_context
@@ -66,16 +65,18 @@ async def on_all_listeners(daemon: Daemon, trust: ssl.SSLContext) -> list[bytes]
 
 
 @asynccontextmanager
-async def stock_client(daemon: Daemon, trust: ssl.SSLContext) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
+async def stock_client(daemon: Daemon, bus: str, trust: ssl.SSLContext) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
     """A NATS client with nothing of ours but the login, and what tells that its connection has ended."""
-    client, ended = Client(ADA.signing), asyncio.Event()
+    client, ended = Nats(), asyncio.Event()
+    login = ADA.nats_login(bus)
 
     async def end() -> None:
         ended.set()
 
     await client.connect(
         f"tls://127.0.0.1:{daemon.nats_port}",
-        signature_cb=client.prove,
+        nkeys_seed_str=login.seed,
+        token=login.token(),
         tls=trust,
         inbox_prefix=inbox_prefix(ADA.user).encode(),
         allow_reconnect=False,
@@ -120,7 +121,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
     before = await on_all_listeners(daemon, trust)
     async with asyncio.timeout(2 * WAIT), connect(at(daemon), ADA, tls=trust) as ada:
         room = await ada.create_room("ops")
-        async with stock_client(daemon, trust) as (client, ended), tail(room) as reading:
+        async with stock_client(daemon, ada.id, trust) as (client, ended), tail(room) as reading:
             async with talking(room) as sent:
                 await reading.until(5)
                 first = await context_of(ada).link.connection()

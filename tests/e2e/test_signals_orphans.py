@@ -211,7 +211,7 @@ async def test_who_is_connected_is_told_to_leave_and_the_end_does_not_wait_for_w
 ) -> None:
     """One that is told stays all the same: the server says lame duck, and ends within the bound."""
     daemon: Daemon = await start_daemon(begin=spawn)
-    await Place(daemon.url, data_dir).found()
+    login = identity("ada").nats_login(await Place(daemon.url, data_dir).found())
     told = asyncio.Event()
 
     async def tell() -> None:
@@ -219,8 +219,8 @@ async def test_who_is_connected_is_told_to_leave_and_the_end_does_not_wait_for_w
 
     client = await nats.connect(
         f"nats://127.0.0.1:{daemon.nats_port}",
-        nkeys_seed_str=encode_seed("U", identity("ada").signing.seed),
-        token="rooms=",  # noqa: S106 - what a connection asks for, no secret
+        nkeys_seed_str=login.seed,
+        token=login.token(),
         allow_reconnect=False,
         lame_duck_mode_cb=tell,
     )

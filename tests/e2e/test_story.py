@@ -5,12 +5,12 @@ from pathlib import Path
 
 import nats.errors
 import pytest
+from nats.aio.client import Client
 
 from tests.builders import identity
 from tests.e2e.conftest import StartDaemon
 from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
-from unibus.client.connection import Client
 from unibus.daemon.node import Node
 from unibus.errors import NotAUser, NotFound
 from unibus.model import subjects
@@ -91,28 +91,28 @@ async def test_a_removed_member_who_leaves_our_client_aside_gets_no_further(node
         assert (len(shown.records), shown.head.sequence) == (3, 3), "the log ends for cyd with the removal"
         with pytest.raises(NotFound):
             await context_of(cyd).api.keys(log, 0)
-        key = identity("cyd").signing
+        login = identity("cyd").nats_login(cyd.id)
         refusals: asyncio.Queue[str] = asyncio.Queue()
 
         async def note(error: Exception) -> None:
             refusals.put_nowait(str(error).lower())
 
-        client = Client(key)
+        client = Client()
         await client.connect(
             f"nats://127.0.0.1:{running.bus.client_port}",
-            signature_cb=client.prove,
-            token=f"rooms={room.id}",
-            inbox_prefix=subjects.inbox_prefix(key.public).encode(),
+            nkeys_seed_str=login.seed,
+            token=login.token([room.id]),
+            inbox_prefix=subjects.inbox_prefix(login.user).encode(),
             error_cb=note,
             allow_reconnect=False,
         )
         try:
             asked = b'{"room":"%s","token":"%s","after":0}' % (room.id.encode(), b"t" * 22)
-            answer = await client.request(subjects.control(key.public, "deliver"), asked, timeout=5)
+            answer = await client.request(subjects.control(login.user, "deliver"), asked, timeout=5)
             assert b"not-found" in answer.data
             for subject in (subjects.room_messages(room.id), subjects.delivery(identity("ada").user, ">"), ">"):
                 await client.subscribe(subject)
-            await client.publish(subjects.room_messages(room.id, key.public), b"let me in")
+            await client.publish(subjects.room_messages(room.id, login.user), b"let me in")
             for _ in range(4):
                 assert "permissions violation" in await refusals.get()
         finally:
@@ -121,16 +121,16 @@ async def test_a_removed_member_who_leaves_our_client_aside_gets_no_further(node
 
 async def test_who_was_never_admitted_gets_nowhere(node: tuple[Node, Place]) -> None:
     running, place = node
-    await place.found()
+    login = identity("stranger").nats_login(await place.found())
     with pytest.raises(NotAUser):
         async with place.enter("stranger"):
             pytest.fail("a stranger came in")
-    client = Client(identity("stranger").signing)
+    client = Client()
     with pytest.raises(nats.errors.Error, match=r"(?i)authorization"):
         await client.connect(
             f"nats://127.0.0.1:{running.bus.client_port}",
-            signature_cb=client.prove,
-            token="rooms=",  # noqa: S106 - what a connection asks for, no secret
+            nkeys_seed_str=login.seed,
+            token=login.token(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             error_cb=_ignore,

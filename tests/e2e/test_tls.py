@@ -23,8 +23,7 @@ from tests.support.directories import contents
 from tests.support.people import WAIT, tail
 from tests.support.pki import HOUR, Authority
 from tests.support.processes import nats_servers
-from unibus import Bus, connect
-from unibus.client.connection import Client
+from unibus import Bus, connect, natspy
 from unibus.client.identities.founding import create_bus
 from unibus.client.identities.joining import join_bus
 from unibus.client.requests.health import fetch_health
@@ -83,10 +82,15 @@ async def safe(start_daemon: StartDaemon, authority: Authority) -> Safe:
 
 
 async def nats_connection(
-    url: str, tls: ssl.SSLContext | None, *, first: bool = False, complaints: asyncio.Queue[str] | None = None
+    url: str,
+    tls: ssl.SSLContext | None,
+    *,
+    bus: str = "",
+    first: bool = False,
+    complaints: asyncio.Queue[str] | None = None,
 ) -> Nats:
     """A stock connection as ada, over whatever `url` says; what the server holds against it goes to `complaints`."""
-    client = Client(identity("ada").signing)
+    client, login = natspy.Client(), identity("ada").nats_login(bus)
 
     async def complain(error: Exception) -> None:
         if complaints is not None:
@@ -95,7 +99,8 @@ async def nats_connection(
     try:
         await client.connect(
             url,
-            signature_cb=client.prove,
+            nkeys_seed_str=login.seed,
+            token=login.token(),
             tls=tls,
             tls_handshake_first=first,
             inbox_prefix=inbox_prefix(identity("ada").user).encode(),
@@ -148,7 +153,9 @@ async def test_messages_travel_over_tls_and_health_reads_it_back(safe: Safe) -> 
 
 @pytest.mark.parametrize("first", [True, False], ids=["handshake first", "info first"])
 async def test_stock_clients_connect_in_either_way(safe: Safe, first: bool) -> None:
-    client = await nats_connection(f"tls://127.0.0.1:{safe.daemon.nats_port}", safe.tls, first=first)
+    client = await nats_connection(
+        f"tls://127.0.0.1:{safe.daemon.nats_port}", safe.tls, bus=str((await safe.view())["bus"]), first=first
+    )
     assert client.is_connected
     await client.close()
 
@@ -218,9 +225,9 @@ async def test_a_websocket_is_let_in_by_the_same_rules(
     assert address.startswith("wss://" if tls else "ws://")
     with pytest.raises((nats.errors.Error, OSError)):
         await nats_connection(address, context)
-    await create_bus(url, identity("ada"), token, "ada", tls=context)
+    bus = await create_bus(url, identity("ada"), token, "ada", tls=context)
     complaints: asyncio.Queue[str] = asyncio.Queue()
-    client = await nats_connection(address, context, complaints=complaints)
+    client = await nats_connection(address, context, bus=bus, complaints=complaints)
     try:
         await client.publish("$JS.API.INFO", b"")
         async with asyncio.timeout(WAIT):
@@ -246,7 +253,7 @@ async def test_client_certificates_are_required_once_an_authority_is_named(
         with pytest.raises(Unreachable):
             await fetch_health(safe.url, 5, context)
         with pytest.raises((nats.errors.Error, OSError)):
-            await nats_connection(f"tls://127.0.0.1:{daemon.nats_port}", context, first=True)
+            await nats_connection(f"tls://127.0.0.1:{daemon.nats_port}", context, bus=ada.id, first=True)
 
 
 def amiss(kind: str, authority: Authority) -> list[str]:

@@ -5,9 +5,8 @@ import { test } from "node:test";
 import { openBlob, purpose, sealBlob } from "./client/blobs.js";
 import { b64u, sha256, strictJson } from "./client/encoding.js";
 import { MESSAGE, openFrame, readEnvelope } from "./client/frames.js";
-import { identityOf } from "./client/identity.js";
+import { identityOf, identitySeed } from "./client/identity.js";
 import { prove, readToken } from "./client/member.js";
-import { seedOf } from "./client/nkeys.js";
 import { each, hex, load, refuses } from "./cases.js";
 
 const { key_hex, cut_at_a_chunk: cut, manifest, invite } = load("blobs");
@@ -39,7 +38,7 @@ test(`blobs: ${manifest.comment}`, async () => {
 
 test(`blobs: ${invite.comment}`, async () => {
   const { bus, seed, url } = readToken(invite.token);
-  assert.deepEqual([bus, seed, url], [invite.bus, seedOf(hex(invite.seed_hex)), invite.url]);
+  assert.deepEqual([bus, seed, url], [invite.bus, identitySeed(hex(invite.seed_hex)), invite.url]);
   const holder = await identityOf(seed);
   assert.deepEqual([holder.user, prove(bus, holder, invite.user)], [invite.invite, invite.proof]);
 });

@@ -1,7 +1,7 @@
 /*
- * What a stock NATS client in C can do with only a user's seed, and knowing nothing else of unibus: connect, read a room's
- * first frame as it is, store that and another one, and be refused. Lines come in on standard input: server, seed, user,
- * room, a frame in hex, and subjects that are not this user's. One JSON object goes out.
+ * What a stock NATS client in C can do with only a NATS login, and knowing nothing else of unibus: connect, read a room's
+ * first frame as it is, store that and another one, and be refused. Lines come in on standard input: server, seed, nkey,
+ * token, user, room, a frame in hex, and subjects that are not this user's. One JSON object goes out.
  */
 
 #include <nats/nats.h>
@@ -89,18 +89,20 @@ static void store(natsConnection *connection, const char *subject, const char *d
 
 int main(void)
 {
-    static char server[LINE], user[LINE], room[LINE], hex[LINE], line[LINE];
+    static char server[LINE], nkey[LINE], certificate[LINE], user[LINE], room[LINE], hex[LINE], line[LINE];
     char token[ID + 1], text[LINE], frame[LINE];
     natsOptions *options;
     natsConnection *connection;
     natsSubscription *delivered;
     natsMsg *opened, *first;
 
-    if (!next_line(server) || !next_line(seed) || !next_line(user) || !next_line(room) || !next_line(hex))
+    if (!next_line(server) || !next_line(seed) || !next_line(nkey) || !next_line(certificate) ||
+        !next_line(user) || !next_line(room) || !next_line(hex))
         return 2;
     must(natsOptions_Create(&options), "options");
     must(natsOptions_SetURL(options, server), "server");
-    must(natsOptions_SetNKey(options, user, prove, NULL), "nkey");
+    must(natsOptions_SetNKey(options, nkey, prove, NULL), "nkey");
+    must(natsOptions_SetToken(options, certificate), "token");
     snprintf(text, sizeof text, "_INBOX_%.100s", user);
     must(natsOptions_SetCustomInboxPrefix(options, text), "inbox");
     must(natsOptions_SetErrorHandler(options, complain, NULL), "errors");

@@ -1,5 +1,5 @@
 /**
- * What a stock NATS client can do with only a user's seed, and knowing nothing else of unibus: connect, read a room's frames as
+ * What a stock NATS client can do with only a NATS login, and knowing nothing else of unibus: connect, read a room's frames as
  * they are, and store frames; and what it is refused. One JSON object comes in on standard input, and one goes out.
  */
 
@@ -7,10 +7,11 @@ import { randomBytes } from "node:crypto";
 import { text } from "node:stream/consumers";
 import { connect, headers, nkeyAuthenticator } from "@nats-io/transport-node";
 
-const { server, seed, user, room, frame, forbidden } = JSON.parse(await text(process.stdin));
+const { server, seed, certificate, user, room, frame, forbidden } = JSON.parse(await text(process.stdin));
 const connection = await connect({
   servers: server,
   authenticator: nkeyAuthenticator(new TextEncoder().encode(seed)),
+  token: certificate,
   inboxPrefix: `_INBOX_${user}`,
 });
 const unique = () => randomBytes(18).toString("base64url");

@@ -1,4 +1,4 @@
-"""A stock NATS client in C, Debian's libnats, with nothing but a user's seed on a real bus."""
+"""A stock NATS client in C, Debian's libnats, with nothing but a NATS login on a real bus."""
 
 import asyncio
 import json
@@ -63,7 +63,12 @@ async def run(program: Path, *lines: str) -> dict[str, object]:
     return found
 
 
-async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
+def login_lines(daemon: Daemon, name: str, bus: str) -> tuple[str, ...]:
+    login = identity(name).nats_login(bus)
+    return f"nats://127.0.0.1:{daemon.nats_port}", login.seed, login.key.public, login.token(), login.user
+
+
+async def test_a_stock_client_with_only_the_login_reads_and_writes_frames(
     raw: Path, daemon: Daemon, place: Place
 ) -> None:
     await place.found("bob")
@@ -77,7 +82,7 @@ async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
             f"ctl.{user('ada')}.deliver",
             "$JS.API.INFO",
         ]
-        login = (f"nats://127.0.0.1:{daemon.nats_port}", identity("bob").seed, user("bob"))
+        login = login_lines(daemon, "bob", bob.id)
         told = await run(raw, *login, room.id, bytes(300).hex(), *forbidden)
         first = bytes.fromhex(str(told.pop("first")))
         assert first[5:37] == nkeys.decode_public(user("ada"))
@@ -90,10 +95,9 @@ async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
 
 
 async def test_it_is_not_let_in_with_the_seed_of_a_stranger(raw: Path, daemon: Daemon, place: Place) -> None:
-    await place.found()
-    seed, stranger = identity("stranger").seed, user("stranger")
+    login = login_lines(daemon, "stranger", await place.found())
     with pytest.raises(AssertionError, match=r"connect: .*(?i:auth)"):
-        await run(raw, f"nats://127.0.0.1:{daemon.nats_port}", seed, stranger, "a" * 26, "00")
+        await run(raw, *login, "a" * 26, "00")
 
 
 def test_the_list_of_packages_has_what_this_needs() -> None:

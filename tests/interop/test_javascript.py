@@ -206,9 +206,11 @@ async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
             f"ctl.{user('ada')}.deliver",
             "$JS.API.INFO",
         ]
+        login = identity("bob").nats_login(bob.id)
         given = {
             "server": f"127.0.0.1:{daemon.nats_port}",
-            "seed": identity("bob").seed,
+            "seed": login.seed,
+            "certificate": login.token(),
             "user": user("bob"),
             "room": room.id,
             "frame": b64u(bytes(300)),

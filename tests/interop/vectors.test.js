@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { unb64u } from "./client/encoding.js";
 import { Directory } from "./client/directory.js";
 import { openFrame, sealFrame } from "./client/frames.js";
-import { cardOf, fingerprint, identityOf, readCard } from "./client/identity.js";
+import { cardOf, fingerprint, identityOf, identitySeed, natsLogin, readCard } from "./client/identity.js";
 import { seedKey, seedOf, userKey, userOf } from "./client/nkeys.js";
 import { signedHeaders } from "./client/requests.js";
 import { Room } from "./client/room.js";
@@ -35,6 +35,10 @@ each("identities", "identities", async (one) => {
   assert.equal((await readCard(one.card)).user, one.user);
 });
 each("identities", "refused", (one) => refuses(one.error, () => readCard(one.card)));
+
+each("nats-logins", "logins", async ({ seed, bus, nats_seed, nkey, certificate }) => {
+  assert.deepEqual(natsLogin(await identityOf(seed), bus), { seed: nats_seed, nkey, certificate });
+});
 
 each("fingerprints", "fingerprints", async (one) => {
   assert.equal(fingerprint(await identityOf(one.seed)), one.fingerprint);
@@ -133,7 +137,7 @@ for (const one of requests.cases.filter(
     );
     const signer = Object.values(requests.keys).find((key) => key.user === user);
     const body = one.body === "" ? undefined : Buffer.from(one.body);
-    const identity = await identityOf(seedOf(hex(signer.seed)));
+    const identity = await identityOf(identitySeed(hex(signer.seed)));
     const made = signedHeaders(
       identity,
       requests.bus,

@@ -110,6 +110,7 @@ class Cluster:
     """The nodes, and whoever comes onto their bus. `ca` is what clients trust."""
 
     def __init__(self, base: Path, places: Sequence[LocalNode]) -> None:
+        self.bus_id = ""
         prepare(base, places, now=time.time(), random=os.urandom)
         self.base, self.ca = base, authority(base)
         self.nodes = [ClusterNode(base, places, place) for place in places]
@@ -183,7 +184,9 @@ class Cluster:
 
     async def found(self, *others: str, at: str = "n1") -> None:
         """Make the bus by the token of a node, with ada as its admin and `others` as users."""
-        await create_bus(self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls)
+        self.bus_id = await create_bus(
+            self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls
+        )
         async with self.enter("ada", at) as ada:
             for name in others:
                 await ada.add_user(name, identity(name).card())

@@ -3,8 +3,9 @@
 from tests.builders import identity
 from tests.forging import card, header, keyed, token
 from unibus.crypto import nkeys, sealing
-from unibus.crypto.encoding import dump_json
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.identity import CARD_TYP
+from unibus.crypto.nats_login import certify
 from unibus.errors import InvalidInput
 
 Json = dict[str, object]
@@ -44,7 +45,7 @@ def nkey_vectors() -> Json:
         ("with a character that makes no byte", ada.user + "A"),
         ("a newline after it", ada.user + "\n"),
         ("an account's key", nkeys.encode_public("A", raw)),
-        ("a seed", ada.seed),
+        ("a seed", nkeys.encode_seed("U", ada.signing.seed)),
         ("nothing", ""),
     ]
     key = nkeys.SigningKey.from_seed(raw)
@@ -142,3 +143,36 @@ def card_vectors() -> Json:
 def _alike(text: str) -> str:
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     return text[:-1] + alphabet[alphabet.index(text[-1]) ^ 1]
+
+
+def login_vectors() -> Json:
+    """`nats-logins.json`."""
+    ada, bob = identity("ada"), identity("bob")
+    bus, other_bus = b64u(bytes([1]) * 32), b64u(bytes([2]) * 32)
+    login, elsewhere = ada.nats_login(bus), ada.nats_login(other_bus)
+    valid = [("ada's login", bus, login), ("another bus gives another key", other_bus, elsewhere)]
+    invalid = [
+        ("for another bus", elsewhere.key.public, elsewhere.certificate),
+        ("for another key", bob.nats_login(bus).key.public, login.certificate),
+        ("with another user's name", login.key.public, login.certificate.replace(ada.user, bob.user)),
+        ("for the identity key itself", ada.user, certify(ada.signing, ada.user, bus)),
+        ("truncated", login.key.public, login.certificate[:-1]),
+    ]
+    return {
+        "comment": "NATS login keys and their certificates",
+        "logins": [
+            {
+                "comment": comment,
+                "seed": ada.seed,
+                "bus": id_,
+                "nats_seed": one.seed,
+                "nkey": one.key.public,
+                "certificate": one.certificate,
+            }
+            for comment, id_, one in valid
+        ],
+        "refused": [
+            {"comment": comment, "bus": bus, "nkey": nkey, "certificate": certificate, "error": "signature-invalid"}
+            for comment, nkey, certificate in invalid
+        ],
+    }

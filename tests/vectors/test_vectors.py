@@ -16,6 +16,7 @@ from unibus.crypto.frames import MESSAGES, Content, open_frame, read_envelope, s
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import proves, read_token
+from unibus.crypto.nats_login import verify_certificate
 from unibus.crypto.roomkey import EpochRef, follow_link, open_sealed, pair_key, sealed_digest
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
@@ -84,6 +85,19 @@ def test_identities(case: Case) -> None:
         case["card"],
     )
     assert read_card(case["card"]).user == case["user"]
+
+
+@cases("nats-logins.json", "logins")
+def test_nats_logins(case: Case) -> None:
+    login = Identity.from_seed(case["seed"]).nats_login(case["bus"])
+    assert (login.seed, login.key.public, login.certificate) == (case["nats_seed"], case["nkey"], case["certificate"])
+    assert verify_certificate(case["certificate"], case["nkey"], case["bus"]) == login.user
+
+
+@cases("nats-logins.json", "refused")
+def test_refused_login_certificates(case: Case) -> None:
+    with refused(case["error"]):
+        verify_certificate(case["certificate"], case["nkey"], case["bus"])
 
 
 @cases("identities.json", "refused")

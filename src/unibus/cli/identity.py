@@ -2,8 +2,9 @@
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
+from unibus.cli.context import Shared, pass_shared, run
 from unibus.cli.identity_care import export, fingerprint, import_
+from unibus.cli.output import examples
 
 
 @click.group("identity", short_help="make, show, move or compare your identity")
@@ -46,6 +47,39 @@ def show(shared: Shared, what: str | None) -> None:
             f"file  {shared.identity_path}",
             f"bus   {bus or 'none yet'}",
         )
+
+
+@command.command(
+    "nats-seed",
+    short_help="credentials for a stock NATS client",
+    epilog=examples("(umask 077; unibus identity nats-seed > nats.seed)", "unibus identity nats-seed --token"),
+)
+@click.option("--token", is_flag=True, help="print the auth token instead of the seed")
+@pass_shared
+def nats_seed(shared: Shared, token: bool) -> None:
+    """Print the secret seed of your NATS login key for this bus.
+
+    A stock NATS client needs this seed, the token, and the inbox prefix _INBOX_<your public key>. With --json, all are
+    printed. The login key cannot decrypt or sign messages, or change membership.
+    """
+    from unibus.client.memory import Memory
+    from unibus.model.subjects import inbox_prefix
+
+    async def fetch_bus_id() -> str:
+        async with shared.bus() as bus:
+            return bus.id
+
+    login = shared.identity().nats_login(Memory(shared.state_path).bus or run(fetch_bus_id()))
+    shared.tell(
+        {
+            "seed": login.seed,
+            "nkey": login.key.public,
+            "token": login.token(),
+            "user": login.user,
+            "inbox_prefix": inbox_prefix(login.user),
+        },
+        login.token() if token else login.seed,
+    )
 
 
 for part in (export, import_, fingerprint):

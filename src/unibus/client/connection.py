@@ -23,7 +23,7 @@ from nats.errors import ConnectionClosedError, MaxPayloadError
 from unibus import natspy
 from unibus.client.requests.trust import refused
 from unibus.crypto.encoding import b64u, load_json
-from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInput, Untrusted
 from unibus.model.subjects import events, inbox_prefix
@@ -163,9 +163,9 @@ class Connection:
     `rooms` are those whose signals it may hear, `writes` those it may also write into, as far as is known here.
     """
 
-    def __init__(self, identity: Identity, rooms: frozenset[str], writes: frozenset[str]) -> None:
-        self.nats = Client(identity.signing)
-        self.inbox = f"{inbox_prefix(identity.user)}.{b64u(secrets.token_bytes(16))}"
+    def __init__(self, login: NatsLogin, rooms: frozenset[str], writes: frozenset[str]) -> None:
+        self.nats = Client(login.key)
+        self.inbox = f"{inbox_prefix(login.user)}.{b64u(secrets.token_bytes(16))}"
         self.rooms = rooms
         self.writes = writes
         self.gone = asyncio.Event()
@@ -241,7 +241,7 @@ class Connection:
 
 
 async def dial(
-    identity: Identity,
+    login: NatsLogin,
     address: str,
     tls: ssl.SSLContext | None,
     *,
@@ -253,7 +253,7 @@ async def dial(
 
     `on_event` gets announcements. Raises NatsError, OSError, TimeoutError, CertificateRefused, Untrusted.
     """
-    connection = Connection(identity, rooms, writes)
+    connection = Connection(login, rooms, writes)
     nats = connection.nats
 
     async def ended() -> None:
@@ -266,8 +266,8 @@ async def dial(
         await nats.connect(
             address,
             signature_cb=nats.prove,
-            token="rooms=" + ",".join(sorted(rooms)),
-            inbox_prefix=inbox_prefix(identity.user).encode(),
+            token=login.token(rooms),
+            inbox_prefix=inbox_prefix(login.user).encode(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             reconnect_time_wait=0,
@@ -282,7 +282,7 @@ async def dial(
             # Nothing goes over the wire before TLS: a server's INFO could otherwise say that there is none.
             tls_handshake_first=tls is not None,
         )
-        await nats.hear(events(identity.user), on_event)
+        await nats.hear(events(login.user), on_event)
         await connection.subscribed()  # from here on nothing announced is missed
     except BaseException as error:
         await nats.end()

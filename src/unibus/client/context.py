@@ -50,7 +50,7 @@ class ClientContext:
         self.resolver = RoomResolver(api, self.replica, memory)
         self.following = Following(self.replica, self.keyring, rooms)
         self.link = Link(
-            identity,
+            identity.nats_login(bus),
             locate=self._locate,
             allowed=self._still_allowed,
             may_hear=self.may_hear,

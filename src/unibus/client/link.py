@@ -23,7 +23,7 @@ from nats.errors import Error as NatsError
 from unibus.client.backoff import PASSING, delays
 from unibus.client.connection import CONNECT_SECONDS, LONGEST_ANNOUNCEMENT, Connection, dial, read_answer
 from unibus.client.requests.exchange import ENDED
-from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     BusUnavailable,
     CertificateRefused,
@@ -66,7 +66,7 @@ class Link:
 
     def __init__(
         self,
-        identity: Identity,
+        login: NatsLogin,
         *,
         locate: Callable[[], Awaitable[tuple[str, ssl.SSLContext | None]]],
         allowed: Callable[[], Awaitable[object]],
@@ -77,7 +77,7 @@ class Link:
         leave: Callable[[], int] = lambda: 1,
         missed: float = MISSED_SECONDS,
     ) -> None:
-        self._identity = identity
+        self._login = login
         self._locate = locate
         self._allowed = allowed
         self._may_hear = may_hear
@@ -303,7 +303,7 @@ class Link:
         # A right that is given later is not held by this connection: whoever needs it then makes a new one.
         rooms = frozenset(self.rooms)
         writes = frozenset(room for room in rooms if self._may_write(room))
-        return await dial(self._identity, address, tls, rooms=rooms, writes=writes, on_event=self._event)
+        return await dial(self._login, address, tls, rooms=rooms, writes=writes, on_event=self._event)
 
     def _event(self, msg: Msg) -> None:
         try:

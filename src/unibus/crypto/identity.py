@@ -1,16 +1,23 @@
-"""An identity: one secret, a NATS user seed (`SU…`), from which a signing key and a sealing key are derived.
+"""An identity: one secret, from which a signing key, a sealing key and NATS login keys are derived.
 
 Its card is what others get to see: both public keys in a JWS signed by the identity itself, so that nobody can combine
 somebody's signing key with a sealing key of their own. Must never write the secret anywhere; the client does that.
 """
 
+import hashlib
 from dataclasses import dataclass
+
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
+from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import InvalidInput, MalformedRecord
 
 CARD_TYP = "unibus-card+jws"
+SEED_PREFIX = "unibus-identity-v1."
+"""Deliberately not the NATS seed format: a stock NATS client would sign anything with the identity key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,16 +39,27 @@ class Identity:
     @classmethod
     def from_secret(cls, secret: bytes) -> "Identity":
         """From 32 secret bytes: the Ed25519 seed; the sealing seed is HKDF-SHA256 (RFC 5869) of it."""
-        from cryptography.hazmat.primitives.hashes import SHA256
-        from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
         derive = HKDF(SHA256(), length=32, salt=None, info=b"unibus sealing key v1")
         return cls(nkeys.SigningKey.from_seed(secret), sealing.SealingKey.from_seed(derive.derive(secret)))
 
     @classmethod
     def from_seed(cls, text: str) -> "Identity":
-        """From a NATS user seed, `SU…`. Raises InvalidInput."""
-        return cls.from_secret(nkeys.decode_seed(text))
+        """Parse the text form of an identity's secret.
+
+        Raises:
+            InvalidInput: The text is in another format or damaged. The message never quotes it.
+        """
+        if text.startswith("SU"):
+            raise InvalidInput(
+                "this is a NATS seed; if an earlier unibus wrote it, use that version's `unibus identity export` "
+                "and then `unibus identity import`"
+            )
+        if not text.startswith(SEED_PREFIX):
+            raise InvalidInput(f"expected text that starts with {SEED_PREFIX!r}")
+        identity = cls.from_secret(unb64u(text.removeprefix(SEED_PREFIX), size=36)[:32])
+        if identity.seed != text:
+            raise InvalidInput("checksum mismatch: the secret is mistyped or damaged")
+        return identity
 
     @property
     def user(self) -> str:
@@ -49,8 +67,20 @@ class Identity:
 
     @property
     def seed(self) -> str:
-        """The secret as `SU…`: whoever has it is this user."""
-        return nkeys.encode_seed("U", self.signing.seed)
+        """The secret as text, with a checksum: whoever has it is this user."""
+        secret = self.signing.seed
+        return SEED_PREFIX + b64u(secret + hashlib.sha256(secret).digest()[:4])
+
+    def nats_login(self, bus: str) -> NatsLogin:
+        """Derive the credentials for a NATS client. They cannot sign records, requests or frames, or decrypt anything.
+
+        Args:
+            bus: The id of the bus to log in to.
+
+        Returns:
+            The login, whose `seed` and `token()` a stock NATS client needs.
+        """
+        return NatsLogin.derive(self.signing, bus)
 
     def card(self) -> str:
         """The card to give to an admin. It contains no secret, and is always the same."""

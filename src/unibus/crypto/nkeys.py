@@ -107,9 +107,8 @@ class SigningKey:
     def sign_nonce(self, nonce: bytes) -> bytes:
         """The signature over the nonce that a nats-server sends to whoever connects.
 
-        The server chooses these bytes. One that lies would send the signing input of a record, or of anything else
-        that this key signs, and so get it signed. None of those is a short text without dots, as a nonce is. Raises
-        InvalidInput for what is not a nonce.
+        The server chooses these bytes, so only a login key may sign them. As defence in depth, this raises InvalidInput
+        for anything that does not look like a nonce.
         """
         if not _NONCE.fullmatch(nonce):
             raise InvalidInput("the server sent something to sign that is not a nonce: do not trust it")

@@ -210,7 +210,7 @@ class Node:
     async def _take_up_first(self) -> None:
         await self._take_up()
         for key in filter(self.books.directory.active, self._options.nats_operators):
-            # Its login would be the operator's from then on, and outlive the user's revocation.
+            # An identity key must never log in to NATS, and this login would outlive the user's revocation.
             raise StartRefused(f"--nats-operator {key} is a user of this bus: give the operator a key of its own")
 
     async def _take_up(self) -> None:

@@ -85,6 +85,13 @@ class Gate:
         marks = await self._store.marks(prefix, prefix + after, limit)
         return [name.removeprefix(prefix) for name, _ in marks]
 
+    def bus_id(self) -> str:
+        """See `BusPolicy.bus_id`."""
+        if self._books.directory.bus is None:
+            self._books.check_current()
+            raise NotAUser
+        return self._books.directory.bus
+
     async def admit(self, user: str, rooms: Sequence[str] | None) -> Grants:
         """See `BusPolicy.admit`."""
         self.user(user)

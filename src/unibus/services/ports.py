@@ -43,6 +43,14 @@ Taken = tuple[str, str | None]
 class BusPolicy(Protocol):
     """What the bus asks of the services: who may connect and what they may do, by the current state."""
 
+    def bus_id(self) -> str:
+        """Return the bus id, to which login certificates are bound.
+
+        Raises:
+            StorageUnavailable: The directory is not loaded yet.
+            NotAUser: The bus has not been created yet.
+        """
+
     async def admit(self, user: str, rooms: Sequence[str] | None) -> Grants:
         """The rights of a new connection of `user` that names `rooms`; None means all rooms that fit one connection.
 

@@ -1,25 +1,22 @@
 /**
  * A connection to the bus with the stock NATS client, and publishing frames over it.
- * The server chooses what is signed at connecting: what is no nonce is not signed. (docs/protocol.md, "The bus")
+ * The server chooses what is signed at connecting: only the login key signs it. (docs/protocol.md, "The bus")
  */
 
 import { connect, headers, nkeyAuthenticator } from "@nats-io/transport-node";
 import { Refused } from "./encoding.js";
+import { natsLogin } from "./identity.js";
 
-const NONCE = /^[A-Za-z0-9_-]{1,64}$/;
 const TRIES = 5;
 
 /** A connection as `identity` that opens these rooms for writing. */
-export async function connectTo(server, identity, rooms) {
-  const sign = nkeyAuthenticator(Buffer.from(identity.seed));
+export async function connectTo(server, identity, bus, rooms) {
+  const login = natsLogin(identity, bus);
   return connect({
     servers: server,
     inboxPrefix: `_INBOX_${identity.user}`,
-    token: `rooms=${rooms.join(",")}`,
-    authenticator: (nonce) => {
-      if (!NONCE.test(nonce ?? "")) throw new Refused("untrusted", "what the bus wants signed is not a nonce");
-      return sign(nonce);
-    },
+    token: `${login.certificate};rooms=${rooms.join(",")}`,
+    authenticator: nkeyAuthenticator(Buffer.from(login.seed)),
   });
 }
 

@@ -9,11 +9,12 @@ import { XWing } from "@noble/post-quantum/hybrid.js";
 import { KEM_MLKEM768_X25519 } from "@panva/hpke-noble";
 import { AEAD_AES_256_GCM, CipherSuite, KDF_HKDF_SHA256 } from "hpke";
 import { b64u, hkdf, Refused, transcript, unb64u } from "./encoding.js";
-import { seedKey, userOf } from "./nkeys.js";
+import { seedOf, userOf } from "./nkeys.js";
 import { any, exactly, object, user } from "./shapes.js";
-import { readJws, signingKey, signJws } from "./signing.js";
+import { readJws, sign, signingKey, signJws } from "./signing.js";
 
 const SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM";
+const SEED = "unibus-identity-v1.";
 const CARD = "unibus-card+jws";
 const FORM = object({ sealing: object({ key: any, suite: exactly(SUITE) }), user, v: exactly(1) });
 
@@ -21,11 +22,11 @@ const FORM = object({ sealing: object({ key: any, suite: exactly(SUITE) }), user
 export const hpke = new CipherSuite(KEM_MLKEM768_X25519, KDF_HKDF_SHA256, AEAD_AES_256_GCM);
 
 /**
- * The keys of a seed, SU…: `{user, seed, signing, sealing, sealingKey, agreeing}`, of which `sealingKey` are the public
+ * The keys of an identity's secret: `{user, seed, signing, sealing, sealingKey, agreeing}`, of which `sealingKey` are the public
  * bytes, and `agreeing` the private X25519 half of `sealing`.
  */
 export async function identityOf(seed) {
-  const raw = seedKey(seed);
+  const raw = secretOf(seed);
   const sealingSeed = hkdf(raw, "", "unibus sealing key v1");
   return {
     user: userOf(ed25519.getPublicKey(raw)),
@@ -35,6 +36,25 @@ export async function identityOf(seed) {
     sealingKey: XWing.keygen(sealingSeed).publicKey,
     agreeing: createHash("shake256", { outputLength: 96 }).update(sealingSeed).digest().subarray(64),
   };
+}
+
+/** Encode an identity's 32 secret bytes as text. */
+export function identitySeed(secret) {
+  return SEED + b64u(Buffer.concat([secret, createHash("sha256").update(secret).digest().subarray(0, 4)]));
+}
+
+function secretOf(seed) {
+  const secret = unb64u(seed.slice(SEED.length), 36).subarray(0, 32);
+  if (identitySeed(secret) !== seed) throw new Refused("invalid-input", "not a unibus identity");
+  return secret;
+}
+
+/** Derive the NATS credentials of an identity for one bus: `{seed, nkey, certificate}`. */
+export function natsLogin(identity, bus) {
+  const secret = hkdf(secretOf(identity.seed), "", transcript("unibus nats login key v1", bus));
+  const nkey = userOf(ed25519.getPublicKey(secret));
+  const signature = sign(identity.signing, transcript("unibus nats login certificate v1", bus, identity.user, nkey));
+  return { seed: seedOf(secret), nkey, certificate: `${identity.user}.${b64u(signature)}` };
 }
 
 /** The card of an identity: its two public keys, signed by itself. */

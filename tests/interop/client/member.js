@@ -9,10 +9,9 @@ import { connectTo, publish } from "./connection.js";
 import { deliver } from "./delivery.js";
 import { b64u, Refused, transcript, unb64u } from "./encoding.js";
 import { sealFrame } from "./frames.js";
-import { cardOf, identityOf } from "./identity.js";
+import { cardOf, identityOf, identitySeed } from "./identity.js";
 import { Judge } from "./judge.js";
 import { Logs } from "./logs.js";
-import { seedOf } from "./nkeys.js";
 import { writeRecord } from "./records.js";
 import { Requests } from "./requests.js";
 import { rotate } from "./rotating.js";
@@ -24,7 +23,7 @@ export function readToken(token) {
   if (version !== "unibus1" || more.length) throw new Refused("invalid-input", "this is no invite");
   const both = unb64u(keys, 64);
   const address = unb64u(url).toString("utf-8").replace(/\/$/, "");
-  return { bus: b64u(both.subarray(0, 32)), seed: seedOf(both.subarray(32)), url: address };
+  return { bus: b64u(both.subarray(0, 32)), seed: identitySeed(both.subarray(32)), url: address };
 }
 
 /** What shows that the invite's holder lets this user join. */
@@ -36,7 +35,7 @@ export function prove(bus, invite, user) {
 export async function join(file, token, handle) {
   const { bus, seed, url } = readToken(token);
   const invite = await identityOf(seed);
-  const identity = await identityOf(seedOf(randomBytes(32)));
+  const identity = await identityOf(identitySeed(randomBytes(32)));
   const memory = new Memory(file, { bus, url, seed: identity.seed, heads: {} });
   await memory.save(); // before anybody knows of the identity, so that it cannot be lost once it is on the bus
   const requests = new Requests(url, invite, bus);
@@ -74,6 +73,7 @@ class Memory {
 class Member {
   constructor(identity, memory) {
     this.identity = identity;
+    this.bus = memory.bus;
     this.requests = new Requests(memory.url, identity, memory.bus);
     this.logs = new Logs(this.requests, memory);
   }
@@ -91,7 +91,7 @@ class Member {
   async connected(rooms, use) {
     const { nats_host, nats_port } = await (await fetch(`${this.requests.base}/v1/bus`)).json();
     const host = nats_host ?? new URL(this.requests.base).hostname;
-    const connection = await connectTo(`${host}:${nats_port}`, this.identity, rooms);
+    const connection = await connectTo(`${host}:${nats_port}`, this.identity, this.bus, rooms);
     try {
       return await use(connection);
     } finally {

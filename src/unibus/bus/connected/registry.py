@@ -17,13 +17,15 @@ class Connection:
     """A connection, from its request to be admitted on.
 
     `rooms` are those it may use, None while that is undecided. `subscriptions` is how many it had, and `published` how
-    many messages it had sent, when they were last counted.
+    many messages it had sent, when they were last counted. `nkey` and `certificate` are what it logged in with.
     """
 
     cid: int
     user: str
     asked_at: float
     rooms: frozenset[str] | None = None
+    nkey: str = ""
+    certificate: str = ""
     alive: bool = False
     revoked: bool = False
     subscriptions: int = 0

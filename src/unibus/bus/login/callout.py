@@ -143,7 +143,7 @@ class Callout:
             return
         known = self._registry.known(attempt.cid)
         if known is not None and known.rooms is not None:
-            attempt = core.recall(attempt, known.user, known.rooms)
+            attempt = core.recall(attempt, known)
             self._registry.asked(attempt.cid, known.user, self._monotonic())
         if self._workers.full:
             await self._answer(message, attempt, self._refuse(attempt, LimitReached("too many connect at once")))
@@ -200,6 +200,7 @@ class Callout:
             raise
         if connection.revoked or self._withheld(user):
             raise NotAUser("this identity's rights changed while it connected: connect again")
+        connection.nkey, connection.certificate = attempt.nkey, attempt.certificate
         connection.rooms = frozenset((*grants.write, *grants.read))
         enforced = self._mode is BusAuth.ENFORCE
         granted = permissions(grants, self._node) if enforced else EVERYTHING
@@ -211,7 +212,7 @@ class Callout:
         address = address_key(attempt.host)
         if address is not None and self._logins.wait(address, self._monotonic()):
             raise RateLimited("too many connect from this address: try again in some seconds")
-        return core.prove(attempt)
+        return core.prove(attempt, self._policy.bus_id())
 
     def _prove_again(self, attempt: core.Attempt) -> str:
         """The user of a connection that nats-server asks about once more.
@@ -223,13 +224,14 @@ class Callout:
         try:
             if self._recalls.wait(str(attempt.cid), now):
                 raise RateLimited("a connection logs in once")
-            return core.prove(attempt)
+            return core.prove(attempt, self._policy.bus_id())
         except UnibusError:
             self._pace.keep_out(attempt.claimed, now)
             raise
 
     def _let_in_unchecked(self, attempt: core.Attempt) -> str:
-        self._registry.asked(attempt.cid, attempt.claimed, self._monotonic()).rooms = frozenset()
+        connection = self._registry.asked(attempt.cid, attempt.claimed, self._monotonic())
+        connection.nkey, connection.certificate, connection.rooms = attempt.nkey, attempt.certificate, frozenset()
         return self._approve(attempt, EVERYTHING)
 
     def _approve(self, attempt: core.Attempt, granted: Permissions) -> str:

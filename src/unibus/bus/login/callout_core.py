@@ -7,7 +7,7 @@ verified, because nats-server leaves that to the callout.
 import base64
 import binascii
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -15,17 +15,18 @@ from nacl.exceptions import CryptoError
 from nacl.public import Box, PrivateKey, PublicKey
 from pydantic import BaseModel, ValidationError
 
+from unibus.bus.connected.registry import Connection
 from unibus.bus.keys import BusKeys
 from unibus.bus.login import natsjwt
 from unibus.bus.login.permissions import Permissions
 from unibus.bus.server.config import LOGIN, MEMBERS
+from unibus.crypto.nats_login import ROOMS_PREFIX, claimed_user, verify_certificate
 from unibus.crypto.nkeys import decode_public, verify
 from unibus.errors import InvalidInput, SignatureInvalid, SignatureMissing
 from unibus.model.names import check_room_id
 
 SUBJECT = "$SYS.REQ.USER.AUTH"
 XKEY_HEADER = "Nats-Server-Xkey"
-ROOMS_PREFIX = "rooms="
 _SEALED = b"xkv1"
 _AUDIENCE = "nats-authorization-request"
 _ONE_TIME = re.compile(r"U[A-Z2-7]{55}")
@@ -61,9 +62,9 @@ class _Request(BaseModel):
 class Attempt:
     """A connection that wants to be admitted.
 
-    `cid` is its number at the server, `claimed` the user it claims to be, `wish` the auth token in which it names
-    rooms. `one_time` is the key that the server generated for this request, `reply_to` the server's curve key (`X…`).
-    `recalled` says that it was admitted before.
+    `cid` is its number at the server, `nkey` its login key. Its auth token holds that key's `certificate`, and the
+    `wish` that names rooms. `one_time` is the key that the server generated for this request, `reply_to` the server's
+    curve key (`X…`). `recalled` says that it was admitted before.
     """
 
     server: str
@@ -71,12 +72,18 @@ class Attempt:
     cid: int
     host: str
     transport: str
-    claimed: str
+    nkey: str
+    certificate: str
     nonce: str
     signature: str
     wish: str
     reply_to: str
     recalled: bool = False
+
+    @property
+    def claimed(self) -> str:
+        """The unverified user that the certificate names, or the login key if there is no certificate."""
+        return claimed_user(self.certificate) or self.nkey
 
 
 def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: int) -> Attempt:
@@ -100,47 +107,50 @@ def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: in
     if not _ONE_TIME.fullmatch(request.user_nkey):
         raise InvalidInput("the request names no key for the connection")
     client, connect = request.client_info, request.connect_opts
+    certificate, _, wish = connect.auth_token.partition(";")
     return Attempt(
         server=server,
         one_time=request.user_nkey,
         cid=client.id,
         host=client.host,
         transport=f"{client.kind}/{client.type}",
-        claimed=connect.nkey,
+        nkey=connect.nkey,
+        certificate=certificate,
         nonce=client.nonce,
         signature=connect.sig,
-        wish=connect.auth_token,
+        wish=wish,
         reply_to=reply_to,
     )
 
 
-def prove(attempt: Attempt) -> str:
-    """The authenticated user of the attempt. Raises SignatureMissing or SignatureInvalid."""
+def prove(attempt: Attempt, bus: str) -> str:
+    """The authenticated user of the attempt on `bus`. Raises SignatureMissing or SignatureInvalid."""
     if attempt.transport not in {"Client/nats", "Client/websocket"}:
         raise SignatureInvalid("only NATS clients may connect, over TCP or a WebSocket")
-    if not attempt.claimed or not attempt.signature or not attempt.nonce:
-        raise SignatureMissing("connect with the nkey seed of your identity")
-    if not verify(attempt.claimed, attempt.nonce.encode(), _signature(attempt.signature)):
+    if not attempt.nkey or not attempt.certificate or not attempt.signature or not attempt.nonce:
+        raise SignatureMissing("connect with the seed and the token from `unibus identity nats-seed`")
+    if not verify(attempt.nkey, attempt.nonce.encode(), _signature(attempt.signature)):
         raise SignatureInvalid("the signature over the server's nonce does not hold")
-    return attempt.claimed
+    return verify_certificate(attempt.certificate, attempt.nkey, bus)
 
 
-def recall(attempt: Attempt, user: str, rooms: Collection[str]) -> Attempt:
+def recall(attempt: Attempt, known: Connection) -> Attempt:
     """The attempt for a connection that is open already, and that nats-server asks about again.
 
-    By then nats-server has forgotten its nkey and token, but not its signature, which is verified again. `user` and
-    `rooms` are those it was admitted for. If the client itself has logged in again, what it says now must not count:
-    nats-server before 2.12.8 lets it keep its subscriptions, and a later removal finds connections by these `rooms`.
+    By then nats-server has forgotten its nkey and token, but not its signature, which is verified again. `known` has
+    what it was admitted with. If the client itself has logged in again, what it says now must not count:
+    nats-server before 2.12.8 lets it keep its subscriptions, and a later removal finds connections by their rooms.
     """
-    return replace(attempt, claimed=user, wish=ROOMS_PREFIX + ",".join(sorted(rooms)), recalled=True)
+    wish = ROOMS_PREFIX + ",".join(sorted(known.rooms or ()))
+    return replace(attempt, nkey=known.nkey, certificate=known.certificate, wish=wish, recalled=True)
 
 
 def wished_rooms(attempt: Attempt) -> tuple[str, ...] | None:
-    """The rooms that the connection asks for (its token is `rooms=<id>,<id>`), None for all. Raises InvalidInput."""
+    """The rooms that the connection asks for (`;rooms=<id>,<id>` in its token), None for all. Raises InvalidInput."""
     if not attempt.wish:
         return None
     if not attempt.wish.startswith(ROOMS_PREFIX):
-        raise InvalidInput(f"a connection's token is {ROOMS_PREFIX}<id>,<id> or absent")
+        raise InvalidInput(f"the auth token must be <certificate> or <certificate>;{ROOMS_PREFIX}<id>,<id>")
     listed = attempt.wish.removeprefix(ROOMS_PREFIX)
     return tuple(dict.fromkeys(check_room_id(room) for room in listed.split(","))) if listed else ()
 

@@ -43,7 +43,7 @@ WRITE_DEADLINE = "10s"
 MAX_WAITING, MAX_WAITING_BYTES = 2_000, 64 << 20
 """Messages and bytes that may wait to be stored; more are refused with 429. Everybody waits in this queue."""
 MAX_CONTROL_LINE = 16_384
-"""Bytes of one protocol line. The CONNECT line names the rooms that a connection uses: 500 take 13,846. Not more,
+"""Bytes of one protocol line. The CONNECT line names the rooms that a connection uses: 500 take 13,990. Not more,
 because a stranger's line takes up to sixteen times as much memory while the daemon is asked about it."""
 MAX_PARTS = 16
 """Tokens of a subscribed subject; ours have seven at most. Each takes nats-server half a kilobyte, and a line has room

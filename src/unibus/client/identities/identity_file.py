@@ -1,4 +1,4 @@
-"""Identity files: one NATS user seed (`SU…`) in a file that only its owner can read. Stock NATS tools use them too.
+"""Identity files: one secret in a file that only its owner can read.
 
 This is the only place where the client writes a secret to disk. Must never overwrite a file, nor read one that others
 can read.
@@ -35,7 +35,7 @@ def load_identity(path: Path | str) -> Identity:
     try:
         return Identity.from_seed(text)
     except InvalidInput as error:
-        raise KeyCustody(f"{path} does not hold a NATS user seed (SU…): {error}") from error
+        raise KeyCustody(f"{path} is not a unibus identity file: {error}") from error
 
 
 def new_identity(path: Path | str) -> Identity:

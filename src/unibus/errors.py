@@ -203,6 +203,12 @@ class NoQuorum(StorageUnavailable):
     code, status, title = "no-quorum", 503, "the cluster has no quorum now"
 
 
+class DataDamaged(UnibusError):
+    """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
+
+    code, status, title = "data-damaged", 500, "stored data is damaged"
+
+
 class BusUnavailable(UnibusError):
     """nats-server does not answer now."""
 

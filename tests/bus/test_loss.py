@@ -9,7 +9,7 @@ import pytest
 from tests.bus.stage import ROOM, Logbook, Stage, TablePolicy
 from tests.support.processes import nats_servers
 from unibus.bus.messages.disk import shortage
-from unibus.bus.messages.loss import MARK, Mark, after
+from unibus.bus.messages.loss import MARK, Mark, after, describe_unreadable
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.errors import StartRefused
@@ -30,6 +30,8 @@ def held(last: int, messages: int) -> StreamState:
         (Mark(last=7, messages=7), held(6, 6), "the store ends at 6, and 7 was stored before"),
         (Mark(last=7, messages=None), held(0, 0), "the store ends at 0, and 7 was stored before"),
         (Mark(last=7, messages=7), held(7, 3), "the store has 3, and had 7 before"),
+        (Mark(last=7, messages=7), held(20, 19), "the store has 19, and had 20 before"),
+        (Mark(last=0, messages=0), held(20, 5), None),
         (Mark(last=2, messages=2, lost="long ago"), held(9, 9), "long ago"),
     ],
 )
@@ -39,6 +41,12 @@ def test_less_than_before_is_a_loss_until_somebody_has_dealt_with_it(
     now = after(mark, found)
     assert (now.last, now.messages) == (found.last, found.messages)
     assert (now.lost or "").removeprefix("acknowledged messages are lost: ") == (lost or "")
+
+
+def test_frames_purged_during_a_snapshot_are_not_unreadable() -> None:
+    before, purged_five_added_two = held(20, 20), held(22, 17)
+    assert describe_unreadable(before, purged_five_added_two, held(20, 15)) is None
+    assert describe_unreadable(before, purged_five_added_two, held(20, 14)) == "1 of 15 stored frames cannot be read"
 
 
 async def test_what_a_room_no_longer_keeps_is_no_loss(stage: Stage, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import identity
+from tests.builders import flipped, identity
 from tests.cli.commands import UNIBUS, Person, Town
 from tests.cli.conftest import Newcomer
 from tests.client.hostile import serving
@@ -65,8 +65,30 @@ def test_a_bus_goes_into_a_file_and_out_again(ada: Person, tmp_path: Path) -> No
     assert "--data-dir" in ada.refused("restore", "bus.backup", status=2)
 
 
+def test_verify_lists_damage_in_a_node_and_in_a_file(town: Town, ada: Person, room: str) -> None:
+    ada.write("small", os.urandom(1000))
+    ada.does("blob", "put", room, "small")
+    ada.does("backup", "checked.backup")
+    assert ada.does("verify", "checked.backup") == "no damage found\n"
+    path = next(town.data_dir.glob("blobs/held/*/*/data"))
+    intact = path.read_bytes()
+    ada.write("checked.backup", (ada.home / "checked.backup").read_bytes().replace(intact, flipped(intact, 0)))
+    result = ada.run("--json", "verify", "checked.backup")
+    assert (result.status, [item["kind"] for item in result.json[0]["damage"]]) == (1, ["blob", "archive"])
+    path.write_bytes(flipped(intact, 0))
+    try:
+        result = ada.run("verify")
+        assert result.status == 1
+        assert path.parent.name in result.out
+        assert "stored data is damaged" in ada.refused("backup", "damaged.backup")
+    finally:
+        path.write_bytes(intact)
+    assert ada.values("verify") == [{"ok": True, "damage": []}]
+
+
 def test_only_admins_make_one(newcomer: Newcomer, room: str) -> None:
     bob = newcomer("bob-of-" + room)
+    assert "only an admin" in bob.refused("verify")
     assert "only an admin" in bob.refused("backup", "bus.backup")
     assert not [name for name in names(bob.home) if "bus.backup" in name]
 

@@ -30,6 +30,7 @@ from unibus.daemon.node import Node
 from unibus.daemon.restore import Restored, restore
 from unibus.errors import (
     BootstrapRefused,
+    DataDamaged,
     Forbidden,
     InvalidInput,
     InviteUsed,
@@ -281,7 +282,7 @@ async def test_a_blob_that_is_damaged_on_disk_is_not_backed_up_as_if_it_were_who
         blob = await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
         (data,) = place.data_dir.glob(f"blobs/held/*/{blob}/data")
         data.write_bytes(flipped(data.read_bytes(), 0))
-        with pytest.raises(Unreachable):
+        with pytest.raises(DataDamaged):
             await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     assert names(tmp_path) == ["data", "source"]
     assert not (place.data_dir / "backup").exists()

@@ -15,7 +15,7 @@ from tests.support.people import Place
 from unibus.client.backup import fetch_backup
 from unibus.crypto.encoding import b64u
 from unibus.daemon.node import Node
-from unibus.daemon.restore import restore
+from unibus.daemon.restore import restore, verify_backup
 from unibus.errors import BackupInvalid, StartRefused
 from unibus.model.backup import BLOCK, END, MANIFEST, SIGNATURE, LogHead, member
 
@@ -281,6 +281,7 @@ async def test_what_an_admin_could_forge_is_refused(backup: Path, tmp_path: Path
         assert (await restore(path, tmp_path / "target", nats_server=None, clock=time.time, progress=print)).blobs == 0
         return
     assert words in await refusal(path, tmp_path / "target")
+    assert await verify_backup(path, progress=lambda *_: None)
 
 
 async def test_a_clock_that_is_behind_is_named(backup: Path, target: Path) -> None:

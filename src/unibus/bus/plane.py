@@ -18,8 +18,8 @@ from structlog.typing import FilteringBoundLogger
 from unibus.bus.connected.quota import EXCEEDED
 from unibus.bus.keys import BusKeys
 from unibus.bus.life import Life, Surroundings
-from unibus.bus.messages import importing, retention, snapshot
-from unibus.bus.messages.loss import Marker
+from unibus.bus.messages import importing, retention, snapshot, stream
+from unibus.bus.messages.loss import Marker, describe_unreadable
 from unibus.bus.messages.reserve import TAKEN
 from unibus.bus.nodes import scaling
 from unibus.bus.nodes.peers import Peers
@@ -27,6 +27,7 @@ from unibus.bus.options import BusOptions
 from unibus.bus.server.backoff import Backoff
 from unibus.bus.server.embedded import Embedded
 from unibus.bus.server.port import Server
+from unibus.bus.server.temporary import trial_restore
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
 from unibus.model.health import (
     BrokerStatus,
@@ -241,6 +242,14 @@ class BusPlane:
     async def snapshot(self, path: Path) -> StreamState:
         """See `services.ports.MessageCopies`."""
         return await snapshot.save(self._alive().reachable(), path)
+
+    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+        """See `services.ports.VerifiableMessages`."""
+        links = self._alive().reachable()
+        current = await stream.state(links)
+        await self._marker.note(links)
+        restored = await trial_restore(path, state, self._options.binary)
+        return self._marker.loss or describe_unreadable(state, current, restored)
 
     async def holds(self, state: StreamState) -> bool:
         """See `services.ports.MessagesPlace`."""

@@ -46,6 +46,7 @@ _SECTIONS = {
         "audit": ("unibus.cli.audit", "who did what, and what was refused"),
         "backup": ("unibus.cli.backup", "the whole bus in one file, made while it runs"),
         "restore": ("unibus.cli.restore", "put a bus back from a backup"),
+        "verify": ("unibus.cli.verify", "check a running node or a backup for damage"),
         "nats-config": ("unibus.cli.nats_config", "what an external nats-server needs in its configuration"),
     },
     "Clusters": {

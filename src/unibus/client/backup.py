@@ -8,34 +8,63 @@ import asyncio
 import hashlib
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import BinaryIO
 
 import aiohttp
+from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from unibus.client.context import ClientContext
-from unibus.errors import InvalidInput, Untrusted, reason_of
+from unibus.errors import InvalidInput, StorageUnavailable, Untrusted, reason_of
 from unibus.files import keep
 from unibus.model.backup import END, SIGNATURE, member, padding, write_seal
+from unibus.model.damage import Damage, ProgressHandler, VerifyEvent
 
 READ = 2**20
 _PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
 """Before its first byte the daemon puts copies aside, which takes as long as its disk takes to write them."""
 
 
-async def fetch_backup(context: ClientContext, path: Path, progress: Callable[[int, int], object]) -> int:
-    """Fetch a backup to the new file `path` (0600); its bytes. `progress` is told how many have come, of how many.
+async def verify_node(context: ClientContext, progress: ProgressHandler) -> list[Damage]:
+    """Implement `Bus.verify_storage`."""
+    findings = []
+    async with context.api.exchange("POST", URL("/v1/verify"), patience=_PATIENCE) as response:
+        try:
+            async for line in response.content:
+                event = VerifyEvent.model_validate_json(line)
+                if event.stage is not None:
+                    progress(event.stage, event.done, event.total)
+                if event.damage is not None:
+                    findings.append(event.damage)
+                if event.error is not None:
+                    raise StorageUnavailable(f"verification did not complete: {event.error}")
+                if event.complete:
+                    return findings
+        except (ValueError, HttpProcessingError) as error:
+            raise Untrusted("the server sent an invalid verification response") from error
+    raise StorageUnavailable("verification did not complete: the response ended early; try again")
 
-    Raises Forbidden for who is no admin, InvalidInput about `path`, LimitReached while another backup is made.
-    """
+
+async def fetch_backup(
+    context: ClientContext,
+    path: Path,
+    progress: Callable[[int, int], object],
+    *,
+    allow_message_loss: bool = False,
+    check: Callable[[Path], Awaitable[None]] | None = None,
+) -> int:
+    """Implement `Bus.backup`."""
+    url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
     partial = path.with_name(f".{path.name[:50]}.part")  # a character may take 4 of a name's 255 bytes
     descriptor = _open(path, partial)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            await _receive(context, file, path, progress)
+            await _receive(context, url, file, path, progress)
             size = file.tell()
+        if check is not None:
+            await check(partial)
         await asyncio.to_thread(keep, partial, path)
     except OSError as error:
         raise _cannot_write(path, error) from error
@@ -59,10 +88,12 @@ def _cannot_write(path: Path, error: OSError) -> InvalidInput:
     return InvalidInput(f"cannot write {path}: {reason_of(error)}")
 
 
-async def _receive(context: ClientContext, file: BinaryIO, path: Path, progress: Callable[[int, int], object]) -> None:
+async def _receive(
+    context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: Callable[[int, int], object]
+) -> None:
     hasher = hashlib.sha256()
     held, done = b"", 0
-    async with context.api.exchange("GET", URL("/v1/backup"), patience=_PATIENCE) as response:
+    async with context.api.exchange("GET", url, patience=_PATIENCE) as response:
         size = response.content_length or 0
         async for block in response.content.iter_chunked(READ):
             # The end of the file is held back: the signature goes before it.

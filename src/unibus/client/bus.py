@@ -8,12 +8,12 @@ import contextlib
 import secrets
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
 from yarl import URL
 
-from unibus.client.backup import fetch_backup
+from unibus.client.backup import fetch_backup, verify_node
 from unibus.client.blobs.blobs import silent
 from unibus.client.blobs.upload import Progress
 from unibus.client.context import ClientContext
@@ -47,6 +47,7 @@ from unibus.model.bodies import (
     UserRevoke,
     UserRole,
 )
+from unibus.model.damage import Damage, ProgressHandler
 from unibus.model.directory import Directory, User
 from unibus.model.names import check_handle, check_room_id
 from unibus.model.wire import AuditEntry
@@ -206,22 +207,50 @@ class Bus:
             await self._context.replica.sync_directory()
         return page.entries
 
-    async def backup(self, path: Path | str, *, progress: Progress = silent) -> int:
-        """Download a backup of the whole bus and sign it. Requires the admin role.
+    async def backup(
+        self,
+        path: str | Path,
+        *,
+        progress: Progress = silent,
+        allow_message_loss: bool = False,
+        check: Callable[[Path], Awaitable[None]] | None = None,
+    ) -> int:
+        """Download and sign a backup of the whole bus, which the node verifies first. Requires an admin.
 
         Args:
             path: The file to create, with mode 0600.
-            progress: Called with the bytes received so far and the total.
+            progress: Called with the bytes received and their total.
+            allow_message_loss: Accept a backup from a node that has lost messages.
+            check: Called with the complete download before it is renamed to `path`. If it raises, no file is left.
 
         Returns:
-            The size of the file in bytes.
+            The file's size in bytes.
 
         Raises:
             Forbidden: This identity is not an admin.
-            InvalidInput: The file exists or cannot be written.
-            LimitReached: Another backup is in progress.
+            DataDamaged: The node's data failed verification.
+            InvalidInput: `path` exists or cannot be written.
+            LimitReached: Another backup or verification is running.
         """
-        return await fetch_backup(self._context, Path(path), progress)
+        return await fetch_backup(
+            self._context, Path(path), progress, allow_message_loss=allow_message_loss, check=check
+        )
+
+    async def verify_storage(self, *, progress: ProgressHandler = lambda *_: None) -> list[Damage]:
+        """Ask the current node to check everything that it stores. Requires an admin.
+
+        Args:
+            progress: Called with the current stage, the units done, and the total if it is known.
+
+        Returns:
+            The damaged items.
+
+        Raises:
+            Forbidden: This identity is not an admin.
+            StorageUnavailable: The node could not complete the check.
+            LimitReached: Another backup or verification is running.
+        """
+        return await verify_node(self._context, progress)
 
     async def purge_room(self, room_id: str) -> None:
         """Delete the messages and blobs of a room that has no active members. Requires the admin role.

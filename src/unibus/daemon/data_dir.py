@@ -17,6 +17,7 @@ from typing import Self
 from unibus.bus.messages.loss import MARK
 from unibus.errors import StartRefused, StorageUnavailable, reason_of
 from unibus.files import sync, write_new
+from unibus.store.damage import DAMAGE_FILE
 from unibus.store.sqlite.files import COMPANIONS
 
 TOKEN = "bootstrap-token"  # noqa: S105 - a file's name
@@ -142,6 +143,7 @@ class DataDir:
     def move_in(self) -> None:
         """Bring what lies in `RESTORED` to its places. May be interrupted and done again."""
         (self.path / MARK).unlink(missing_ok=True)  # it tells of messages that were here before
+        (self.path / DAMAGE_FILE).unlink(missing_ok=True)
         if (self.path / RESTORED / STORE).exists():
             # What a killed daemon left beside its store, SQLite would write into the one that takes its place.
             for companion in COMPANIONS:

@@ -21,6 +21,7 @@ from unibus.errors import StartRefused, StorageUnavailable
 from unibus.model.records import DIRECTORY
 from unibus.store.blobs.files import FileBlobs
 from unibus.store.blobs.port import BlobStore
+from unibus.store.damage import DamageTracker
 from unibus.store.port import Store
 from unibus.store.sqlite.engine import SqliteStore
 
@@ -57,6 +58,7 @@ async def open_engine(
     beat: Callable[[], bytes],
     durable: Callable[[], Awaitable[bool]],
     full: Callable[[], bool],
+    damage: DamageTracker,
 ) -> Engine:
     """The engine that was asked for, until `stack` is closed. `dial`, `beat` and `durable` are as `KvStore.open` takes
     them, `full` as `ObjectBlobs` does.
@@ -66,7 +68,7 @@ async def open_engine(
     check_data(options.data_dir, options.store, in_cluster=options.cluster is not None)
     try:
         if options.store == "sqlite":
-            return Engine(*await open_sqlite(options.data_dir, stack))
+            return Engine(*await open_sqlite(options.data_dir, stack, damage))
         from unibus.store.blobs.core_link import CoreLink
         from unibus.store.blobs.objects import ObjectBlobs  # here: a node alone is a megabyte smaller without
         from unibus.store.kv.engine import KvStore
@@ -89,7 +91,7 @@ async def open_engine(
     return Engine(kv, blobs, kv, link)
 
 
-async def open_sqlite(data_dir: Path, stack: AsyncExitStack) -> tuple[Store, BlobStore]:
+async def open_sqlite(data_dir: Path, stack: AsyncExitStack, damage: DamageTracker) -> tuple[Store, BlobStore]:
     """The records and blobs of a node on sqlite, until `stack` is closed. Raises StartRefused, StorageUnavailable."""
     store = await SqliteStore.open(data_dir / STORE)
     stack.push_async_callback(store.close)
@@ -99,7 +101,7 @@ async def open_sqlite(data_dir: Path, stack: AsyncExitStack) -> tuple[Store, Blo
             f"the blobs of this bus are not in {held.parent}: mount their disk, or put them back; "
             f"if they are lost, make an empty directory {held} to go on without them"
         )
-    return store, await FileBlobs.open(data_dir / BLOBS)
+    return store, await FileBlobs.open(data_dir / BLOBS, damage)
 
 
 def check_data(data_dir: Path, store: str, *, in_cluster: bool) -> None:

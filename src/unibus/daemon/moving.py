@@ -30,6 +30,7 @@ from unibus.services.verifying import verify
 from unibus.store.blobs.core_link import CoreLink
 from unibus.store.blobs.objects import ObjectBlobs
 from unibus.store.blobs.port import BlobStore, Held
+from unibus.store.damage import DamageTracker
 from unibus.store.kv.engine import KvStore
 from unibus.store.port import Store
 
@@ -165,7 +166,11 @@ async def open_source(data_dir: Path, *, nats_server: Path | None, clock: Callab
                 server = await stack.enter_async_context(private_server(options, work / "run"))
         except BusUnavailable as error:
             raise StorageUnavailable(f"the messages in {data_dir} cannot be read: {error.message}") from error
-        store, blobs = await (_kv(data_dir, server, stack, clock) if kv else open_sqlite(data_dir, stack))
+        damage = DamageTracker()
+        store, blobs = await (_kv(data_dir, server, stack, clock) if kv else open_sqlite(data_dir, stack, damage))
+        await blobs.survey()  # skips blobs with damaged metadata, which must not be left behind unnoticed
+        if damage.summary:
+            raise StartRefused(f"{data_dir} has damaged blobs: start its daemon and run `unibus verify`")
         first = await store.entries(DIRECTORY, 0, 1)
         if not first:
             raise StartRefused(f"the bus in {data_dir} has no users yet: found one with unibus init at the new node")

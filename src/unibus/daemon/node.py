@@ -52,6 +52,7 @@ from unibus.services.upkeep import (
     sweep_parts,
     watch_loop,
 )
+from unibus.store.damage import DAMAGE_FILE, DamageTracker
 from unibus.store.port import Store
 from unibus.tasks import end_tasks
 
@@ -86,6 +87,7 @@ class Node:
         async with AsyncExitStack() as stack:
             self._certificates = NodeCertificates(options, stack, log)
             self.data_dir = stack.enter_context(DataDir(options.data_dir))
+            self._damage = DamageTracker(options.data_dir / DAMAGE_FILE)
             self._engine = await open_engine(
                 options,
                 stack,
@@ -94,12 +96,13 @@ class Node:
                 beat=self._joining.beat,
                 durable=self._bus_is_durable,
                 full=lambda: self.bus.closed,
+                damage=self._damage,
             )
             self._joining.kv = self._engine.kv
             self.store: Store = self._engine.store
-            self.books = Books(self.store)
+            self.books = Books(self.store, self._damage)
             self._claims = Claims(self.store, self.books, self._joining.check_clock, alone=options.cluster is None)
-            self.audit = Audit(self.store, options.node_name, time.time)
+            self.audit = Audit(self.store, options.node_name, time.time, self._damage)
             stack.push_async_callback(self.audit.close)
             gate = Gate(self.books, self.store)
             self.metrics = Metrics()
@@ -145,6 +148,7 @@ class Node:
             )
             stack.push_async_callback(membership.close)
             backups = Backups(
+                damage=self._damage,
                 books=self.books,
                 gate=gate,
                 store=self.store,
@@ -336,6 +340,7 @@ class Node:
             tls=self._certificates.status(),
             nodes=self._joining.status(),
             route_trouble=self._certificates.route_trouble,
+            damage=self._damage.summary,
             closed=_refusal(self.books.check_moved) or _refusal(self._check_open),
             now=time.time(),
         )

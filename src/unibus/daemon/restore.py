@@ -9,27 +9,27 @@ import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from unibus.bus.options import BusOptions
-from unibus.bus.server.temporary import restore_stream
+from unibus.bus.server.temporary import restore_stream, trial_restore
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.httpsig import WINDOW
 from unibus.daemon.data_dir import BLOBS, RESTORING, STORE, DataDir
 from unibus.errors import BackupInvalid, BusUnavailable, StartRefused, StorageUnavailable, is_disk_full, reason_of
 from unibus.files import sync_tree
 from unibus.model.backup import MANIFEST, Messages, Records, Seal, StoredBlob
+from unibus.model.damage import Damage, DamageHandler, ProgressHandler, checking
+from unibus.model.records import DIRECTORY
 from unibus.services.audit import Audit
-from unibus.services.ports import StreamState
 from unibus.services.restores import note_restore
-from unibus.services.unpacking import Archive, Manifest
-from unibus.services.verifying import verify
+from unibus.services.unpacking import Archive, Manifest, stream_state
+from unibus.services.verifying import Verified, verify
 from unibus.store.blobs.files import FileBlobs
 from unibus.store.blobs.port import Place
 from unibus.store.sqlite.engine import SqliteStore
-
-Progress = Callable[[str, int, int | None], object]
-"""Told what is being done, how far it is, and of how much where that is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class Restored:
 
 
 async def restore(
-    path: Path, data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], progress: Progress
+    path: Path, data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], progress: ProgressHandler
 ) -> Restored:
     """Put the bus in the backup at `path` into `data_dir`. `clock` gives Unix seconds.
 
@@ -72,6 +72,65 @@ async def restore(
     return restored
 
 
+async def verify_backup(
+    path: Path, *, progress: ProgressHandler, nats_server: Path | None = None, scratch: Path | None = None
+) -> list[Damage]:
+    """Run the checks of `restore` on a backup file, continuing past damage where possible.
+
+    Args:
+        path: The backup.
+        progress: Called as the checks advance.
+        nats_server: The binary that test-restores the messages; by default the installed one.
+        scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
+
+    Returns:
+        The damaged items. If there are none, the backup can be restored.
+    """
+    findings: list[Damage] = []
+    report = findings.append
+    with TemporaryDirectory(prefix=".unibus-verify-", dir=scratch) as directory, checking(report, "archive"):
+        work = Path(directory)
+        manifest = Manifest(work / MANIFEST)
+        signature = _extract_for_checks(path, work, progress, report)
+        with checking(report, "database"):
+            bus = manifest.header().bus
+            verified = verify(manifest, work / "store.sqlite3", bus, partial(progress, "checking records"), report)
+            if signature is not None and DIRECTORY not in verified.damaged_logs:
+                with checking(report, "archive"):
+                    _check_signer(verified, *signature)
+        with checking(report, "messages"):
+            progress("checking messages", 0, None)
+            messages = manifest.messages()
+            await trial_restore(work / messages.name, stream_state(messages), nats_server)
+    return list({(damage.kind, damage.name): damage for damage in findings}.values())
+
+
+def _extract_for_checks(
+    path: Path, work: Path, progress: ProgressHandler, on_damage: DamageHandler
+) -> tuple[str, Seal] | None:
+    """Hash every member, and extract all but the blobs into `work`. Return the signature if it is valid."""
+    size = path.stat().st_size
+    with path.open("rb") as file:
+        archive = Archive(file, lambda done: progress("reading", done, size), on_damage)
+        archive.extract_manifest(work / MANIFEST)
+        for part in Manifest(work / MANIFEST).parts():
+            if isinstance(part, StoredBlob):
+                for _ in archive.expect(part):
+                    pass
+            else:
+                archive.extract(part, work / part.name)
+        with checking(on_damage, "archive"):
+            return archive.signature()
+    return None
+
+
+def _check_signer(verified: Verified, signer: str, seal: Seal) -> None:
+    if seal.bus != verified.directory.bus:
+        raise BackupInvalid("it was signed for another bus")
+    if not verified.directory.is_admin(signer):
+        raise BackupInvalid("it is not signed by an admin of its bus")
+
+
 @contextlib.contextmanager
 def _new_or_empty(path: Path) -> Iterator[DataDir]:
     """The data directory, held; as it was before when this ends in an error."""
@@ -94,7 +153,7 @@ def _new_or_empty(path: Path) -> Iterator[DataDir]:
 class _Restore:
     """One restore into `work`, step by step."""
 
-    def __init__(self, work: Path, clock: Callable[[], float], progress: Progress) -> None:
+    def __init__(self, work: Path, clock: Callable[[], float], progress: ProgressHandler) -> None:
         self._work = work
         self._clock = clock
         self._progress = progress
@@ -106,10 +165,7 @@ class _Restore:
         verified = verify(
             manifest, self._work / STORE, header.bus, lambda done, of: self._progress("verifying", done, of)
         )
-        if seal.bus != header.bus:
-            raise BackupInvalid("it was signed for another bus")
-        if not verified.directory.is_admin(signer):
-            raise BackupInvalid("it is not signed by an admin of its bus")
+        _check_signer(verified, signer, seal)
         now = int(self._clock())
         # The floor under signed requests is set by this clock. What the node's own has seen tells when it is behind.
         if max(header.at, verified.latest) > now + WINDOW:
@@ -153,7 +209,7 @@ class _Restore:
     async def _restore_messages(self, part: Messages, node: str, nats_server: Path | None) -> int:
         self._progress("restoring messages", 0, None)
         options = BusOptions(self._work, port=0, binary=nats_server, node=node)
-        state = StreamState(part.messages, part.bytes, part.first, part.last)
+        state = stream_state(part)
         try:
             found = await restore_stream(options, self._work / part.name, state)
         except BusUnavailable as error:

@@ -63,6 +63,7 @@ def health(
     tls: TlsStatus | None = None,
     nodes: HeartbeatStatus | None = None,
     route_trouble: str = "",
+    damage: str | None = None,
     closed: str | None = None,
     now: float = 0.0,
 ) -> Health:
@@ -73,7 +74,7 @@ def health(
     """
     cluster = bus.cluster
     reasons = list(dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons))
-    reasons += [reason for reason in (closed, route_trouble) if reason]
+    reasons += [reason for reason in (closed, route_trouble, damage) if reason]
     ends = [end for end in (tls.not_after if tls else None, bus.tls_not_after) if end is not None]
     route_end = cluster.route_tls_not_after if cluster else None
     for what, end in (("certificate", min(ends, default=None)), ("route certificate", route_end)):

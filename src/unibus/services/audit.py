@@ -16,9 +16,11 @@ from pydantic_core import to_json
 
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import WINDOW
-from unibus.errors import StorageUnavailable, UnibusError
+from unibus.errors import InvalidInput, StorageUnavailable, UnibusError
+from unibus.model.damage import Damage
 from unibus.model.wire import AuditEntry
 from unibus.services.refusals import Refusals
+from unibus.store.damage import DamageTracker
 from unibus.store.port import Append, Store
 
 ORIGIN: ContextVar[str] = ContextVar("unibus_origin", default="-")
@@ -47,7 +49,10 @@ class _Line(NamedTuple):
 class Audit:
     """The trail of one node. `clock` gives Unix seconds."""
 
-    def __init__(self, store: Store, node: str, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, store: Store, node: str, clock: Callable[[], float], damage: DamageTracker | None = None
+    ) -> None:
+        self._damage = damage or DamageTracker()
         self._store = store
         self._log = f"audit/{node}"
         self._clock = clock
@@ -99,7 +104,11 @@ class Audit:
     async def read(self, after: int, limit: int) -> list[AuditEntry]:
         """Up to `limit` entries with numbers above `after`."""
         found = await self._store.entries(self._log, after, limit)
-        return [read_entry(entry.position, entry.value) for entry in found]
+        try:
+            return [read_entry(entry.position, entry.value) for entry in found]
+        except (InvalidInput, ValueError) as error:
+            self._damage.report(Damage(kind="log", name=self._log, detail="an entry cannot be parsed"))
+            raise StorageUnavailable("the audit log is damaged: run `unibus verify`") from error
 
     async def wait(self, after: int, seconds: float) -> None:
         """Return when there is an entry above `after`, or after `seconds`. Raises StorageUnavailable."""

@@ -1,4 +1,4 @@
-"""Makes backups of a running bus: copies everything aside, then streams it as one file.
+"""Makes backups of a running bus: copies everything aside, verifies the copies, then streams them as one file.
 
 The order is messages, blobs, records: so everything that a message or blob refers to is among the records. The copies
 are in a directory of their own, which is removed when the backup ends, however it ends. Memory does not depend on the
@@ -7,16 +7,26 @@ size. A backup contains what the node stores anyway, but no nonces.
 
 import asyncio
 import shutil
+import threading
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import BinaryIO
 
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
-from unibus.errors import BackupInvalid, LimitReached, NotFound, StorageUnavailable, is_disk_full
+from unibus.errors import (
+    DataDamaged,
+    InvalidInput,
+    LimitReached,
+    NotFound,
+    StorageUnavailable,
+    is_disk_full,
+    reason_of,
+)
 from unibus.model.backup import (
     END,
     MANIFEST,
@@ -32,11 +42,15 @@ from unibus.model.backup import (
     whole,
     write_line,
 )
+from unibus.model.damage import Damage, DamageHandler, ProgressHandler, checking, fail_fast
 from unibus.services.audit import Audit
 from unibus.services.books import Books
 from unibus.services.gate import Gate
-from unibus.services.ports import MessageCopies
+from unibus.services.ports import MessageCopies, VerifiableMessages
+from unibus.services.unpacking import Manifest, damaged_part, stream_state
+from unibus.services.verifying import verify
 from unibus.store.blobs.port import BlobStore, Held
+from unibus.store.damage import DamageTracker
 from unibus.store.port import Store
 from unibus.store.sqlite.snapshot import read_snapshot
 
@@ -51,6 +65,15 @@ class Prepared:
     blocks: AsyncGenerator[bytes, None]
 
 
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """The result of checking a node. `size` is that of its backup in bytes; `message_loss` is also in `damage`."""
+
+    size: int
+    damage: list[Damage]
+    message_loss: Damage | None
+
+
 class Backups:
     """Makes one backup at a time. `work` must be on the blobs' file system. `clock` gives Unix seconds."""
 
@@ -61,7 +84,8 @@ class Backups:
         gate: Gate,
         store: Store,
         blobs: BlobStore,
-        messages: MessageCopies,
+        messages: VerifiableMessages,
+        damage: DamageTracker,
         audit: Audit,
         clock: Callable[[], float],
         node: str,
@@ -72,6 +96,7 @@ class Backups:
         self._store = store
         self._blobs = blobs
         self._messages = messages
+        self._damage = damage
         self._audit = audit
         self._clock = clock
         self._node = node
@@ -79,38 +104,103 @@ class Backups:
         self._one = asyncio.Lock()
 
     @asynccontextmanager
-    async def prepare(self, actor: str) -> AsyncIterator[Prepared]:
-        """Enter this to make a backup, for an admin; the copies exist until it is left.
+    async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[Prepared]:
+        """Make a verified backup, which can be streamed until the block ends.
 
-        Raises Forbidden, NotFound without a bus, LimitReached while another backup is being made, StorageUnavailable,
-        BusUnavailable.
+        Args:
+            actor: An admin's public key.
+            allow_message_loss: Continue if the only damage is lost messages, which does not prevent a restore.
+
+        Raises:
+            DataDamaged: The backup would be incomplete or could not be restored.
+            UnibusError: As `reserve` and `scan`.
+        """
+        async with self.reserve(actor, "backup"):
+            scan = await self.scan(lambda *_: None)
+            blocking = [damage for damage in scan.damage if not (allow_message_loss and damage == scan.message_loss)]
+            if blocking:
+                hint = "run `unibus verify` for the full list"
+                if blocking == [scan.message_loss]:
+                    hint = "use --allow-message-loss to back up the rest"
+                raise DataDamaged(f"no backup was made because stored data is damaged: {blocking[0].detail}; {hint}")
+            yield Prepared(scan.size, self._stream(actor))
+
+    @asynccontextmanager
+    async def reserve(self, actor: str, action: str) -> AsyncIterator[None]:
+        """Reserve the working directory for one `scan`, and write `action` to the audit log.
+
+        Raises:
+            Forbidden: `actor` is not an admin.
+            LimitReached: Another backup or verification is running.
         """
         self._gate.admin(actor)
         if self._one.locked():
-            raise LimitReached("another backup is being made: try again when it is done")
+            raise LimitReached("another backup or verification is running: try again when it is done")
         async with self._one:
             try:
-                await self._audit.done("backup", actor=actor)
-                yield Prepared(await self._put_aside(), self._stream(actor))
+                # A damaged database may reject the entry. Data never leaves unaudited, but a diagnosis may.
+                with suppress(StorageUnavailable) if action == "verify" else nullcontext():
+                    await self._audit.done(action, actor=actor)
+                yield
             finally:
                 await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
 
-    async def _put_aside(self) -> int:
+    async def scan(self, progress: ProgressHandler) -> Scan:
+        """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.
+
+        Args:
+            progress: May be called from another thread.
+
+        Raises:
+            NotFound: The bus has not been created yet.
+            StorageUnavailable: The copies cannot be written.
+            BusUnavailable: nats-server does not respond.
+        """
+        bus = self._books.directory.bus
+        if bus is None:
+            raise NotFound("this bus has no users yet")
+        header = Header(bus=bus, at=int(self._clock()), node=self._node)
         try:
             # An earlier one may not have been able to remove its own.
             await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
             await asyncio.to_thread(self._work.mkdir, mode=0o700)
-            bus = self._books.directory.bus
-            if bus is None:
-                raise NotFound("this bus has no users yet")
-            header = Header(bus=bus, at=int(self._clock()), node=self._node)
-            blobs = self._blobs.snapshot(self._work / "blobs")
-            return await put_aside(self._work, header, self._messages, blobs, self._store)
+            with self._damage.full_scan() as findings:
+                progress("copying", 0, None)
+                blobs = self._blobs.snapshot(self._work / "blobs")
+                size = await put_aside(self._work, header, self._messages, blobs, self._store, self._damage.report)
+                manifest = Manifest(self._work / MANIFEST)
+                progress("checking messages", 0, None)
+                loss = await self._check_messages(manifest.messages())
+                await _run_cancellable(partial(self._check_files, manifest), progress)
         except OSError as error:
-            reason = "the disk is full" if is_disk_full(error) else "the disk refuses to read or write"
-            raise StorageUnavailable(f"the backup cannot be made: {reason}; mend that and try again") from error
-        except BackupInvalid as error:
-            raise StorageUnavailable(f"the backup cannot be made: {error.message}; restore an older one") from error
+            reason = "the disk is full" if is_disk_full(error) else reason_of(error)
+            raise StorageUnavailable(f"the node cannot copy its data: {reason}; fix that and try again") from error
+        return Scan(size, findings, loss)
+
+    async def _check_messages(self, part: Messages) -> Damage | None:
+        with checking(self._damage.report, "messages"):
+            if detail := await self._messages.check_snapshot(self._work / part.name, stream_state(part)):
+                loss = Damage(kind="messages", detail=detail)
+                self._damage.report(loss)
+                return loss
+        return None
+
+    def _check_files(self, manifest: Manifest, progress: ProgressHandler) -> None:
+        report = self._damage.report
+        done, total = 0, sum(blob.size for blob in manifest.blobs())
+        for part in manifest.lines():
+            if isinstance(part, StoredBlob):
+                progress("checking blobs", done, total)
+                done += part.size
+                try:
+                    if measure(self._work / "blobs" / f"{part.room}.{part.id}") != (part.size, part.id):
+                        report(damaged_part(part, "a blob's data does not match its size and hash"))
+                except OSError as error:
+                    report(damaged_part(part, f"a blob's data cannot be read: {reason_of(error)}"))
+            elif isinstance(part, Records):
+                with checking(report, "database"):
+                    bus = manifest.header().bus
+                    verify(manifest, self._work / part.name, bus, partial(progress, "checking records"), report)
 
     async def _stream(self, actor: str) -> AsyncGenerator[bytes, None]:
         path = self._work / MANIFEST
@@ -146,8 +236,30 @@ class Backups:
         yield padding(size)
 
 
+async def _run_cancellable(work: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
+    """Run `work` in a thread. On cancellation, stop it at its next progress report, before its files are deleted."""
+    cancelled = threading.Event()
+
+    def report(stage: str, done: int, total: int | None) -> None:
+        if cancelled.is_set():
+            raise asyncio.CancelledError
+        progress(stage, done, total)
+
+    worker = asyncio.create_task(asyncio.to_thread(work, report))
+    try:
+        await asyncio.shield(worker)
+    finally:
+        cancelled.set()
+        await asyncio.wait([worker])
+
+
 async def put_aside(
-    work: Path, header: Header, messages: MessageCopies, blobs: AsyncIterable[Held], store: Store
+    work: Path,
+    header: Header,
+    messages: MessageCopies,
+    blobs: AsyncIterable[Held],
+    store: Store,
+    on_damage: DamageHandler = fail_fast,
 ) -> int:
     """Copy messages and records into the directory `work`, and write a manifest that lists them and the `blobs`.
 
@@ -157,16 +269,17 @@ async def put_aside(
     size = len(END)
     with (work / MANIFEST).open("xb", READ) as manifest:
         manifest.write(write_line(header))
-        async for part in _copied(work, messages, blobs, store):
-            manifest.write(write_line(part))
-            size += whole(part.name, part.size)
-        await asyncio.to_thread(write_heads, work / "store.sqlite3", manifest)
+        with checking(on_damage, "database"):
+            async for part in _copied(work, messages, blobs, store, on_damage):
+                manifest.write(write_line(part))
+                size += whole(part.name, part.size)
+            await asyncio.to_thread(write_heads, work / "store.sqlite3", manifest)
         length = manifest.tell()
     return size + whole(MANIFEST, length)
 
 
 async def _copied(
-    work: Path, messages: MessageCopies, blobs: AsyncIterable[Held], store: Store
+    work: Path, messages: MessageCopies, blobs: AsyncIterable[Held], store: Store, on_damage: DamageHandler
 ) -> AsyncGenerator[Part, None]:
     path = work / "stream.snapshot"
     state = await messages.snapshot(path)
@@ -176,9 +289,12 @@ async def _copied(
     )
     async for held in blobs:
         place, note = held.place, b64u(held.note)
-        yield StoredBlob(
-            room=place.scope, id=place.blob, size=held.size, owner=place.owner, note=note, stored_at=held.stored_at
-        )
+        try:
+            yield StoredBlob(
+                room=place.scope, id=place.blob, size=held.size, owner=place.owner, note=note, stored_at=held.stored_at
+            )
+        except (ValueError, InvalidInput):
+            on_damage(Damage(kind="blob", name=f"{place.scope}/{place.blob}", detail="a blob's metadata is invalid"))
     path = work / "store.sqlite3"
     await store.snapshot(path)
     size, found = await asyncio.to_thread(measure, path)

@@ -11,12 +11,14 @@ from weakref import WeakValueDictionary
 
 from unibus.crypto.heads import EMPTY, Head, digest
 from unibus.errors import HeadConflict, NoQuorum, NotFound, StorageUnavailable, UnibusError
+from unibus.model.damage import Damage
 from unibus.model.directory import Directory
 from unibus.model.moving import BEING_MOVED
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_records, room_log
 from unibus.model.room import Room
 from unibus.services.moves import LOG as MOVES
 from unibus.services.moves import Move, last_move
+from unibus.store.damage import DamageTracker
 from unibus.store.port import Append, PositionTaken, Store
 from unibus.tasks import spread
 
@@ -29,7 +31,8 @@ _READING = "this node is still reading the bus's records: try again"
 class Books:
     """The directory and rooms, as in the store. `lock(log)` serializes changes of one log."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, damage: DamageTracker | None = None) -> None:
+        self._damage = damage or DamageTracker()
         self._store = store
         self._loaded = False
         self.directory = Directory()
@@ -175,13 +178,13 @@ class Books:
             records = await spread(read_records, [entry.value for entry in page])
             for position, record in enumerate(records, page[0].position):
                 if isinstance(record, UnibusError):
-                    raise _broken(record) from record
+                    raise self._damaged(log, record) from record
                 if state is not self.directory and _names(record) > self.directory.head.sequence:
                     await self.load()
                 if position == state.head.sequence + 1:
-                    self._take(record, state if isinstance(state, Room) else None)
+                    self._take(log, record, state if isinstance(state, Room) else None)
 
-    def _take(self, record: Record, room: Room | None) -> None:
+    def _take(self, log: str, record: Record, room: Room | None) -> None:
         try:
             if room is None:
                 self.directory.check(record)
@@ -189,7 +192,11 @@ class Books:
                 room.check(record, self.directory)
             self._apply(record, room)
         except UnibusError as error:
-            raise _broken(error) from error
+            raise self._damaged(log, error) from error
+
+    def _damaged(self, log: str, error: UnibusError) -> StorageUnavailable:
+        self._damage.report(Damage(kind="log", name=log, detail=error.message))
+        return StorageUnavailable(f"a stored record does not hold: {error}; restore from a backup")
 
     async def extend(
         self,
@@ -242,7 +249,3 @@ class Books:
 def _names(record: Record) -> int:
     """The newest directory record that the signer of a room's record knew."""
     return record.directory.sequence if record.directory else 0
-
-
-def _broken(error: UnibusError) -> StorageUnavailable:
-    return StorageUnavailable(f"a stored record does not hold: {error}; restore from a backup")

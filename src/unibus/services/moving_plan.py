@@ -9,7 +9,7 @@ from unibus.errors import BackupInvalid, NotFound
 from unibus.model.backup import Header, Messages, Records, StoredBlob, read_line
 from unibus.model.moving import contents
 from unibus.services.ports import StreamState
-from unibus.services.unpacking import Manifest
+from unibus.services.unpacking import Manifest, stream_state
 from unibus.store.blobs.port import Place
 
 
@@ -32,7 +32,7 @@ class Plan:
     def state(self) -> StreamState:
         """What the stream of messages must contain."""
         found = self.messages
-        return StreamState(found.messages, found.bytes, found.first, found.last)
+        return stream_state(found)
 
     def blob(self, room: str, blob: str) -> StoredBlob:
         """The manifest's entry for a blob. Raises NotFound."""

@@ -122,6 +122,20 @@ class MessageCopies(Protocol):
         """Write all messages as they are at one moment to the new file `path`. Raises BusUnavailable, OSError."""
 
 
+class VerifiableMessages(MessageCopies, Protocol):
+    """A running stream whose snapshots can be tested."""
+
+    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+        """Restore the snapshot at `path` into a temporary server, and compare the result with the running stream.
+
+        Returns:
+            A description of the messages that are lost, or None if there are none.
+
+        Raises:
+            BackupInvalid: The snapshot cannot be restored.
+        """
+
+
 class ClusterPlace(Protocol):
     """What the services ask of the cluster."""
 

@@ -32,17 +32,32 @@ from unibus.model.backup import (
     read_seal,
     read_size,
 )
+from unibus.model.damage import Damage, DamageHandler, fail_fast
+from unibus.services.ports import StreamState
 
 READ = 2**20
+
+
+def stream_state(part: Messages) -> StreamState:
+    """The state of the stream that a manifest describes."""
+    return StreamState(part.messages, part.bytes, part.first, part.last)
+
+
+def damaged_part(part: Part, detail: str) -> Damage:
+    """Describe damage to one member of a backup."""
+    if isinstance(part, StoredBlob):
+        return Damage(kind="blob", name=f"{part.room}/{part.id}", detail=detail)
+    return Damage(kind="messages" if isinstance(part, Messages) else "database", detail=detail)
 
 
 class Archive:
     """A backup that is being read. `progress` is called with the number of bytes so far. Blocks.
 
-    Methods raise BackupInvalid.
+    A member with the wrong hash is passed to `on_damage`. Methods raise BackupInvalid if reading cannot continue.
     """
 
-    def __init__(self, file: BinaryIO, progress: Callable[[int], object]) -> None:
+    def __init__(self, file: BinaryIO, progress: Callable[[int], object], on_damage: DamageHandler = fail_fast) -> None:
+        self._on_damage = on_damage
         self._file = file
         self._progress = progress
         self._hasher = sha256()
@@ -69,7 +84,7 @@ class Archive:
             hasher.update(block)
             yield block
         if b64u(hasher.digest()) != (part.id if isinstance(part, StoredBlob) else part.sha256):
-            raise BackupInvalid(f"{part.name} was altered")
+            self._on_damage(damaged_part(part, f"{part.name} was altered"))
 
     def extract(self, part: Part, path: Path) -> None:
         """Write the next member, which must be `part`, to the new file `path`."""
@@ -117,7 +132,7 @@ class Manifest:
 
     def header(self) -> Header:
         """The first line."""
-        match next(self._lines(), None):
+        match next(self.lines(), None):
             case Header() as header:
                 return header
             case _:
@@ -125,7 +140,7 @@ class Manifest:
 
     def messages(self) -> Messages:
         """The second line."""
-        rest = self._lines()
+        rest = self.lines()
         next(rest, None)
         match next(rest, None):
             case Messages() as messages:
@@ -137,7 +152,7 @@ class Manifest:
         """All members between manifest and signature: the messages, blobs, the records."""
         self.header()
         yield self.messages()
-        rest = islice(self._lines(), 2, None)
+        rest = islice(self.lines(), 2, None)
         for line in rest:
             match line:
                 case StoredBlob():
@@ -150,9 +165,13 @@ class Manifest:
         else:
             raise BackupInvalid("its manifest names no records")
 
+    def blobs(self) -> Iterator[StoredBlob]:
+        """The blobs, even if the manifest lacks other parts."""
+        return (line for line in self.lines() if isinstance(line, StoredBlob))
+
     def heads(self) -> Iterator[LogHead]:
         """The heads of all logs, which end the manifest."""
-        rest = self._lines()
+        rest = self.lines()
         for line in rest:
             if isinstance(line, Records):
                 break
@@ -161,7 +180,8 @@ class Manifest:
                 raise BackupInvalid("its manifest is out of order")
             yield line
 
-    def _lines(self) -> Iterator[Line]:
+    def lines(self) -> Iterator[Line]:
+        """All lines, without checking their order."""
         with self._path.open("rb") as file:
             while text := file.readline(MAX_LINE + 1):
                 if len(text) > MAX_LINE:

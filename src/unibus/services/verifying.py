@@ -17,6 +17,7 @@ from unibus.crypto.heads import digest
 from unibus.errors import BackupInvalid, UnibusError
 from unibus.model.backup import LogHead, StoredBlob
 from unibus.model.blobs import manifest_purpose
+from unibus.model.damage import Damage, DamageHandler, checking, fail_fast
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record
 from unibus.model.room import Room
@@ -44,42 +45,67 @@ class Verified:
     records: int = 0
     blobs: int = 0
     latest: float = 0.0
+    damaged_logs: set[str] = field(default_factory=set)
 
 
-def verify(manifest: Manifest, records: Path, bus: str, progress: Callable[[int, int], object]) -> Verified:
-    """Verify `records`, a copy of a store, and the owners of the blobs, against `manifest`. Blocks.
+def verify(
+    manifest: Manifest,
+    records: Path,
+    bus: str,
+    progress: Callable[[int, int], object],
+    on_damage: DamageHandler = fail_fast,
+) -> Verified:
+    """Verify a copy of the store, and the owners of the blobs, against a manifest. Blocks.
 
-    `progress` is called with the number of verified entries, and with their total. Raises BackupInvalid, which names
-    the problem.
+    Args:
+        manifest: Lists the expected log heads and the blobs.
+        records: The copy of the store.
+        bus: The expected bus id.
+        progress: Called with the number of verified entries and their total.
+        on_damage: Called for each damaged log or blob. What depends on a damaged log is not checked.
+
+    Raises:
+        BackupInvalid: The copy is unreadable or does not belong to the manifest.
     """
     total, numbers = sum(head.sequence for head in manifest.heads()), count(1)
     with read_snapshot(records) as snapshot:
-        verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(numbers), total))
-    for part in manifest.parts():
-        if isinstance(part, StoredBlob):
-            _verify_blob(part, verified)
-            verified.blobs += 1
+        verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(numbers), total), on_damage)
+    for blob in manifest.blobs():
+        if verified.damaged_logs.isdisjoint({DIRECTORY, ROOM_PREFIX + blob.room}):
+            with checking(on_damage, "blob", f"{blob.room}/{blob.id}"):
+                _verify_blob(blob, verified)
+        verified.blobs += 1
     return verified
 
 
-def verify_records(snapshot: Snapshot, bus: str, heads: Iterable[LogHead], progress: Progress) -> Verified:
+def verify_records(
+    snapshot: Snapshot, bus: str, heads: Iterable[LogHead], progress: Progress, on_damage: DamageHandler = fail_fast
+) -> Verified:
     """Verify all logs of `snapshot`, which must end with `heads`; `progress` is called for each entry."""
     verified = Verified()
-    _verify_directory(snapshot, verified, progress)
-    if verified.directory.bus != bus:
-        raise BackupInvalid("its records are those of another bus than its manifest names")
+
+    def on_damaged_log(damage: Damage) -> None:
+        verified.damaged_logs.add(damage.name)
+        on_damage(damage)
+
+    with checking(on_damaged_log, "log", DIRECTORY):
+        _verify_directory(snapshot, verified, progress)
+        if verified.directory.bus != bus:
+            raise BackupInvalid("its records are those of another bus than its manifest names")
     named = iter(heads)
     for log, sequence, last in snapshot.heads():
-        if next(named, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
-            raise BackupInvalid(f"its manifest does not name the head that the log {log!r} has")
-        if log.startswith(ROOM_PREFIX):
-            _verify_room(snapshot, log, verified, progress)
-        elif log != DIRECTORY:
-            _verify_notes(snapshot, log, verified, progress)
+        with checking(on_damaged_log, "log", log):
+            if next(named, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
+                raise BackupInvalid(f"its manifest does not name the head that the log {log!r} has")
+            if log.startswith(ROOM_PREFIX):
+                if DIRECTORY not in verified.damaged_logs:
+                    _verify_room(snapshot, log, verified, progress)
+            elif log != DIRECTORY:
+                _verify_notes(snapshot, log, verified, progress)
     if (missing := next(named, None)) is not None:
         raise BackupInvalid(f"its manifest names a log {missing.log!r}, which is not there")
-    if dict(snapshot.marks()) != verified.marks:
-        raise BackupInvalid("who is in which room is not what its records say")
+    if not verified.damaged_logs and dict(snapshot.marks()) != verified.marks:
+        on_damage(Damage(kind="database", detail="who is in which room is not what its records say"))
     return verified
 
 

@@ -34,13 +34,28 @@ class Mark(BaseModel):
 
 
 def after(mark: Mark, held: StreamState) -> Mark:
-    """The mark after the server has started with `held`: nobody deleted messages while it was down."""
+    """The mark for a stream that now has `held`. Every sequence number used since `mark` must have added a message."""
     lost = mark.lost
+    added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
     if held.last < mark.last:
         lost = f"acknowledged messages are lost: the store ends at {held.last}, and {mark.last} was stored before"
-    elif mark.messages is not None and held.messages < mark.messages:
-        lost = f"acknowledged messages are lost: the store has {held.messages}, and had {mark.messages} before"
+    elif mark.messages is not None and held.messages < (expected := mark.messages + added):
+        lost = f"acknowledged messages are lost: the store has {held.messages}, and had {expected} before"
     return Mark(last=held.last, messages=held.messages, lost=lost)
+
+
+def describe_unreadable(before: StreamState, current: StreamState, restored: StreamState) -> str | None:
+    """Describe the frames that a snapshot lacks, if any. nats-server silently omits those with a bad checksum.
+
+    Args:
+        before: The stream when the snapshot began.
+        current: The stream after the snapshot. Frames that retention deleted in between do not count.
+        restored: The result of restoring the snapshot.
+    """
+    expected = min(before.messages, current.messages - (current.last - before.last))
+    if restored.messages >= expected:
+        return None
+    return f"{expected - restored.messages} of {expected} stored frames cannot be read"
 
 
 class Marker:
@@ -74,7 +89,8 @@ class Marker:
         async with self._looking:
             held = await stream.state(links)
             lost = self._mark.lost if self._path.exists() else None
-            await self._keep(Mark(last=held.last, messages=held.messages, lost=lost))
+            before = Mark(lost=lost) if self._shared else self._mark.model_copy(update={"lost": lost})
+            await self._keep(after(before, held))
 
     @contextlib.asynccontextmanager
     async def dropping(self) -> AsyncIterator[None]:

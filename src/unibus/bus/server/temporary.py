@@ -8,6 +8,7 @@ import asyncio
 import json
 import logging
 import os
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -88,6 +89,16 @@ async def restore_stream(options: BusOptions, path: Path, state: StreamState) ->
     options.store_dir.mkdir(mode=0o700)
     async with private_server(options, options.run_dir) as server:
         return await snapshot.load(server.links, path, state, options.max_payload)
+
+
+async def trial_restore(path: Path, state: StreamState, program: Path | None) -> StreamState:
+    """Run `restore_stream` in a temporary directory beside the snapshot at `path`, and discard the result."""
+    directory = path.with_name("trial")
+    directory.mkdir(mode=0o700)
+    try:
+        return await restore_stream(BusOptions(directory, port=0, binary=program), path, state)
+    finally:
+        await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
 
 def _render(options: BusOptions, keys: BusKeys, port: int) -> str:

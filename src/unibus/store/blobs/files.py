@@ -31,6 +31,7 @@ from unibus.store.blobs.layout import BLOCK, BlobLayout, descriptor_of, hash_dat
 from unibus.store.blobs.order import PartOrder
 from unibus.store.blobs.port import GONE, MIXED_UP, Held, Place, Upload
 from unibus.store.blobs.readers import Readers
+from unibus.store.damage import DamageTracker
 from unibus.writing import GATHER, OneAhead, keep_memory
 
 if TYPE_CHECKING:
@@ -103,10 +104,10 @@ class FileBlobs:
         self._threads = ThreadPoolExecutor(thread_name_prefix="blobs")
 
     @classmethod
-    async def open(cls, path: Path) -> "FileBlobs":
+    async def open(cls, path: Path, damage: DamageTracker | None = None) -> "FileBlobs":
         """The blobs below `path`, which is created if needed. Raises StartRefused."""
         keep_memory(8 * GATHER)
-        layout = BlobLayout(path)
+        layout = BlobLayout(path, damage)
         try:
             await _to_its_end(asyncio.to_thread(layout.prepare))
         except OSError as error:
@@ -271,7 +272,7 @@ class FileBlobs:
                 if not block:
                     block = await self._in_thread(os.pread, descriptor, len(wanted), start)
                 if not block:
-                    raise StorageUnavailable("a blob is shorter on disk than it was: restore it from a backup")
+                    raise self._layout.damaged(scope, blob, f"its data file is shorter than {stop} bytes")
                 yield block
                 start += len(block)
 

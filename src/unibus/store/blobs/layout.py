@@ -19,9 +19,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
-from unibus.errors import StorageUnavailable
+from unibus.errors import InvalidInput, StorageUnavailable
 from unibus.files import sync, write_new
+from unibus.model.damage import Damage
 from unibus.store.blobs.port import Held, Place, Upload, check_parts, is_part
+from unibus.store.damage import DamageTracker
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -36,7 +38,8 @@ _OLD = os.O_CLOEXEC | os.O_NOFOLLOW
 class BlobLayout:
     """The directories below `path`. Methods raise OSError as the system does."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, damage: DamageTracker | None = None) -> None:
+        self._damage = damage or DamageTracker()
         self._root = path
         self._held, self._uploads, self._trash = (path / name for name in ("held", "uploads", "trash"))
 
@@ -103,19 +106,36 @@ class BlobLayout:
         """The blob's facts, or None."""
         check_parts(scope, blob)
         try:
-            facts = load_json((self._held / scope / blob / "meta").read_bytes())
+            with os.fdopen(self._open_file(scope, blob, "meta"), "rb") as file:
+                metadata = file.read()
         except FileNotFoundError:
             return None
-        match facts:
-            case {"note": str(note), "owner": str(owner), "size": int(size), "stored_at": int(stored_at)}:
-                return Held(Place(scope, blob, owner), size, unb64u(note), stored_at)
-            case _:
-                raise StorageUnavailable("a blob's facts are damaged on disk: restore them from a backup")
+        with contextlib.suppress(InvalidInput):
+            match load_json(metadata):
+                case {"note": str(note), "owner": str(owner), "size": int(size), "stored_at": int(stored_at)}:
+                    return Held(Place(scope, blob, owner), size, unb64u(note), stored_at)
+        raise self.damaged(scope, blob, "its meta file cannot be parsed")
+
+    def damaged(self, scope: str, blob: str, detail: str) -> StorageUnavailable:
+        """Report a damaged blob, and return the error to raise."""
+        self._damage.report(Damage(kind="blob", name=f"{scope}/{blob}", detail=detail))
+        return StorageUnavailable(f"blob {blob} is damaged on disk: {detail}; run `unibus verify`")
 
     def open_held(self, scope: str, blob: str) -> int:
         """A descriptor of a blob's bytes, to read."""
         check_parts(scope, blob)
-        return os.open(self._held / scope / blob / "data", os.O_RDONLY | _OLD)
+        return self._open_file(scope, blob, "data")
+
+    def _open_file(self, scope: str, blob: str, name: str) -> int:
+        # A blob's directory appears and disappears whole, so a file that is missing while it stays in place was lost.
+        directory = self._held / scope / blob
+        with descriptor_of(os.open(directory, os.O_RDONLY | _OLD)) as parent:
+            try:
+                return os.open(name, os.O_RDONLY | _OLD, dir_fd=parent)
+            except FileNotFoundError:
+                if not os.path.samestat(os.fstat(parent), directory.stat()):
+                    raise
+        raise self.damaged(scope, blob, f"its {name} file is missing")
 
     def names(self, scope: str) -> list[str]:
         """The ids of a scope's blobs, sorted."""
@@ -147,19 +167,22 @@ class BlobLayout:
                         yield found
 
     def held(self) -> Iterator[Held]:
-        """All blobs."""
+        """All blobs. Those with damaged metadata are reported and skipped."""
         for scope in self._held.iterdir():
             for blob in self.names(scope.name):
-                found = self.find(scope.name, blob)
-                if found is not None:
-                    yield found
+                with contextlib.suppress(StorageUnavailable):
+                    if (found := self.find(scope.name, blob)) is not None:
+                        yield found
 
     def keep(self, target: Path) -> Iterator[Held]:
         """All blobs, each with a hard link to its bytes in the new directory `target`."""
         target.mkdir(mode=0o700)
         for held in self.held():
             place = held.place
-            with contextlib.suppress(FileNotFoundError):  # removed since it was found
+            with contextlib.suppress(
+                FileNotFoundError, StorageUnavailable
+            ):  # deleted meanwhile, or reported as damaged
+                os.close(self.open_held(place.scope, place.blob))
                 (target / f"{place.scope}.{place.blob}").hardlink_to(self._held / place.scope / place.blob / "data")
                 yield held
 

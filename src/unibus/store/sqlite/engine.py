@@ -14,7 +14,7 @@ from typing import Any, Self
 
 import aiosqlite
 
-from unibus.errors import InvalidInput, StartRefused, StorageUnavailable, reason_of
+from unibus.errors import BackupInvalid, InvalidInput, StartRefused, StorageUnavailable, reason_of
 from unibus.model.health import (
     StoreStatus,
 )
@@ -174,6 +174,8 @@ class SqliteStore:
         except OSError as error:
             raise StorageUnavailable(f"a copy of the store cannot be written: {reason_of(error)}") from error
         except sqlite3.Error as error:
+            if primary_code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CONSTRAINT):
+                raise BackupInvalid(f"SQLite cannot copy the database: {error}") from error
             raise unavailable(error) from error
 
     async def counts(self, prefix: str) -> Counts:

@@ -1,0 +1,51 @@
+"""Descriptions of damaged data, shared by verification, health and the command line."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Literal, NoReturn
+
+from pydantic import BaseModel, ConfigDict
+
+from unibus.errors import BackupInvalid
+
+DamageKind = Literal["archive", "database", "log", "blob", "messages"]
+
+
+class Damage(BaseModel):
+    """One damaged item. `name` is a log's name or a blob's `<room>/<id>`, and empty for the other kinds."""
+
+    model_config = ConfigDict(frozen=True)
+
+    kind: DamageKind
+    name: str = ""
+    detail: str
+
+
+class VerifyEvent(BaseModel):
+    """One line of a verification response: progress or a finding. The last line has `complete` or `error` set."""
+
+    stage: str | None = None
+    done: int = 0
+    total: int | None = None
+    damage: Damage | None = None
+    error: str | None = None
+    complete: bool = False
+
+
+DamageHandler = Callable[[Damage], object]
+ProgressHandler = Callable[[str, int, int | None], object]
+"""Called with the current stage, the units done, and the total if it is known."""
+
+
+def fail_fast(damage: Damage) -> NoReturn:
+    """Stop at the first damaged item by raising BackupInvalid."""
+    raise BackupInvalid(damage.detail)
+
+
+@contextmanager
+def checking(on_damage: DamageHandler, kind: DamageKind, name: str = "") -> Iterator[None]:
+    """Pass a BackupInvalid raised in the block to `on_damage`, and continue after the block."""
+    try:
+        yield
+    except BackupInvalid as error:
+        on_damage(Damage(kind=kind, name=name, detail=error.message))

@@ -20,9 +20,9 @@ from tests.e2e.conftest import options
 from tests.services.running import running
 from unibus.bus.connected import pace
 from unibus.bus.delivering import deliveries, delivery_book
+from unibus.bus.ingest import admission, fair_queue
 from unibus.bus.login import callout, callout_core
 from unibus.bus.login.permissions import permissions
-from unibus.bus.messages import stream
 from unibus.bus.server import config
 from unibus.client.reading import judge
 from unibus.client.signals import signal_rules
@@ -265,8 +265,14 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ("frame", f"{frames.MAX_FRAME:,} bytes"),
         ("frames in a session", f"{frames.MAX_COUNTER:,}"),
         (
-            "headers of a frame",
-            f"512 bytes; whoever sends longer ones again and again is cut off for {stream.IDS_KEPT} s",
+            "frames of one user, per node",
+            f"{admission.FRAME_RATE:,} per second, bursts of {admission.FRAME_BURST:,}; "
+            f"{admission.BYTE_RATE >> 20} MiB per second; {fair_queue.USER_PENDING} unacknowledged",
+        ),
+        (
+            "rejected frames and control requests of one user",
+            f"{admission.FLOOD_RATE:,} per second, bursts of {admission.FLOOD_BURST:,}; "
+            f"beyond that the user is banned for {pace.KEPT_OUT:g} s",
         ),
         ("rooms a connection carries", f"{gate.ROOMS_A_CONNECTION}"),
         ("data of a signal, a question or an answer", f"{signal_rules.MAX_SIGNAL:,} bytes"),
@@ -280,7 +286,7 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ("subscriptions of one NATS connection", f"{config.MAX_SUBSCRIPTIONS:,}"),
         ("parts of a subject that is subscribed to", f"{config.MAX_PARTS}"),
         (
-            "messages of one user",
+            "signals and other unstored messages of one user",
             f"{pace.MESSAGES:,} a second, {pace.MESSAGES_AT_ONCE:,} at once; {pace.BYTES >> 20} MiB a second; "
             f"whoever sends more is cut off for {pace.KEPT_OUT:g} s",
         ),

@@ -45,6 +45,10 @@ class RawMember:
     def __init__(self, member: Member, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.member, self._reader, self._writer = member, reader, writer
 
+    def write(self, data: bytes) -> None:
+        """Send protocol bytes without waiting."""
+        self._writer.write(data)
+
     async def publish(self, block: bytes, body: bytes = b"x", reply: str | bytes = b"", subject: str = "") -> None:
         """Publish on `subject`, else into ROOM; returns when the server has dealt with it, or ended the connection."""
         to = (subject or self.member.sender()).encode()

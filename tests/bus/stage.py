@@ -37,12 +37,13 @@ class TablePolicy:
     """A `BusPolicy`: `rooms` says who may write where, `readers` who may read besides.
 
     While `gate` is closed, every question waits at it with the answer that was right when it was asked. A `failure`
-    is raised instead of any answer.
+    is raised instead of any answer. Write checks for a room in `loading` wait for its event.
     """
 
     def __init__(self) -> None:
         self.rooms: dict[str, set[str]] = {}
         self.readers: dict[str, set[str]] = {}
+        self.loading: dict[str, asyncio.Event] = {}
         self.asked: asyncio.Queue[str] = asyncio.Queue()
         self.gate = asyncio.Event()
         self.gate.set()
@@ -61,6 +62,10 @@ class TablePolicy:
         return granted
 
     async def may_write(self, user: str, room: str) -> bool:
+        if room in self.loading:
+            await self.loading[room].wait()
+        if self.failure is not None:
+            raise self.failure
         return room in self.rooms.get(user, ())
 
     async def may_read(self, user: str, room: str) -> None:

@@ -27,8 +27,8 @@ async def test_a_reply_subject_cannot_make_the_server_act(stage: Stage, target: 
             (f"$JS.FC.ROOMS.{reading.token}.y", b"{}"),
         ]:
             await a.client.publish(subject, data, reply=target)
-        assert (await a.publish(data=b"after"))["seq"] == 3
-        assert await reading.bodies(3) == [b"kept", b"", b"after"]
+        assert (await a.publish(data=b"after"))["seq"] == 2
+        assert await reading.bodies(2) == [b"kept", b"after"]
 
 
 async def test_a_reply_subject_cannot_store_a_frame_of_somebody_else(stage: Stage) -> None:
@@ -37,11 +37,11 @@ async def test_a_reply_subject_cannot_store_a_frame_of_somebody_else(stage: Stag
         forged = await b.read(OTHER_ROOM)
         await a.client.publish(alice.sender(), b"x", reply=bob.sender(OTHER_ROOM))
         await a.client.publish(subjects.control(alice.user, "deliver"), b"{}", reply=bob.sender(OTHER_ROOM))
-        assert (await a.publish())["seq"] == 2
+        assert (await a.publish())["seq"] == 1
         await b.publish(OTHER_ROOM, b"the only one")
         frame = await forged.next()
     assert frame.data == b"the only one"
-    assert frame.reply.split(".")[5] == "3"
+    assert frame.reply.split(".")[5] == "2"
 
 
 async def test_a_request_cannot_be_made_in_somebody_elses_name(stage: Stage) -> None:
@@ -70,11 +70,11 @@ async def test_a_request_cannot_be_made_in_somebody_elses_name(stage: Stage) -> 
     ],
     ids=lambda headers: next(iter(headers)),
 )
-async def test_headers_that_act_on_other_messages_are_refused(stage: Stage, headers: dict[str, str]) -> None:
+async def test_headers_that_act_on_other_messages_are_dropped(stage: Stage, headers: dict[str, str]) -> None:
     async with stage.connect(stage.member(ROOM)) as a:
         await a.publish(data=b"kept")
-        assert "error" in await a.publish(data=b"x", **headers)
-        assert (await a.publish(data=b"after"))["seq"] == 2
+        assert (await a.publish(data=b"x", **headers))["seq"] == 2
+        assert await (await a.read()).bodies(2) == [b"kept", b"x"]
 
 
 async def test_no_header_stops_the_messages_of_one_node(stage: Stage) -> None:
@@ -100,16 +100,11 @@ async def test_nothing_odd_in_a_request_keeps_the_daemon_from_others(stage: Stag
     assert (stage.plane.status().restarts, stage.plane.status().reasons) == (0, [])
 
 
-async def test_the_daemon_does_not_hand_on_the_headers_of_who_asks(stage: Stage) -> None:
-    """An answer goes wherever who asks wants it to. It says only what the daemon says."""
-    alice, bob = stage.member(ROOM), stage.member(ROOM)
-    events = subjects.events(bob.user)
-    async with stage.connect(alice) as a, stage.connect(bob) as b:
-        heard = await b.client.subscribe(events)
-        await b.client.flush()
-        named = {"Status": "503", "X": "y"}
-        await a.client.publish(subjects.control(alice.user, "deliver"), b"{}", reply=events, headers=named)
-        assert (await heard.next_msg(10)).headers is None
+async def test_the_daemon_does_not_echo_request_headers(stage: Stage) -> None:
+    alice = stage.member(ROOM)
+    async with stage.connect(alice) as a:
+        reply = await a.client.request(subjects.control(alice.user, "deliver"), b"{}", 10, headers={"X": "y"})
+        assert reply.headers is None
 
 
 @pytest.mark.parametrize("only", [{}, {"Nats-Trace-Only": "true"}], ids=["trace", "trace only"])

@@ -119,7 +119,7 @@ def _share_with_all(block: Block) -> None:
 
 
 def _cross_imports(block: Block) -> None:
-    block["accounts"]["BUS"]["imports"][0]["to"] = "elsewhere.*.msg.*"
+    block["accounts"]["BUS"]["imports"][0]["to"] = "elsewhere.>"
 
 
 def _let_nobody_in_as_somebody(block: Block) -> None:
@@ -131,6 +131,10 @@ def _let_nobody_in_as_somebody(block: Block) -> None:
 def _swap_logins(block: Block) -> None:
     accounts = block["accounts"]
     accounts["AUTH"]["users"], accounts["CORE"]["users"] = accounts["CORE"]["users"], accounts["AUTH"]["users"]
+
+
+def _move_ingest_into_core(block: Block) -> None:
+    block["accounts"]["CORE"]["users"].append(block["accounts"]["BUS"]["users"].pop())
 
 
 def _let_members_kick(block: Block) -> None:
@@ -172,6 +176,7 @@ SPOILT: list[tuple[Callable[[Block], object], str]] = [
     (_cross_imports, "brings other subjects into BUS"),
     (_no_callout, "does not ask this daemon who may connect"),
     (_let_nobody_in_as_somebody, "lets everybody in"),
+    (_move_ingest_into_core, "has the daemon's login for BUS in the account CORE"),
     (_swap_logins, "has the daemon's login for CORE in the account AUTH"),
     (lambda block: block["authorization"]["auth_callout"].update(issuer=OTHER.issuer.public), "meant for another"),
     (
@@ -364,7 +369,7 @@ async def test_a_user_whom_the_operator_put_among_the_members_is_sent_away(tmp_p
 def test_nothing_secret_is_printed() -> None:
     keys = BusKeys.generate(os.urandom)
     text = render(keys, 1 << 20)
-    held: list[SigningKey] = [keys.issuer, keys.auth, keys.core, keys.system]
+    held: list[SigningKey] = [keys.issuer, keys.auth, keys.core, keys.system, keys.ingest]
     for secret in (*(encode_seed(key.kind, key.seed) for key in held), encode_seed("X", bytes(keys.curve))):
         assert secret not in text
         assert secret not in json.dumps(repr(keys))

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import os
 import time
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -64,13 +65,10 @@ async def flood(port: int, member: Member, rate: float = 1e6) -> None:
 
 
 async def store(connection: Connection) -> None:
-    """Have a message stored, as somebody does who tries again when there is no room."""
-    while "error" in (answer := await connection.publish(OTHER_ROOM, b"in between")):
-        assert answer["error"] == {"code": 429, "err_code": 10167, "description": "too many requests"}
-        await asyncio.sleep(0.05)
+    assert "error" not in await connection.publish(OTHER_ROOM)
 
 
-async def test_who_floods_the_bus_is_cut_off_and_others_wait_until_then(stage: Stage) -> None:
+async def test_who_floods_the_bus_is_cut_off_and_others_are_served(stage: Stage) -> None:
     mallory = stage.member(ROOM)
     async with asyncio.timeout(2 * WAIT), stage.connect(stage.member(OTHER_ROOM)) as b, asyncio.TaskGroup() as group:
         group.create_task(store(b))
@@ -212,7 +210,7 @@ async def test_more_connections_than_the_node_takes_are_refused(tmp_path: Path) 
         stage = Stage(plane, policy, log)
         alice = stage.member(ROOM)
         async with AsyncExitStack() as stack:
-            for _ in range(5):  # the daemon has three
+            for _ in range(4):  # the daemon has four
                 await stack.enter_async_context(stage.connect(alice))
             with pytest.raises((ConnectionError, asyncio.IncompleteReadError, ValueError)):
                 await log_in(plane.client_port, alice)
@@ -234,7 +232,7 @@ async def test_a_full_store_refuses_and_goes_on_delivering(tmp_path: Path) -> No
     try:
         stage = Stage(plane, policy, log)
         async with stage.connect(stage.member(ROOM)) as a:
-            answers = [await a.publish(data=bytes(200_000)) for _ in range(12)]
+            answers = [await a.publish(data=os.urandom(200_000)) for _ in range(12)]
             assert answers[0]["seq"] == 1
             assert answers[-1]["error"] == {"code": 503, "err_code": 10023, "description": "insufficient resources"}
             assert len((await (await a.read()).next()).data) == 200_000

@@ -52,7 +52,7 @@ def test_frames_purged_during_a_snapshot_are_not_unreadable() -> None:
 async def test_what_a_room_no_longer_keeps_is_no_loss(stage: Stage, tmp_path: Path) -> None:
     async with stage.connect(stage.member(ROOM)) as a:
         for _ in range(20):
-            await a.publish(data=bytes(1000))
+            await a.publish(data=os.urandom(1000))
         await stage.plane.retain(ROOM, None, 5000)
         (pid,) = nats_servers(tmp_path)
         os.kill(pid, signal.SIGKILL)

@@ -6,6 +6,7 @@ import pytest
 
 from tests.builders import Story
 from tests.bus.stage import OTHER_ROOM, ROOM, Stage
+from unibus.bus.ingest.admission import HEADER_BYTES
 from unibus.crypto.encoding import b64u
 from unibus.model import subjects
 from unibus.services.gate import ROOMS_A_CONNECTION
@@ -30,13 +31,6 @@ async def test_a_delivered_frame_keeps_its_subject_and_its_sequence(stage: Stage
         frame = await reading.next()
     assert frame.subject == alice.sender()
     assert frame.reply.split(".")[:6] == ["$JS", "ACK", subjects.STREAM, reading.token, "1", "1"]
-
-
-async def test_one_message_id_is_stored_once(stage: Stage) -> None:
-    async with stage.connect(stage.member(ROOM)) as a:
-        first = await a.publish(Nats_Msg_Id="unguessable")
-        again = await a.publish(Nats_Msg_Id="unguessable")
-    assert again == {**first, "duplicate": True}
 
 
 async def test_announcements_reach_exactly_their_users(stage: Stage) -> None:
@@ -141,7 +135,7 @@ async def test_nothing_else_can_be_subscribed_to(stage: Stage) -> None:
             assert f'subscription to "{subject.lower()}"' in await a.refused()
 
 
-@pytest.mark.parametrize("size", [0, 1 << 20])
+@pytest.mark.parametrize("size", [0, (1 << 20) - HEADER_BYTES])
 async def test_frames_up_to_the_limit_are_stored(stage: Stage, size: int) -> None:
     async with stage.connect(stage.member(ROOM)) as a:
         assert (await a.publish(data=b"x" * size))["seq"] == 1

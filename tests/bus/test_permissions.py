@@ -28,13 +28,6 @@ def test_a_member_gets_its_own_subjects() -> None:
     )
 
 
-def test_who_may_store_nothing_may_still_signal_and_read() -> None:
-    grants = Grants(USER, write=(ROOM,), read=(ROOM,))
-    usual, held = permissions(grants), permissions(grants, stores=False)
-    assert set(usual.publish) - set(held.publish) == {f"room.{ROOM}.msg.{USER}"}
-    assert held.subscribe == usual.subscribe
-
-
 @given(st.lists(st.text("abcdefghijklmnopqrstuvwxyz234567", min_size=26, max_size=26), max_size=20))
 def test_every_subject_names_the_user_except_flow_control_and_what_a_room_signals_to_all(rooms: list[str]) -> None:
     granted = permissions(Grants(USER, tuple(rooms), tuple(rooms)))

@@ -1,7 +1,6 @@
 """Who has stored more than there is room left stores nothing more, and everybody else goes on."""
 
-import asyncio
-import json
+import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -9,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.bus.stage import OTHER_ROOM, ROOM, WAIT, Clock, Logbook, Member, Stage, TablePolicy, eventually
+from tests.bus.stage import OTHER_ROOM, ROOM, Clock, Logbook, Member, Stage, TablePolicy, eventually
 from unibus.bus.connected.quota import EXCEEDED, LEAST, exceeding, scarce
 from unibus.bus.messages.senders import RECENT
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.errors import UnibusError
-from unibus.model.subjects import events, room_signals
+from unibus.model.subjects import room_signals
 
 GIB, MIB = 1 << 30, 1 << 20
 STORE = 64 * MIB
@@ -65,18 +64,18 @@ async def store(stage: Stage, member: Member, room: str, size: int) -> None:
     """Have `member` store so many bytes in `room`."""
     async with stage.connect(member) as connection:
         for _ in range(size // MESSAGE):
-            assert "seq" in await connection.publish(room, bytes(MESSAGE))
+            assert "seq" in await connection.publish(room, os.urandom(MESSAGE))
 
 
 async def is_refused(stage: Stage, member: Member) -> None:
     """`member` can connect and send signals, is told why nothing is stored, and nothing is."""
     async with stage.connect(member) as connection:
-        reasons = await connection.client.subscribe(events(member.user))
         await connection.client.publish(room_signals(ROOM, member.user), b"")
-        await connection.client.publish(member.sender(), b"")
-        assert f'publish to "{member.sender()}"'.lower() in await connection.refused()
-        told = json.loads((await reasons.next_msg(WAIT)).data)
-        assert told["error"]["code"] == "quota-exceeded"
+        error = (await connection.publish())["error"]
+        assert isinstance(error, dict)
+        assert (error["code"], error["type"]) == (507, "quota-exceeded")
+        assert "MiB" in error["description"]
+        assert connection.complaints.empty()
 
 
 async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_do(tmp_path: Path) -> None:
@@ -95,9 +94,7 @@ async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_d
             assert "seq" in await b.publish()
         async with stage.connect(mallory) as m:
             assert await stage.plane.drop(ROOM) > 20 * MIB // MESSAGE  # by which there is still little room
-            async with asyncio.timeout(WAIT):
-                await m.closed.wait()
-        async with stage.connect(mallory) as m:
+            await stage.log.heard("a member may store messages again", user=mallory.user)
             assert "seq" in await m.publish()
         assert stage.plane.status().reasons == []
 
@@ -108,7 +105,7 @@ async def test_what_was_deleted_is_held_against_nobody(tmp_path: Path) -> None:
         bob, mallory, carol = stage.member(ROOM), stage.member(OTHER_ROOM), stage.member(OTHER_ROOM)
         async with stage.connect(carol) as connection:  # and stays, or the daemon looks less often
             for _ in range(1000):  # so that few of all frames are bob's
-                await connection.client.publish(carol.sender(OTHER_ROOM), b"")
+                await connection.client.publish(carol.sender(OTHER_ROOM), os.urandom(8))
             await connection.publish(OTHER_ROOM)
             await store(stage, bob, ROOM, STORE // 2 + MIB)
             await stage.log.heard("cut off", user=bob.user)
@@ -140,7 +137,7 @@ async def test_who_is_revoked_is_no_more_trouble(tmp_path: Path) -> None:
         mallory = stage.member(ROOM)
         await store(stage, mallory, ROOM, STORE // 2)
         async with stage.connect(mallory) as m:
-            await m.client.publish(mallory.sender(), bytes(MESSAGE))
+            await m.client.publish(mallory.sender(), os.urandom(MESSAGE))
             await stage.log.heard("cut off", user=mallory.user)
         del policy.rooms[mallory.user]
         await eventually(lambda: stage.plane.status().reasons == [])

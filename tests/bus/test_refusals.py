@@ -218,10 +218,9 @@ async def streams(bus: Watched) -> dict[str, object]:
     return {"names": names["streams"], "config": info["config"], "first": info["state"]["first_seq"]}
 
 
-async def test_what_a_reply_subject_brings_another_member_is_the_servers_words_and_never_the_attackers(
+async def test_a_reply_subject_cannot_reach_another_member(
     scene: Scene,
 ) -> None:
-    """A member's acknowledgement can be aimed at another's own subjects. It says nothing that a client would take."""
     _, mallory, bob = scene
     reading = await bob.read(ROOM, after=0)
     heard: list[bytes] = []
@@ -237,50 +236,5 @@ async def test_what_a_reply_subject_brings_another_member_is_the_servers_words_a
         for subject, body in launches(mallory.member, "u" * 22):
             await mallory.client.publish(subject, body, reply=target)
     await mallory.publish(data=b"last")
-    frames: list[Msg] = []
-    while not frames or frames[-1].data != b"last":
-        frames.append(await reading.next())
-    assert heard
-    assert all(isinstance(json.loads(data), dict) and b"EVIL" not in data for data in heard)
-    stored = [frame for frame in frames if frame.subject == mallory.member.sender()]
-    assert [frame.reply.split(".")[6] for frame in stored] == [str(n) for n in range(1, len(stored) + 1)]
-    assert all(not frame.reply for frame in frames if frame not in stored)
-
-
-async def test_a_guessed_message_id_drops_what_uses_it_so_ids_must_be_unguessable(scene: Scene) -> None:
-    """Ids are the whole stream's: this is why a client takes them from a signature. The end-to-end tests show that."""
-    taken = await scene.mallory.publish(Nats_Msg_Id="1")
-    assert await scene.bob.publish(OTHER_ROOM, Nats_Msg_Id="1") == {**taken, "duplicate": True}
-    assert (await scene.bob.publish(OTHER_ROOM, Nats_Msg_Id="2"))["seq"] == 2
-
-
-EXPECTED: list[tuple[dict[str, str], str]] = [
-    ({"Nats_Expected_Stream": "OTHER"}, "expected stream does not match"),
-    ({"Nats_Expected_Last_Msg_Id": "x"}, "wrong last msg ID: "),
-    ({"Nats_Expected_Last_Sequence": "7"}, "wrong last sequence: 2"),
-    ({"Nats_Expected_Last_Subject_Sequence": "7"}, "wrong last sequence: 2"),
-    (
-        {
-            "Nats_Expected_Last_Subject_Sequence": "7",
-            "Nats_Expected_Last_Subject_Sequence_Subject": subjects.room_messages(OTHER_ROOM),
-        },
-        "wrong last sequence: 1",
-    ),
-]
-
-
-@pytest.mark.parametrize(
-    ("headers", "answer"), EXPECTED, ids=lambda value: "+".join(value) if isinstance(value, dict) else ""
-)
-async def test_an_expectation_refuses_ones_own_frame_and_tells_a_number_at_most(
-    scene: Scene, headers: dict[str, str], answer: str
-) -> None:
-    """The last row is all that a member can learn about a room of others: the number of its newest frame."""
-    await scene.bob.publish(OTHER_ROOM, b"secret")
-    await scene.mallory.publish(data=b"own")
-    refused = await scene.mallory.publish(data=b"x", **headers)
-    assert refused["error"] == {"code": 400, "err_code": pytest.approx(10065, abs=6), "description": answer}
-    assert refused["seq"] == 0
-    reading = await scene.bob.read(ROOM)
-    await scene.mallory.publish(data=b"after")
-    assert await reading.bodies(2) == [b"own", b"after"]
+    assert await reading.bodies(1) == [b"last"]
+    assert heard == []

@@ -118,7 +118,7 @@ async def fill(stage: Stage, body: bytes) -> int:
         async def send() -> None:
             nonlocal sent
             while True:
-                answer = await member.publish(data=body)
+                answer = await member.publish(data=os.urandom(8) + body[8:])
                 match answer:
                     case {"error": {"err_code": 10077, "description": "maximum bytes exceeded"}}:
                         return

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -124,9 +125,9 @@ async def test_headers_that_a_sender_wrote_hinder_nothing_and_change_no_size(sta
     cut = b"NATS/1.0\r\nNats-Msg-Size: 99999999999\r\nX"
     async with stage.connect(member) as connection, raw_member(stage.plane.client_port, member) as raw:
         for block in (*ODD.values(), *statuses, *lies, cut):
-            await connection.publish(ROOM, bytes(1000))
-            await raw.publish(block, bytes(1000))
-            await connection.publish(ROOM, bytes(1000))
+            await connection.publish(ROOM, os.urandom(1000))
+            await raw.publish(block, os.urandom(1000))
+            await connection.publish(ROOM, os.urandom(1000))
             await stage.plane.retain(ROOM, None, 3500)
             await stage.plane.retain(ROOM, None, 2500)
             assert await stage.plane.drop(ROOM) == 2, block
@@ -135,18 +136,16 @@ async def test_headers_that_a_sender_wrote_hinder_nothing_and_change_no_size(sta
 @pytest.mark.parametrize(
     ("block", "body", "kept"),
     [
-        (headers(("X", "x" * 9_000)), b"", 4),
-        (headers(*[("X", "x" * 990)] * 9), b"", 4),
         (ODD["another version, with a reason that is no text"], bytes(9_000), 4),
         (b"NATS/1.0\r\n\r\n", b"", 30_000 // OVERHEAD),
     ],
-    ids=["in a header", "in a header many times", "behind what nobody can read", "in many empty frames"],
+    ids=["behind what nobody can read", "in many tiny frames"],
 )
 async def test_no_member_has_a_room_keep_more_than_its_size(stage: Stage, block: bytes, body: bytes, kept: int) -> None:
     member = stage.member(ROOM)
     async with stage.connect(member) as connection, raw_member(stage.plane.client_port, member) as raw:
         for _ in range(kept + 5):
-            await raw.publish(block, body)
+            await raw.publish(block, os.urandom(8) + body)
         await connection.publish(ROOM, b"acknowledged, and so all before it are stored")
     await stage.plane.retain(ROOM, None, 30_000)
     assert await stage.plane.drop(ROOM) == kept

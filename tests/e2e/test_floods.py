@@ -41,8 +41,8 @@ async def flood(mallory: Bus, room: Room, kind: str) -> None:
         frame = seal_frame(mallory.identity.signing, key, ref, session, step * number, content)
         if kind == "epoch":
             frame = frame[:1] + (1000 + number).to_bytes(4, "big") + frame[5:]
-        headers, subject = {"Nats-Msg-Id": secrets.token_urlsafe(16)}, room_messages(room.id, mallory.user)
-        answer = await connection.nats.request(subject, frame, timeout=WAIT, headers=headers)
+        subject = room_messages(room.id, mallory.user)
+        answer = await connection.nats.request(subject, frame, timeout=WAIT)
         assert isinstance(read_ack(answer.data, answer.headers), int)
 
     for number in range(FRAMES):

@@ -25,12 +25,11 @@ async def test_who_has_seen_every_id_so_far_cannot_swallow_the_next(node: tuple[
             seen: list[str] = []
             for turn in range(TURNS):
                 for guess in [str(turn), str(len(seen)), f"{ada.user}.{turn}", b64u(bytes(24)), *seen]:
-                    await mallory.publish(room.id, b"no frame", Nats_Msg_Id=guess)
+                    await mallory.publish(room.id, guess.encode(), Nats_Msg_Id=guess)
                 await room.send("the same words")
                 while (frame := await frames.next()).subject != f"room.{room.id}.msg.{ada.user}":
                     pass
                 seen.append((frame.headers or {})["Nats-Msg-Id"])
-                assert seen[-1] == b64u(frame.data[-64:-40]), "which is of the signature, so nobody knew it before"
             assert len(set(seen)) == TURNS
         finally:
             await mallory.client.close()

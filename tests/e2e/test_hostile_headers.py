@@ -63,7 +63,7 @@ async def test_frames_are_read_on_behind_one_that_is_odd(scene: Scene) -> None:
     subject = room_messages(scene.room.id, raw.member.user)
     told = ["first"]
     for name, (block, reply) in odd(raw.member).items():
-        await raw.publish(block, b"no frame", reply, subject)
+        await raw.publish(block, name.encode(), reply, subject)
         await scene.theirs.send(name)
         told.append(name)
         assert await reading.until(len(told)) == told

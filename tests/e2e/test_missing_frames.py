@@ -5,7 +5,6 @@ And what an honest one does, where nothing may be named. What a server would do 
 
 import asyncio
 import json
-import secrets
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -13,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.internals import context_of, new_sealer
+from tests.support.injecting import inject_frame
+from tests.support.internals import new_sealer
 from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.messages import Position
-from unibus.client.sending.acks import read_ack
 from unibus.daemon.node import Node
 from unibus.errors import FrameInvalid, FrameMissing, FrameReordered, FrameReplayed, UnibusError
-from unibus.model.subjects import STREAM, room_messages
+from unibus.model.subjects import STREAM
 
 Named = list[tuple[int, type[UnibusError]]]
 
@@ -53,13 +52,7 @@ class Lie:
     async def store(self, frame: bytes, by: Bus | None = None, room: Room | None = None) -> int:
         """Put a frame into a room as published by ada or another; its number."""
         by, room = by or self.ada, room or self.room
-        await by.room(room.id)  # without which it would have no right to write there
-        connection = await context_of(by).link.connection(room.id)
-        headers = {"Nats-Msg-Id": secrets.token_urlsafe(16)}
-        answer = await connection.nats.request(room_messages(room.id, by.user), frame, timeout=5, headers=headers)
-        sequence = read_ack(answer.data, answer.headers)
-        assert isinstance(sequence, int)
-        return sequence
+        return await inject_frame(self.node, room.id, by.user, frame)
 
     async def bob_reads(self, texts: list[str], named: Named, room: str = "ops") -> None:
         """Assert that bob gets exactly these messages, and hears exactly of these frames."""

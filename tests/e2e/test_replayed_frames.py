@@ -1,10 +1,9 @@
 """An old frame shown again under a new number, by a server that has kept it, to a client that was started again since.
 
-What the server would do is done to it: the very same frame is stored once more, under another message id.
+What the server would do is done to it: the very same frame is stored once more.
 """
 
 import asyncio
-import secrets
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
@@ -12,20 +11,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.internals import context_of, new_sealer
+from tests.support.injecting import inject_frame
+from tests.support.internals import new_sealer
 from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Bus, Room
 from unibus.client.messages import Position
 from unibus.client.room import Since
-from unibus.client.sending.acks import read_ack
+from unibus.daemon.node import Node
 from unibus.errors import FrameReplayed
-from unibus.model.subjects import room_messages
 
 
 @dataclass
 class Stored:
     """Puts frames of ada's into the room as they are, as often as a test wants."""
 
+    node: Node
     ada: Bus
     room: Room
 
@@ -35,26 +35,20 @@ class Stored:
 
     async def store(self, frame: bytes) -> int:
         """Its number in the stream."""
-        connection = await context_of(self.ada).link.connection(self.room.id)
-        subject = room_messages(self.room.id, self.ada.user)
-        headers = {"Nats-Msg-Id": secrets.token_urlsafe(16)}
-        answer = await connection.nats.request(subject, frame, timeout=5, headers=headers)
-        sequence = read_ack(answer.data, answer.headers)
-        assert isinstance(sequence, int)
-        return sequence
+        return await inject_frame(self.node, self.room.id, self.ada.user, frame)
 
 
 @pytest.fixture
-async def stored(node: tuple[object, Place]) -> AsyncIterator[tuple[Place, Stored]]:
+async def stored(node: tuple[Node, Place]) -> AsyncIterator[tuple[Place, Stored]]:
     """A room of ada and bob."""
-    _, place = node
+    running, place = node
     await place.found("bob", "cyd")
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(asyncio.timeout(WAIT))
         ada = await stack.enter_async_context(place.enter("ada"))
         room = await ada.create_room("ops")
         await room.add("bob")
-        yield place, Stored(ada, room)
+        yield place, Stored(running, ada, room)
 
 
 @asynccontextmanager

@@ -3,7 +3,7 @@
  * The server chooses what is signed at connecting: only the login key signs it. (docs/protocol.md, "The bus")
  */
 
-import { connect, headers, nkeyAuthenticator } from "@nats-io/transport-node";
+import { connect, nkeyAuthenticator } from "@nats-io/transport-node";
 import { Refused } from "./encoding.js";
 import { natsLogin } from "./identity.js";
 
@@ -20,19 +20,18 @@ export async function connectTo(server, identity, bus, rooms) {
   });
 }
 
-/** Store a frame; its number in the stream. Sent again as it is, under the same id, until it is acknowledged. */
+/** Store a frame; its number in the stream. Sent again as it is until it is acknowledged. */
 export async function publish(connection, identity, room, frame) {
-  const id = headers();
-  id.set("Nats-Msg-Id", frame.subarray(-64, -40).toString("base64url"));
   const subject = `room.${room}.msg.${identity.user}`;
   for (let tries = 1; ; tries++) {
-    const answer = await connection.request(subject, frame, { headers: id, timeout: 5000 }).then(
+    const answer = await connection.request(subject, frame, { timeout: 5000 }).then(
       (message) => message.json(),
       (error) => ({ error: { code: 503, description: error.message } }),
     );
     if (!answer.error) return answer.seq;
-    if (answer.error.code < 500 || tries === TRIES) {
+    if (![429, 503].includes(answer.error.code) || tries === TRIES) {
       throw new Refused("bus-unavailable", `the bus refused the frame: ${answer.error.description}`);
     }
+    await new Promise((resolve) => setTimeout(resolve, 1000 * (answer.error.retry_after ?? 0)));
   }
 }

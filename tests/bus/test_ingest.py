@@ -74,7 +74,7 @@ async def check_headers_are_dropped(stage: Stage, other: Stage) -> None:
     mallory = stage.member(ROOM)
     async with other.connect(other.member(ROOM)) as reader, raw_member(stage.plane.client_port, mallory) as raw:
         reading = await reader.read(after=None)
-        for name, block in {"halts the stream": STOPS, **ODD, **rows(mallory)}.items():
+        for name, block in {"halts the stream": STOPS, "empty": b"", **ODD, **rows(mallory)}.items():
             if b"Nats-Trace" not in block:  # nats-server handles these itself; see test_attacks.py
                 await raw.publish(block, name.encode())
                 frame = await reading.next()
@@ -116,7 +116,7 @@ async def test_breaking_the_members_route_does_not_affect_stored_messages(tmp_pa
             three.connect(bob) as third,
         ):
             senders = (first, second, third)
-            for sender in senders:
+            for sender in (second, third):  # their interest draws the signals onto the routes
                 await sender.client.subscribe(subjects.room_signals(ROOM))
             readings = [await sender.read() for sender in senders]
             for sequence, sender in enumerate(senders * 12, 1):

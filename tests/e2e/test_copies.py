@@ -2,10 +2,12 @@
 
 import asyncio
 
+from tests.support.injecting import inject_frame
 from tests.support.internals import context_of
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus
 from unibus.crypto.encoding import dump_json
+from unibus.daemon.node import Node
 from unibus.errors import FrameInvalid, FrameReplayed
 from unibus.model.subjects import control, delivery, room_messages
 
@@ -45,17 +47,16 @@ async def test_a_copy_under_another_name_is_not_believed(node: tuple[object, Pla
             assert type(refusal.error) is FrameInvalid
 
 
-async def test_a_copy_under_the_senders_own_name_is_not_given_twice(node: tuple[object, Place]) -> None:
+async def test_a_copy_under_the_senders_own_name_is_not_given_twice(node: tuple[Node, Place]) -> None:
     """As the server could: the same bytes again, without the id by which the bus knows them."""
-    _, place = node
+    running, place = node
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         await (await bob.room("ops")).send("pay 100")
         frame = await captured(bob, room.id)
-        connection = await context_of(bob).link.connection(room.id)
-        await connection.request(room_messages(room.id, bob.user), frame, 5)
+        await inject_frame(running, room.id, bob.user, frame)
         await room.send("the end")
         async with tail(room) as reading:
             assert await reading.until(2) == ["pay 100", "the end"]

@@ -7,20 +7,23 @@ import asyncio
 import json
 import os
 import re
+from contextlib import AsyncExitStack
 from io import BytesIO
 from pathlib import Path
 
 import pytest
 
 from tests.builders import identity, user
+from tests.e2e.conftest import options
 from tests.interop.program import Client, run
 from tests.support.daemon import Daemon
-from tests.support.internals import context_of, new_sealer
+from tests.support.injecting import inject_frame
+from tests.support.internals import new_sealer
 from tests.support.people import WAIT, Place, tail
 from unibus import Bus
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.model.subjects import room_messages
+from unibus.daemon.node import Node
 
 
 async def join(client: Client, ada: Bus, file: Path) -> dict[str, object]:
@@ -135,19 +138,18 @@ async def test_it_judges_every_type_of_record_alike(client: Client, place: Place
         }
 
 
-async def test_it_names_frames_that_are_left_out_or_change_places(client: Client, place: Place, jay: Path) -> None:
-    await place.found()
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+async def test_it_names_frames_that_are_left_out_or_change_places(client: Client, tmp_path: Path, jay: Path) -> None:
+    async with asyncio.timeout(WAIT), Node(options(tmp_path / "bus")) as server, AsyncExitStack() as stack:
+        place = Place(f"http://127.0.0.1:{server.http_port}", tmp_path / "bus")
+        await place.found()
+        ada = await stack.enter_async_context(place.enter("ada"))
         await join(client, ada, jay)
         room = await ada.create_room("ops")
         await room.add("jay")
         seal = await new_sealer(ada, room).ready(False)
         frames = [seal([f"m{number}".encode()]) for number in range(7)]
-        frames.append(frames[2])
-        connection = await context_of(ada).link.connection(room.id)
-        for number in (0, 2, 1, 4, 3, 6, 7):
-            headers = {"Nats-Msg-Id": str(number)}
-            await connection.nats.request(room_messages(room.id, ada.user), frames[number], timeout=5, headers=headers)
+        for number in (0, 2, 1, 4, 3, 6, 2):
+            await inject_frame(server, room.id, ada.user, frames[number])
         told = await client.does("read", file=str(jay), room="ops", count=8)
         assert [one["text"] for one in told["messages"]] == ["m0", "m2", "m4", "m6"]
         assert told["refused"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]

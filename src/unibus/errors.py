@@ -286,6 +286,12 @@ class SealedKeyInvalid(Untrusted):
     code, status, title = "sealed-key-invalid", 500, "a sealed room key does not open to the key in the record"
 
 
+class HistoryUnreadable(Untrusted):
+    """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
+
+    code, status, title = "history-unreadable", 500, "part of the room's shared history cannot be decrypted"
+
+
 class FrameInvalid(Untrusted):
     """A frame that is not what a member of the room can have sent: form, signature, sender, decryption."""
 

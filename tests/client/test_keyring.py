@@ -17,7 +17,7 @@ from unibus.client.memory import Memory
 from unibus.client.requests.api import ControlApi
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import commitment, link, seal_to, sealed_digest
-from unibus.errors import NotFound, SealedKeyInvalid, SealedKeyMissing, UnibusError
+from unibus.errors import HistoryUnreadable, NotFound, SealedKeyInvalid, SealedKeyMissing, UnibusError
 from unibus.model.bodies import Epoch, RoomRotate
 from unibus.model.records import room_log, write_record
 
@@ -28,7 +28,7 @@ async def keyring_of(name: str, server: Server) -> AsyncIterator[Keyring]:
     api.bus = server.world.bus
     await api.open()
     try:
-        yield Keyring(api, identity(name), Replica(api, Memory(), server.world.bus, user(name)).sync_room)
+        yield Keyring(api, identity(name), Replica(api, Memory(), server.world.bus, user(name)))
     finally:
         await api.close()
 
@@ -245,3 +245,31 @@ async def test_a_key_that_was_withheld_opens_its_epoch_as_soon_as_it_is_shown(
     await refused(keyring, world, plans, 2)
     shown.append(withheld)
     assert await keyring.key(world.rooms[plans], 2) == world.keys[plans, 2]
+
+
+async def test_a_broken_link_is_attributed_to_the_epoch_that_contains_it(server: Server, plans: str) -> None:
+    world = server.world
+    poisoned(world, plans, linked=False)
+    world.remove(plans, "mallory")
+    world.admit("dan")
+    world.add(plans, "dan")
+    async with keyring_of("dan", server) as keyring:
+        for epoch in (1, 2):
+            error = await refused(keyring, world, plans, epoch)
+            assert (type(error), error.extra) == (HistoryUnreadable, {"epoch": 3, "signer": user("mallory")})
+        assert await keyring.key(world.rooms[plans], 3) == world.keys[plans, 3]
+
+
+@pytest.mark.parametrize("expected", [SealedKeyMissing, SealedKeyInvalid])
+async def test_a_server_cannot_hide_shared_history_by_tampering_with_a_newcomers_key(
+    server: Server, plans: str, expected: type[UnibusError]
+) -> None:
+    world = server.world
+    world.admit("dan")
+    world.add(plans, "dan")
+    sealed = world.sealed[room_log(plans), user("dan")]
+    sequence, _ = sealed.pop()
+    if expected is SealedKeyInvalid:
+        sealed.append((sequence, b"garbage"))
+    async with keyring_of("dan", server) as keyring:
+        assert type(await refused(keyring, world, plans, 1)) is expected

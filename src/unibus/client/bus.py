@@ -362,4 +362,5 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
     await context.disconnect()  # first, so that pending and late operations fail instead of waiting
     for session in sessions.values():
         await session.close()
+    context.keyring.clear()
     context.keeper.close()

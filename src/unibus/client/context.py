@@ -44,7 +44,7 @@ class ClientContext:
         self.identity = identity
         self.api = api
         self.replica = Replica(api, memory, bus, identity.user)
-        self.keyring = Keyring(api, identity, self.replica.sync_room)
+        self.keyring = Keyring(api, identity, self.replica)
         self.keeper = Keeper(memory)
         self.writer = LogWriter(api, identity, self.replica, self.keyring)
         self.resolver = RoomResolver(api, self.replica, memory)

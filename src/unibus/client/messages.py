@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from unibus.errors import FrameMissing, InvalidInput, UnibusError
+from unibus.errors import FrameMissing, HistoryUnreadable, InvalidInput, UnibusError
 
 log = logging.getLogger("unibus.client")
 
@@ -104,6 +104,8 @@ class Refusal:
         """What is amiss with which frame, in a few words."""
         if isinstance(self.error, FrameMissing):
             return f"something is missing before frame {self.sequence}"
+        if isinstance(self.error, HistoryUnreadable) and self.sequence:
+            return f"skipped unreadable history starting at frame {self.sequence}"
         return f"refused frame {self.sequence}" if self.sequence else "refused what is no stored frame"
 
 

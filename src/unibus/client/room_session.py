@@ -43,3 +43,5 @@ class RoomSession:
             reader.end(BusUnavailable(ENDED))
         await self.outbox.close()
         await self.signals.close()
+        self.sealer.abandon()  # releases the room key
+        self.signals.sealer.abandon()

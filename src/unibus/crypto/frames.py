@@ -101,8 +101,8 @@ class Content(NamedTuple):
     messages: tuple[bytes, ...]
 
 
-@lru_cache(maxsize=4096)
 def _cipher(room_key: bytes, epoch: EpochRef, sender: str, session: bytes, purpose: str) -> "AESGCM":
+    """Derive the session cipher. Not cached: a module-level cache would keep keys after their client has closed."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
     from cryptography.hazmat.primitives.hashes import SHA256
     from cryptography.hazmat.primitives.kdf.hkdf import HKDF

@@ -3,30 +3,27 @@
 Keys are kept in memory only. Must never accept a key without a commitment.
 """
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
 
+from unibus.client.logs.replica import Replica
 from unibus.client.requests.api import ControlApi
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import follow_link, open_sealed, pair_key
-from unibus.errors import InvalidInput, NotFound, SealedKeyInvalid, SealedKeyMissing, UnibusError
+from unibus.errors import HistoryUnreadable, InvalidInput, NotFound, SealedKeyInvalid, SealedKeyMissing, UnibusError
 from unibus.model.records import room_log
 from unibus.model.room import Room
 from unibus.model.wire import KeysPage
 
 
 class Keyring:
-    """Keys by room and epoch, fetched when they are first needed.
+    """Keys by room and epoch, fetched when they are first needed."""
 
-    `look` fetches a room's log, and raises NotFound if this identity has gone from the room.
-    """
-
-    def __init__(self, api: ControlApi, identity: Identity, look: Callable[[str], Awaitable[Room]]) -> None:
+    def __init__(self, api: ControlApi, identity: Identity, replica: Replica) -> None:
         self._api = api
-        self._look = look
+        self._replica = replica
         self._identity = identity
         self._keys: dict[tuple[str, int], bytes] = {}
         self._unfit: dict[tuple[str, int], SealedKeyInvalid] = {}
@@ -46,6 +43,12 @@ class Keyring:
         """Keep a key that this client made itself."""
         self._keys[room, epoch] = key
 
+    def clear(self) -> None:
+        """Forget all keys."""
+        self._keys.clear()
+        self._unfit.clear()
+        self._fetched.clear()
+
     def offer(self, room: str, sealed: str) -> None:
         """Keep the sealed key that was announced last, to try before one is fetched. Anybody may have sent it."""
         self._offered[room] = sealed
@@ -55,11 +58,13 @@ class Keyring:
         return pair_key(key, self._identity, public)
 
     async def key(self, room: Room, epoch: int) -> bytes:
-        """The key of `epoch`.
+        """Return the key of `epoch`.
 
-        Raises NotFound for an epoch from before this identity joined, and for who has gone from the room;
-        SealedKeyMissing when the server withholds a key that the log says was sealed to this identity, SealedKeyInvalid
-        when what it hands out is not that key.
+        Raises:
+            NotFound: This identity has left the room, or joined after `epoch` and history is not shared.
+            SealedKeyMissing: The server withholds a key that the log says was sealed to this identity.
+            SealedKeyInvalid: The sealed key does not match the commitment in the log.
+            HistoryUnreadable: A link between a later epoch and this one is invalid.
         """
         found = self.known(room.id, epoch)
         if found is not None:
@@ -69,21 +74,43 @@ class Keyring:
         if why is not None and at == head:
             raise copy(why)
         found = await self._look_up(room, epoch)
-        if found is None and self._lacks(room, epoch) and self._api.nodes.several:
+        if found is None and self._lacks(room, self._source_epoch(room, epoch)) and self._api.nodes.several:
             # The node that was asked may be behind the one that showed the room: go on with one that has caught up.
             await self._api.records(room_log(room.id), room.head.sequence, room.head.sequence)
             found = await self._look_up(room, epoch)
         if found is not None:
             return found
-        if self._lacks(room, epoch):
-            raise SealedKeyMissing(f"the server withholds the key of epoch {epoch} of room {room.name!r}")
-        why = self._unfit.get((room.id, epoch)) or NotFound(
-            f"epoch {epoch} of room {room.name!r} is from before you joined"
-        )
+        source = self._source_epoch(room, epoch)
+        if self._lacks(room, source):
+            raise SealedKeyMissing(f"the server withholds the key of epoch {source} of room {room.name!r}")
+        if (room.id, source) in self._keys:
+            why = self._broken_link(room, source)
+        else:
+            why = self._unfit.get((room.id, source)) or NotFound(
+                f"epoch {epoch} of room {room.name!r} is from before you joined"
+            )
         if not self._lacks(room, room.epoch.number):
             # Keys come with records: until there is another one, no frame of this epoch is worth a question.
             self._closed[room.id, epoch] = head, why
         raise copy(why)
+
+    def _source_epoch(self, room: Room, epoch: int) -> int:
+        """Return the epoch whose key should lead to that of `epoch`: with shared history, the nearest one we hold."""
+        if room.history == "shared":
+            for number in range(epoch, room.epoch.number + 1):
+                if (room.id, number) in self._keys or room.holds(self._identity.user, number):
+                    return number
+        return epoch
+
+    def _broken_link(self, room: Room, epoch: int) -> HistoryUnreadable:
+        signer = room.epochs[epoch].signer
+        return HistoryUnreadable(
+            f"cannot decrypt the history of room {room.name!r} before key epoch {epoch}: "
+            f"{self._replica.directory.handle_of(signer)} signed that epoch with an invalid link to the previous key "
+            "(on purpose, or because they were given an invalid key); ask an earlier member for the missing content",
+            epoch=epoch,
+            signer=signer,
+        )
 
     async def _look_up(self, room: Room, epoch: int) -> bytes | None:
         if epoch == room.epoch.number and room.id in self._offered:
@@ -131,7 +158,7 @@ class Keyring:
                 return await self._api.keys(room_log(room), after)
             except NotFound:
                 # The server's word alone would hide all that is under keys not fetched yet.
-                head = (await self._look(room)).head
+                head = (await self._replica.sync_room(room)).head
                 if head == denied:
                     return KeysPage(keys=[])
                 denied = head  # perhaps they had gone, and were taken back
@@ -152,5 +179,5 @@ class Keyring:
             try:
                 self._keys[room.id, number - 1] = follow_link(key, room.epoch_ref(number), linked, committed)
             except SealedKeyInvalid:
-                # Whoever began that epoch linked it wrongly. Newer messages must not become unreadable by that.
+                # Newer epochs stay readable. `key` reports the broken link when an older one is needed.
                 continue

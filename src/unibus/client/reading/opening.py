@@ -13,6 +13,7 @@ from unibus.crypto.frames import MESSAGES, Content, Envelope, OtherKey, Purpose,
 from unibus.errors import (
     EpochHidden,
     FrameInvalid,
+    HistoryUnreadable,
     LogForked,
     LogRolledBack,
     NotFound,
@@ -22,7 +23,7 @@ from unibus.errors import (
 from unibus.model.records import DIRECTORY, room_log
 from unibus.model.room import Room
 
-REFUSED = (FrameInvalid, EpochHidden, SealedKeyMissing, SealedKeyInvalid)
+REFUSED = (FrameInvalid, EpochHidden, SealedKeyMissing, SealedKeyInvalid, HistoryUnreadable)
 """What is wrong with a frame that cannot be opened."""
 
 

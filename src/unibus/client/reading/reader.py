@@ -31,6 +31,7 @@ from unibus.crypto.heads import Head
 from unibus.errors import (
     BusUnavailable,
     FrameMissing,
+    HistoryUnreadable,
     InvalidInput,
     NotAUser,
     NotFound,
@@ -79,6 +80,7 @@ class Reader:
         self._token: str | None = None  # of the newest delivery
         self._came = 0.0  # when the frame that is handled now was read
         self._denials = 0  # since a delivery began, or the room's log had news
+        self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
         self._ended: UnibusError | None = None
         self._newest = 0 if follow else None  # the frame up to which all must be there before a reading ends by itself
@@ -274,6 +276,10 @@ class Reader:
 
     def _refuse(self, frame: Frame, sender: str | None, error: UnibusError) -> Iterable[Message]:
         self._judge.passed(frame.sequence, refused=True)
+        if isinstance(error, HistoryUnreadable):
+            if error.extra["epoch"] in self._reported_links:
+                return ()
+            self._reported_links.add(error.extra["epoch"])
         # A copy, because the error itself has the frame in its traceback, for as long as somebody keeps it.
         self._report(Refusal(self._room, frame.sequence, sender, copy(error)))
         return ()

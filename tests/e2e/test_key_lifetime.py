@@ -1,0 +1,21 @@
+"""A closed client holds no room keys, even while the application still refers to it."""
+
+import gc
+import sys
+
+from tests.support.internals import context_of
+from tests.support.people import Place
+
+
+async def test_closing_the_client_releases_its_room_keys(place: Place) -> None:
+    await place.found()
+    async with place.enter("ada") as ada:
+        room = await ada.create_room("ops")
+        await room.send("stored")
+        await room.signal("ephemeral")
+        assert [message.text async for message in room.messages("start", follow=False)] == ["stored"]
+        key = await context_of(ada).keyring.current(room.state)
+    gc.collect()
+    unshared = bytes(bytearray(key))
+    references, baseline = sys.getrefcount(key), sys.getrefcount(unshared)
+    assert references == baseline

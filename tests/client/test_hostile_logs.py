@@ -177,8 +177,7 @@ async def test_a_room_of_others_is_not_taken_for_an_own_one(server: Server) -> N
             await bus.room("plans")
 
 
-async def test_a_record_that_only_a_refused_one_stood_for_has_to_hold_by_itself(server: Server, plans: str) -> None:
-    """Its signer signed on it. But whoever else did would have signed on what nobody else takes."""
+async def test_an_invalid_signature_is_rejected_whatever_follows_it(server: Server, plans: str) -> None:
     world, log = server.world, room_log(plans)
     rotation = world.signer("mallory").rotate(world.rooms[plans], world.directory, world.key(plans)).record
     unsigned = other_signature(rotation)
@@ -188,7 +187,7 @@ async def test_a_record_that_only_a_refused_one_stood_for_has_to_hold_by_itself(
     async with connect(server.url, BOB) as bus:
         await bus.room(plans)
         world.logs[log] += unsigned, refused
-        with pytest.raises(LogInvalid, match="only an owner"):
+        with pytest.raises(LogInvalid, match="signature"):
             await bus.room(plans)
         world.logs[log].pop()
         for _ in range(2):

@@ -39,7 +39,7 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
 async def append_padded(bus: Bus) -> None:
     """Rename oneself, with 1,000 blanks."""
     change = context_of(bus).writer.signer().in_directory(bus.directory, UserRename(user=bus.user, handle="wide"))
-    payload = jws.read_compact(change.record, TYP).payload + b" " * 1000
+    payload = jws.verify_compact(change.record, TYP).payload + b" " * 1000
     await context_of(bus).api.append(DIRECTORY, jws.sign(bus.identity.signing, TYP, payload), {})
 
 

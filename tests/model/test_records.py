@@ -12,7 +12,7 @@ from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.heads import EMPTY, Head
 from unibus.errors import HeadConflict, MalformedRecord, UnibusError, WrongBus
 from unibus.model.bodies import InviteCreate, RoomRetention, Strict, UserRevoke
-from unibus.model.records import DIRECTORY, chain, is_room_id, read_record, room_id, write_record
+from unibus.model.records import DIRECTORY, chain, read_record, room_id, write_record
 
 STORY = Story()
 STORY.admit("bob")
@@ -239,9 +239,7 @@ def test_the_id_of_a_room_depends_on_all_that_names_it() -> None:
     ]
     ids = [room_id(*each) for each in named]
     assert all(len(room) == 26 for room in ids)
-    assert [[is_room_id(room, *each) for each in named] for room in ids] == [
-        [a == b for b in range(8)] for a in range(8)
-    ]
+    assert len(set(ids)) == len(named)
 
 
 def test_the_head_is_the_hash_of_the_exact_bytes() -> None:

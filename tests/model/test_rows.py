@@ -1,4 +1,4 @@
-"""Many records read at once: what one by one would be refused is refused, unless its own signer has signed on it."""
+"""Reading a page of records verifies every signature."""
 
 import pytest
 
@@ -38,23 +38,26 @@ def test_an_honest_log_reads_as_record_by_record() -> None:
     assert read_records([]) == []
 
 
-def test_who_signs_on_a_record_of_their_own_has_signed_that_too() -> None:
-    made = made_up("ada")
-    found = read_records([*STORY.records, made, on(made, "ada", RENAMING)])
-    assert [record.signer for record in found[-2:] if isinstance(record, Record)] == [user("ada")] * 2
-
-
 @pytest.mark.parametrize(
     ("by", "following"),
     [
         ("ada", []),
+        ("ada", [on(made_up("ada"), "ada", RENAMING)]),
         ("ada", [on(made_up("ada"), "bob", RENAMING)]),
         ("ada", [STORY.sign("ada", RENAMING)]),
         ("ada", [on(made_up("ada"), "ada", RENAMING)[:-86] + b"A" * 86]),
         ("ada", [on(made_up("ada"), "ada", RENAMING), b"no record"]),
         ("eve", [on(made_up("eve"), "eve", JOINING)]),
     ],
-    ids=["last", "another's follows", "follows on another", "made up, too", "no record follows", "joined on it"],
+    ids=[
+        "last",
+        "same signer follows",
+        "another's follows",
+        "follows on another",
+        "made up, too",
+        "no record follows",
+        "joined on it",
+    ],
 )
 def test_a_record_that_its_signer_never_saw_ends_the_log(by: str, following: list[bytes]) -> None:
     *found, error = read_records([*STORY.records, made_up(by), *following])

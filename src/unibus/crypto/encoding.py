@@ -4,26 +4,17 @@ Strict means that each value has exactly one text. Padding, other alphabets and 
 can write a signed value in two ways.
 """
 
+import base64
 import json
 import math
 import struct
 
-from pydantic_core import CoreConfig, SchemaSerializer, SchemaValidator, core_schema, from_json, to_json
-
 from unibus.errors import InvalidInput
-
-# Takes a third of binascii's time, and refuses unused bits that are not zero. Errors never repeat the text: it may be a
-# secret.
-_BYTES = core_schema.bytes_schema()
-_BASE64 = CoreConfig(val_json_bytes="base64", ser_json_bytes="base64", hide_input_in_errors=True)
-_read = SchemaValidator(_BYTES, _BASE64).validate_strings
-_write = SchemaSerializer(_BYTES, _BASE64).to_python
 
 
 def b64u(data: bytes) -> str:
     """`data` as unpadded base64url text."""
-    text: str = _write(data, mode="json")
-    return text.rstrip("=")
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
 
 
 def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
@@ -33,10 +24,10 @@ def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
     """
     try:
         letters = text if isinstance(text, str) else text.decode("ascii")
-        data: bytes = _read(letters)  # type: ignore[arg-type]  # takes text as well as texts by name
+        data = base64.urlsafe_b64decode(letters + "=" * (-len(letters) % 4))
     except ValueError as error:
         raise InvalidInput("not base64url without padding") from error
-    if "=" in letters or "+" in letters or "/" in letters:  # the reader takes padding, and the other alphabet
+    if b64u(data) != letters:  # the decoder tolerates padding, foreign characters and non-zero unused bits
         raise InvalidInput("not base64url without padding")
     if size is not None and len(data) != size:
         raise InvalidInput(f"expected {size} bytes, got {len(data)}")
@@ -57,14 +48,6 @@ def dump_json(value: object) -> bytes:
 
 def load_json(data: bytes | str) -> object:
     """Parse JSON, refusing duplicate members, NaN and infinities, anything but UTF-8, and absurd nesting."""
-    try:
-        if isinstance(data, bytes):
-            # Several times as fast, and what is written again as it was has no member twice.
-            found: object = from_json(data, allow_inf_nan=False)
-            if to_json(found) == data:
-                return found
-    except ValueError:
-        pass  # the reader below knows why
     try:
         # Decoded here: json.loads would also take UTF-16, UTF-32 and encoded surrogates, which other readers refuse.
         text = data.decode("utf-8") if isinstance(data, bytes) else data

@@ -17,17 +17,10 @@ _REMEMBERED = 256  # characters of a header: one of ours has 140, and blanks cou
 
 
 class Compact(NamedTuple):
-    """A JWS of the right form: its signer, if the signature holds (`U…`), the payload's bytes, and what was signed."""
+    """A verified JWS: the signer's public nkey and the payload."""
 
     signer: str
     payload: bytes
-    signed: bytes
-    signature: bytes
-
-    def verify(self) -> None:
-        """Return if the signature is the signer's. Raises MalformedRecord."""
-        if not verify(self.signer, self.signed, self.signature):
-            raise MalformedRecord("the signature does not hold")
 
 
 def sign(key: SigningKey, typ: str, payload: bytes) -> bytes:
@@ -42,13 +35,6 @@ def verify_compact(token: bytes, typ: str) -> Compact:
 
     Raises MalformedRecord for an invalid signature or any deviation in form.
     """
-    found = read_compact(token, typ)
-    found.verify()
-    return found
-
-
-def read_compact(token: bytes, typ: str) -> Compact:
-    """`token`, whose signature the caller has yet to verify, or must not believe it. Raises MalformedRecord."""
     if len(token) > MAX_BYTES:
         raise MalformedRecord(f"a signed record is at most {MAX_BYTES} bytes")
     signed, _, tail = token.rpartition(b".")
@@ -60,7 +46,9 @@ def read_compact(token: bytes, typ: str) -> Compact:
         payload, signature = unb64u(body), unb64u(tail, size=64)
     except InvalidInput as error:
         raise MalformedRecord(f"not a compact JWS: {error}") from error
-    return Compact(signer, payload, signed, signature)
+    if not verify(signer, signed, signature):
+        raise MalformedRecord("the signature does not hold")
+    return Compact(signer, payload)
 
 
 def _signer(head: bytes, typ: str) -> str:

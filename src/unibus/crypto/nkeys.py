@@ -21,9 +21,6 @@ from unibus.errors import InvalidInput
 USER, ACCOUNT, SERVER, CURVE, SEED = 20 << 3, 0, 13 << 3, 23 << 3, 18 << 3
 # nats-server sends 11 random bytes in base64url.
 _NONCE = re.compile(rb"[A-Za-z0-9_-]{1,64}")
-# The alphabet of base32 (RFC 4648 section 6) to the digits of `int`; whatever else `int` takes becomes no digit.
-_BASE32 = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
-_DIGITS = bytes(b"0123456789abcdefghijklmnopqrstuv!"[_BASE32.find(each)] for each in range(256))
 _LETTERS = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}
 
 
@@ -33,14 +30,11 @@ def _pack(payload: bytes) -> str:
 
 
 def _unpack(text: str) -> bytes:
-    spare = len(text) * 5 % 8  # bits beyond the last whole byte: in the one text of some bytes zeros, and never five
     try:
-        number = int(text.encode("ascii").translate(_DIGITS), 32)
+        payload = base64.b32decode(text + "=" * (-len(text) % 8))[:-2]
     except ValueError as error:
         raise InvalidInput("not an nkey: base32 expected") from error
-    raw = (number >> spare).to_bytes(len(text) * 5 // 8, "big")
-    payload, checksum = raw[:-2], raw[-2:]
-    if spare >= 5 or number % 2**spare or binascii.crc_hqx(payload, 0).to_bytes(2, "little") != checksum:
+    if _pack(payload) != text:  # checks the checksum, and that this is the canonical encoding
         raise InvalidInput("not an nkey: the checksum does not match, it was mistyped or cut")
     return payload
 

@@ -7,10 +7,9 @@ from typing import TypeVar
 
 from aiohttp import web
 from pydantic import ValidationError
-from pydantic_core import to_json
 from yarl import URL
 
-from unibus.crypto.encoding import b64u, unb64u
+from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import (
     BootstrapRefused,
@@ -362,7 +361,7 @@ class Api:
         body = read_model(AppendEachRequest, caller.body)
         self._pace_append(caller.user, self._weight(caller, len(body.records)))
         outcomes = await self._membership.append_each(caller.user, [_to_append(each) for each in body.records])
-        return CompleteResponse(to_json({"appended": [_appended(each) for each in outcomes]}))
+        return CompleteResponse(dump_json({"appended": [_appended(each) for each in outcomes]}))
 
     def _weight(self, caller: Caller, records: int) -> int:
         """How many records a request counts as: sealed keys are stored for good too, and may be megabytes."""

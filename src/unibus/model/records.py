@@ -11,8 +11,7 @@ knew. `read_record` checks form and signatures, and `chain` that a record is the
 """
 
 import base64
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from hashlib import sha256
 from typing import Annotated, NamedTuple
 
@@ -36,7 +35,6 @@ TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAMES = frozenset({"handle", "name"})
 """The fields of bodies that are names for people."""
 _NEWCOMERS = (BusCreate, UserAdmit, UserJoin)
-_DIGITS = str.maketrans("abcdefghijklmnopqrstuvwxyz234567", "0123456789abcdefghijklmnopqrstuv")
 _MOST_COMMAS = 100
 """No valid record has as many, even if a room's name consists of commas."""
 
@@ -106,19 +104,8 @@ def room_log(room: str) -> str:
 
 def room_id(bus: str, creator: str, salt: str) -> str:
     """The id of the room that `creator` creates with `salt`: a hash, so nobody else can create a room with that id."""
-    return base64.b32encode(_room_digest(bus, creator, salt)).decode("ascii").lower()[:26]
-
-
-def is_room_id(room: str, bus: str, creator: str, salt: str) -> bool:
-    """Whether `room`, which has the form of an id, is `room_id(bus, creator, salt)`.
-
-    Python reads a number to the base 32 in one step, and writes one in hundreds.
-    """
-    return int(room.translate(_DIGITS), 32) == int.from_bytes(_room_digest(bus, creator, salt), "big") >> 256 - 26 * 5
-
-
-def _room_digest(bus: str, creator: str, salt: str) -> bytes:
-    return sha256(transcript("unibus room id v1", bus, creator, salt)).digest()
+    digest = sha256(transcript("unibus room id v1", bus, creator, salt)).digest()
+    return base64.b32encode(digest).decode("ascii").lower()[:26]
 
 
 def write_record(
@@ -154,11 +141,7 @@ def write_record(
 
 def read_record(raw: bytes) -> Record:
     """Check the form of a record and all signatures in it, which needs no other record. Raises MalformedRecord."""
-    return _read(raw, jws.verify_compact(raw, TYP))
-
-
-def _read(raw: bytes, token: jws.Compact) -> Record:
-    """The record that `raw` is if the signature of `token`, which was read from it, holds."""
+    token = jws.verify_compact(raw, TYP)
     if token.payload.count(b",") > _MOST_COMMAS:  # to find all that is amiss would take a hundred times as long
         raise MalformedRecord("a record's payload has more members than any record")
     try:
@@ -194,12 +177,7 @@ def _read(raw: bytes, token: jws.Compact) -> Record:
 
 
 def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
-    """Records in the order of their log, up to the first that is invalid: the last item is then its error.
-
-    As `read_record`, but of records in a row by one signer only the last signature is verified, if it holds.
-    """
-    with suppress(UnibusError):
-        return [*_read_rows(raws)]
+    """Records in the order of their log, up to the first that is invalid: the last item is then its error."""
     found: list[Record | UnibusError] = []
     try:
         for raw in raws:
@@ -207,34 +185,6 @@ def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
     except UnibusError as error:
         found.append(error)
     return found
-
-
-def _read_rows(raws: Iterable[bytes]) -> list[Record]:
-    found: list[Record] = []
-    last: jws.Compact | None = None
-    for raw in raws:
-        token = jws.read_compact(raw, TYP)
-        record = _read(raw, token)
-        if last is not None and not _vouches(record, found[-1]):
-            last.verify()
-        found.append(record)
-        last = token
-    if last is not None:
-        last.verify()
-    return found
-
-
-def _vouches(record: Record, before: Record) -> bool:
-    """Whether the signature of `record`, if it holds, stands for that of the one `before` it, too.
-
-    It covers that one's hash, and nobody signs on a head that they have not verified; but for newcomers, who join on
-    what they are told.
-    """
-    return (
-        record.signer == before.signer
-        and record.previous == before.head.digest
-        and not isinstance(record.body, UserJoin)
-    )
 
 
 def _card(text: str) -> Card:

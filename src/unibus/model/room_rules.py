@@ -24,7 +24,7 @@ from unibus.model.bodies import (
 )
 from unibus.model.directory import Directory
 from unibus.model.names import room_name_stands
-from unibus.model.records import Record, is_room_id
+from unibus.model.records import Record, room_id
 from unibus.model.room_state import WRITERS, RoomState
 
 
@@ -76,7 +76,7 @@ def _name(name: str) -> None:
 
 
 def _create(case: Case, body: RoomCreate) -> None:
-    if not is_room_id(case.state.id, case.state.bus, case.signer, body.salt):
+    if case.state.id != room_id(case.state.bus, case.signer, body.salt):
         raise RuleBroken("a room's id follows from its creator and salt, and this one does not")
     _name(body.name)
     case.epoch(body.epoch)

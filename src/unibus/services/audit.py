@@ -8,11 +8,10 @@ Must never contain a secret or anything of a message.
 
 import asyncio
 import contextlib
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from typing import Literal, NamedTuple
-
-from pydantic_core import to_json
 
 from unibus.crypto.encoding import load_json
 from unibus.crypto.httpsig import WINDOW
@@ -151,7 +150,9 @@ class Audit:
         }
         if left_out:
             entry["left_out"] = left_out
-        return _Line(Append(self._log, None, to_json(entry)), counted, left_out)
+        # Facts keep their order for display. Text from a request may contain lone surrogates.
+        encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
+        return _Line(Append(self._log, None, encoded), counted, left_out)
 
     async def _write(self, line: _Line, write: Write) -> None:
         try:

@@ -305,8 +305,7 @@ def _outcome(appended: asyncio.Task[Head]) -> Head | UnibusError:
 
 
 def _target(record: Record) -> str | None:
-    named = record.body.__dict__  # a model is slow to say that it has no such field
-    target: str | None = named.get("user") or named.get("invite")
+    target: str | None = getattr(record.body, "user", None) or getattr(record.body, "invite", None)
     if target is None and record.card is not None and record.card.user != record.signer:
         return record.card.user  # whom an admin lets in
     return target

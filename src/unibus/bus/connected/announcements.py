@@ -5,9 +5,7 @@ Must never put a record where others than its readers can hear it; see docs/deci
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from pydantic_core import to_json
-
-from unibus.crypto.encoding import b64u
+from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.records import Record
 
 
@@ -21,6 +19,6 @@ def announcements(
     told: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
     if private and not record.padded:  # or its signer could have 64 KB go to thousands
         told["record"] = record.raw.decode("ascii")
-    body = to_json(told)
+    body = dump_json(told)
     for user in users:
-        yield user, to_json(told | {"sealed": b64u(sealed[user])}) if private and user in sealed else body
+        yield user, dump_json(told | {"sealed": b64u(sealed[user])}) if private and user in sealed else body

@@ -34,7 +34,6 @@ from unibus.errors import (
     HeadConflict,
     LogForked,
     LogInvalid,
-    MalformedRecord,
     NotFound,
     RoomMissing,
     UnibusError,
@@ -74,8 +73,6 @@ class Replica:
         self._looking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._in_vain: dict[tuple[str, URL], float] = {}
         """When a log's newest look that brought nothing began, by node."""
-        self._cut: dict[str, Record] = {}
-        """The last record that was taken of a log, where the rest of its page was not."""
         self._lies: set[str] = set()
 
     @property
@@ -146,7 +143,7 @@ class Replica:
         """
         async with self._locks[log]:
             state = self.held(log)
-            if state is None or log in self._lies or log in self._cut:
+            if state is None or log in self._lies:
                 return False
             try:
                 await self._take_announced(log, state, [read_record(raw) for raw in raws])
@@ -167,7 +164,6 @@ class Replica:
         check_way(log, state.head, new, before.head)
         for record in new:
             await self._take(log, state, record, before)
-        del self._cut[log]
         self._remember(log, state, settled)
 
     def _recall(self, log: str) -> _Known:
@@ -227,8 +223,6 @@ class Replica:
 
     async def _sync(self, log: str, state: Directory | Room) -> None:
         used = state.head != EMPTY  # by others, also while this goes on
-        if used:
-            self._check_cut(log)
         # Before anything is asked for: what another process is shown meanwhile may be newer than the answer.
         before = self._recall(log)
         remembered, shown = before.head, state.head
@@ -250,7 +244,6 @@ class Replica:
                 for record in waiting:
                     await self._take(log, state, record, before)
                 waiting.clear()
-                self._cut.pop(log, None)
         if state.head.sequence < shown.sequence:
             raise LogInvalid(f"the server names {shown.sequence} records of {log} and shows {state.head.sequence}")
         if state.head_at(shown.sequence) not in {shown, None}:
@@ -258,19 +251,6 @@ class Replica:
         if remembered != EMPTY and state.head_at(remembered.sequence) != remembered:
             raise forked(log, remembered)
         self._remember(log, state, settled)
-
-    def _check_cut(self, log: str) -> None:
-        """Return if the log may go on after a look that was cut short. Raises LogInvalid.
-
-        Nobody may have looked at the signature of the last record that was taken then, because the next one stood for
-        it (see `read_records`). But nothing that is signed here must stand on a record whose signature does not hold.
-        """
-        last = self._cut.get(log)
-        if last is not None:
-            try:
-                read_record(last.raw)
-            except MalformedRecord as error:
-                raise invalid(log, last.sequence, error) from error
 
     async def _take(self, log: str, state: Directory | Room, record: Record | UnibusError, before: _Known) -> None:
         if isinstance(state, Room) and isinstance(record, Record):
@@ -287,7 +267,6 @@ class Replica:
                 state.check(record, self.directory)
                 self._check_signer(log, record, before)
                 state.apply(record, self.directory)
-            self._cut[log] = record
         except HeadConflict as error:
             raise LogForked(f"the server's {log} log does not continue the one seen before: {error}") from error
         except Untrusted:

@@ -1,7 +1,6 @@
 """The audit trail's bounds: nobody fills it by being refused, and nobody hides what somebody else was refused."""
 
 import asyncio
-from functools import partial
 from itertools import accumulate
 
 import pytest
@@ -117,12 +116,9 @@ async def test_what_was_left_out_is_told_of_by_the_next_entry_that_is_written(no
     trail.refuse(user("bob"), ACTOR_AT_ONCE + 5)
     await trail.audit.close()
 
-    async def fail(_entry: Append) -> None:
+    with pytest.raises(StorageUnavailable), trail.audit.entry("room.rename", actor=user("bob")):
         raise StorageUnavailable("the disk is full")
-
-    with pytest.raises(StorageUnavailable):
-        await trail.audit.noting(fail, "room.rename", actor=user("bob"))
-    await trail.audit.noting(node.store.append, "room.rename", actor=user("bob"))
+    await trail.audit.done("room.rename", actor=user("bob"))
     entries = await trail.entries()
     assert [entry.left_out for entry in entries] == [0] * ACTOR_AT_ONCE + [5]
 
@@ -131,7 +127,8 @@ async def test_who_waits_hears_of_the_next_entry_also_of_one_written_with_a_reco
     trail = Trail(node)
     waiting = asyncio.create_task(trail.audit.wait(0, 20))
     record = Append("room/x", 1, b"record")
-    await trail.audit.noting(partial(node.store.append, record), "room.create", actor=user("bob"), log="room/x")
+    with trail.audit.entry("room.create", actor=user("bob"), log="room/x") as entry:
+        await node.store.append(record, entry)
     await waiting
     (found,) = await trail.audit.read(0, 9)
     assert (found.number, found.action, found.facts) == (1, "room.create", {"log": "room/x"})

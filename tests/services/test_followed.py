@@ -7,7 +7,7 @@ import pytest
 from tests.builders import RoomStory, Story, user
 from tests.services.running import Node
 from unibus.model.records import DIRECTORY, room_log
-from unibus.services.followed import Followed
+from unibus.services.following import Followed
 from unibus.tasks import end_tasks
 
 SOON = 0.1

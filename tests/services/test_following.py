@@ -10,8 +10,7 @@ from unibus.crypto.encoding import b64u
 from unibus.model.bodies import RoomRemove, RoomRename
 from unibus.model.records import room_log
 from unibus.services.books import Books
-from unibus.services.followed import Followed
-from unibus.services.following import Following, takes_away
+from unibus.services.following import Followed, Following, takes_away
 from unibus.tasks import end_tasks
 
 

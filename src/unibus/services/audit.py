@@ -9,7 +9,7 @@ Must never contain a secret or anything of a message.
 import asyncio
 import contextlib
 import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Literal, NamedTuple
 
@@ -34,7 +34,6 @@ NOBODY = "-"
 WAITING = 10_000  # refusals that may wait to be written
 
 Outcome = Literal["ok", "refused"]
-Write = Callable[[Append], Awaitable[None]]
 
 
 class _Line(NamedTuple):
@@ -66,13 +65,14 @@ class Audit:
 
     async def done(self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None) -> None:
         """Note an action; the entry is on disk when this returns. Raises StorageUnavailable."""
-        await self.noting(self._store.append, action, actor=actor, target=target, **facts)
+        with self.entry(action, actor=actor, target=target, **facts) as entry:
+            await self._store.append(entry)
 
-    async def noting(
-        self, write: Write, action: str, *, actor: str, target: str | None = None, **facts: str | int | None
-    ) -> None:
-        """Do something: `write` is called with its entry, to be written in the same step as the change itself."""
-        await self._write(self._line("ok", action, actor, target, facts, _counted(actor)), write)
+    def entry(
+        self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None
+    ) -> contextlib.AbstractContextManager[Append]:
+        """Prepare an entry for the caller to store, inside the `with` block, atomically with the change itself."""
+        return self._pending(self._line("ok", action, actor, target, facts, _counted(actor)))
 
     def refused(
         self,
@@ -154,9 +154,11 @@ class Audit:
         encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         return _Line(Append(self._log, None, encoded), counted, left_out)
 
-    async def _write(self, line: _Line, write: Write) -> None:
+    @contextlib.contextmanager
+    def _pending(self, line: _Line) -> Iterator[Append]:
+        """Wake readers if the block succeeds; otherwise keep the count of omitted refusals for the next entry."""
         try:
-            await write(line.entry)
+            yield line.entry
         except BaseException:
             self._allowed.give_back(line.counted, line.left_out)
             raise
@@ -166,8 +168,8 @@ class Audit:
 
     async def _try_to_write(self, line: _Line) -> None:
         # The refusal stands without its entry; what is done is what must never go unseen.
-        with contextlib.suppress(StorageUnavailable):
-            await self._write(line, self._store.append)
+        with contextlib.suppress(StorageUnavailable), self._pending(line) as entry:
+            await self._store.append(entry)
 
 
 def _counted(actor: str) -> str | None:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from weakref import WeakValueDictionary
 
 from unibus.crypto.heads import EMPTY, Head, digest
-from unibus.errors import HeadConflict, NoQuorum, NotFound, StorageUnavailable, UnibusError
+from unibus.errors import HeadConflict, NotFound, StorageUnavailable, UnibusError
 from unibus.model.damage import Damage
 from unibus.model.directory import Directory
 from unibus.model.moving import BEING_MOVED
@@ -89,11 +89,9 @@ class Books:
 
     def check_read(self) -> None:
         """Return if the store is up to date and was read. Raises StorageUnavailable."""
-        reason = self._store.current()
-        if reason is None and not self._loaded:
-            reason = _READING
-        if reason is not None:
-            raise NoQuorum(reason) if reason.startswith(NoQuorum.title) else StorageUnavailable(reason)
+        self._store.check_current()
+        if not self._loaded:
+            raise StorageUnavailable(_READING)
 
     def check_current(self) -> None:
         """Return if the directory is up to date. Raises StorageUnavailable: an old one may have removed users."""

@@ -5,7 +5,7 @@ when they are read. Only the node that appended a record announces it.
 """
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
@@ -16,11 +16,15 @@ from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomSetRole,
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, TYPES, Record, read_record
 from unibus.services.books import Books
 from unibus.services.consequences import Action, Cut, Withdraw, after_directory, after_room, perform
-from unibus.services.followed import Followed
 from unibus.services.moves import LOG as MOVES
 from unibus.services.ports import BusEffects
+from unibus.store.port import Store
 
 AGAIN = 0.5  # seconds
+MOST = 10_000
+"""Records that are remembered: other nodes ask within seconds."""
+UNTOLD = 1.0
+"""Seconds after which a stored record must have been reported by the store; normally it takes milliseconds."""
 
 _TAKES_AWAY = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
 # How the payloads that `write_record` makes end. What ends a JSON text is outermost in it, no member stands twice, and
@@ -28,6 +32,55 @@ _TAKES_AWAY = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
 _TAKES_NOTHING = tuple(f',"type":"{kind}","v":1}}'.encode() for kind, body in TYPES.items() if body not in _TAKES_AWAY)
 
 log = structlog.stdlib.get_logger("unibus.following")
+
+
+class Followed:
+    """Tracks which revoking records have taken effect on this node, because other nodes wait for that.
+
+    Call `begin` when `store` reports one, and `end` only after everyone affected is disconnected. Records from before
+    this process started are already in effect.
+    """
+
+    def __init__(self, store: Store, untold: float = UNTOLD, most: int = MOST) -> None:
+        self._store = store
+        self._untold = untold
+        self._most = most
+        self._begun: set[tuple[str, int]] = set()
+        self._done: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
+
+    def begin(self, log: str, position: int) -> None:
+        """The record `position` of `log` was reported, and has no effect yet."""
+        self._begun.add((log, position))
+
+    def end(self, log: str, position: int) -> None:
+        """It has taken effect. Does nothing for a record that did not begin."""
+        if (log, position) in self._begun:
+            self._begun.discard((log, position))
+            self._event(log, position).set()
+
+    async def until(self, log: str, position: int) -> None:
+        """Return once the record has taken effect here. That may be never: the caller needs a time-out."""
+        while not (event := self._event(log, position)).is_set():
+            try:
+                async with asyncio.timeout(self._untold):
+                    await event.wait()
+            except TimeoutError:
+                # One that was there when this process began is in what it began with.
+                if (log, position) not in self._begun and await self._stored(log, position):
+                    event.set()
+
+    async def _stored(self, log: str, position: int) -> bool:
+        try:
+            last = await self._store.last(log)
+        except StorageUnavailable:
+            return False
+        return last is not None and last.position >= position and (log, position) not in self._begun
+
+    def _event(self, log: str, position: int) -> asyncio.Event:
+        event = self._done.setdefault((log, position), asyncio.Event())
+        if len(self._done) > self._most:
+            self._done.popitem(last=False)
+        return event
 
 
 class Following:

@@ -8,6 +8,7 @@ import asyncio
 import hmac
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any
 
@@ -44,13 +45,13 @@ from unibus.model.directory_rules import open_invite
 from unibus.model.rates import Rates
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, room_log
 from unibus.model.room import Room, check_sealed
-from unibus.services.audit import NOBODY, Audit, Write
+from unibus.services.audit import NOBODY, Audit
 from unibus.services.books import Books
 from unibus.services.consequences import Action, after_directory, after_room, perform, taken_by
 from unibus.services.following import takes_away
 from unibus.services.gate import check_invite_of_restored, member_mark, retention_mark
 from unibus.services.ports import BusEffects
-from unibus.store.port import Store
+from unibus.store.port import Append, Store
 from unibus.tasks import look_at
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
@@ -175,10 +176,9 @@ class Membership:
             )
             raise
 
-    async def _noting(self, record: Record, write: Write) -> None:
-        log, sequence = record.log, record.sequence
-        await self._audit.noting(
-            write, record.type, actor=record.signer, target=_target(record), log=log, sequence=sequence
+    def _audit_entry(self, record: Record) -> AbstractContextManager[Append]:
+        return self._audit.entry(
+            record.type, actor=record.signer, target=_target(record), log=record.log, sequence=record.sequence
         )
 
     async def close(self) -> None:
@@ -203,7 +203,8 @@ class Membership:
                     open_invite(books.directory, record.body.invite, int(self._clock()))
                 books.directory.check(record)
                 self._pace(record, entitled=books.directory.is_admin(record.signer))
-                await self._noting(record, lambda entry: books.extend(record, None, beside=(entry,)))
+                with self._audit_entry(record) as entry:
+                    await books.extend(record, None, beside=(entry,))
                 actions = after_directory(record, books.directory)
         await self._follow(record, actions)
         return record.head
@@ -233,9 +234,8 @@ class Membership:
         check_sealed_keys(state, record, sealed, books.directory)
         self._pace(record, entitled=state.roles.get(record.signer) == "owner")
         marks = marks_of(record, state)
-        await self._noting(
-            record, lambda entry: books.extend(record, state, attachments=sealed, marks=marks, beside=(entry,))
-        )
+        with self._audit_entry(record) as entry:
+            await books.extend(record, state, attachments=sealed, marks=marks, beside=(entry,))
         return after_room(record, state, books.directory, sealed)
 
     async def _room_for(self, record: Record, room: str) -> Room:

@@ -113,6 +113,9 @@ class Store(Protocol):
     async def sync(self) -> None:
         """Return when everything that any node had acknowledged before this call can be read here."""
 
+    def check_current(self) -> None:
+        """Raise StorageUnavailable, or its subclass NoQuorum, if this store may be out of date."""
+
     def current(self) -> str | None:
         """Why this store may be out of date, or None while it can prove that it is at most a few seconds behind.
 

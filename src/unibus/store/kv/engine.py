@@ -105,6 +105,11 @@ class KvStore:
         )
         return cls(made, clock, durable, random)
 
+    def check_current(self) -> None:
+        """See `Store.check_current`."""
+        if (error := self._node.refusal()) is not None:
+            raise error
+
     def current(self) -> str | None:
         """None if what can be read here is current; why not otherwise."""
         refusal = self._node.refusal()

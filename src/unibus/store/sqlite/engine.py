@@ -163,6 +163,9 @@ class SqliteStore:
         """See `Store.sync`: there is no other node."""
         self._require_open()
 
+    def check_current(self) -> None:
+        """Do nothing: a store with a single writer is always current."""
+
     def current(self) -> None:
         """See `Store.current`: nobody else writes to this file."""
 

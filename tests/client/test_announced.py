@@ -150,7 +150,7 @@ async def test_none_stands_in_for_the_look_after_a_new_connection(server: Server
     assert bob.directory.head == server.world.directory.head
 
 
-async def test_none_builds_on_a_look_that_was_cut_short(server: Server, bob: Bus, plans: str) -> None:
+async def test_an_announcement_completes_an_interrupted_sync(server: Server, bob: Bus, state: Path, plans: str) -> None:
     world = server.world
     world.rotate(plans)
     world.admit("dan")
@@ -160,7 +160,8 @@ async def test_none_builds_on_a_look_that_was_cut_short(server: Server, bob: Bus
         await context_of(bob).replica.sync_room(plans)
     server.answers.clear()
     assert not context_of(bob).replica.lied(plans)
-    assert f"GET /v1/rooms/{plans}/records" in await announce(server, bob, addition.log, addition.record)
+    assert await announce(server, bob, addition.log, addition.record) == FETCHED
+    assert Memory(state).heads[addition.log] == world.rooms[plans].head
 
 
 async def test_one_that_overtakes_an_answer_does_not_make_that_a_lie(server: Server, bob: Bus, plans: str) -> None:

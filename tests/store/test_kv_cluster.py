@@ -169,6 +169,8 @@ async def test_without_a_majority_nothing_is_answered_and_quickly(
                 await store.sync()
             assert time.monotonic() - began < 7.0
             assert "cluster" in str(store.current())
+            with pytest.raises(NoQuorum):
+                store.check_current()
             for attempt in (store.last("log"), store.logs("", "", 1), store.counts(""), store.marks("", "", 1)):
                 with pytest.raises(NoQuorum):
                     await attempt

@@ -1,9 +1,9 @@
 """Resolves handles to users and names to rooms.
 
-Anybody can create a room with the name of another one, and add people to it.
-So a name keeps meaning the room that it meant before. Only for new names are all rooms of this identity compared,
-because that list comes from the server. A name must never silently change to another room, not even if the first one
-was archived, renamed or lost: then the other room has to be named by its id once.
+Anybody can create a room with the name of another one, and add people to it. So a name keeps meaning the room that it
+meant before. Only for new names are all rooms of this identity compared, because that list comes from the server. A
+name must never silently change to another room, not even if the first one was archived, renamed or lost: then the other
+room has to be named by its id once.
 """
 
 import logging

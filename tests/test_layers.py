@@ -14,7 +14,7 @@ ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src" / "unibus"
 LINT = Path(sys.executable).parent / "lint-imports"
 LONGEST = 500
-ENVIRONMENT = SOURCE / "daemon" / "options.py"
+ENVIRONMENT = SOURCE / "daemon" / "config" / "flags.py"
 
 
 def lint(source: Path) -> subprocess.CompletedProcess[str]:
@@ -44,7 +44,7 @@ WRONG = (
     ("client/logs/replica.py", "unibus.services.ports"),
     ("client/sending/sealer.py", "unibus.client.room"),
     ("http/api.py", "unibus.bus.login.permissions"),
-    ("daemon/options.py", "unibus.client.requests.api"),
+    ("daemon/config/options.py", "unibus.client.requests.api"),
     ("services/gate.py", "nats"),
     ("services/books.py", "aiosqlite"),
     ("bus/login/permissions.py", "aiohttp"),

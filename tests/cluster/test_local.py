@@ -2,14 +2,13 @@
 
 from pathlib import Path
 
-import click
 import pytest
 
 from tests.cluster.example import NOW, random_bytes
 from unibus.cluster import layout
 from unibus.cluster.certificates import hosts_of, public
 from unibus.cluster.local import LocalNode, environment, lay_out, prepare
-from unibus.daemon.options import flags
+from unibus.daemon.config.flags import click_options
 from unibus.errors import InvalidInput, KeyCustody
 
 NODES = lay_out(3, 20000)
@@ -28,12 +27,8 @@ def test_what_cannot_be_laid_out_is_refused(count: int, port: int) -> None:
 
 
 def test_a_node_is_told_what_the_daemon_reads_and_no_secret(tmp_path: Path) -> None:
-    @click.command(context_settings={"auto_envvar_prefix": "UNIBUS"})
-    @flags
-    def daemon() -> None: ...
-
     prepare(tmp_path, NODES, now=NOW, random=random_bytes())
-    known = {f"UNIBUS_{parameter.name}".upper() for parameter in daemon.params}
+    known = {option.envvar for option in click_options()}
     told = environment(tmp_path, NODES, NODES[0])
     assert told.keys() <= known
     assert told["UNIBUS_BUS_AUTH"] == "enforce"

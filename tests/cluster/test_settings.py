@@ -1,12 +1,11 @@
 """`cluster.env`, as it is known to be good, and as the daemon reads it."""
 
-import click
 import pytest
 
 from tests.cluster.example import GOLDEN, NAMES, ROOT, example, random_bytes
 from unibus.cluster.layout import UNIT
 from unibus.cluster.settings import new_secret, render, unit_for
-from unibus.daemon.options import flags
+from unibus.daemon.config.flags import click_options
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -17,11 +16,7 @@ def test_every_node_gets_what_is_known_to_be_good(name: str) -> None:
 
 
 def test_every_variable_is_one_that_the_daemon_reads() -> None:
-    @click.command(context_settings={"auto_envvar_prefix": "UNIBUS"})
-    @flags
-    def daemon() -> None: ...
-
-    known = {f"UNIBUS_{parameter.name}".upper() for parameter in daemon.params}
+    known = {option.envvar for option in click_options()}
     cluster = example()
     lines = render(cluster, cluster.nodes[0]).splitlines()[1:]
     assert {line.partition("=")[0] for line in lines} - known == set()

@@ -7,9 +7,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from unibus.daemon import cluster_options
-from unibus.daemon.cluster_options import Given, Typed, is_own, is_strong, read, replicas
-from unibus.daemon.options import flags
+from unibus.daemon.config.cluster import is_own, is_strong, read, replicas
+from unibus.daemon.config.flags import RouteFlags, Secret, click_options
 from unibus.errors import StartRefused
 
 SECRET = "8d1f0c6b2e97a354" * 4
@@ -25,11 +24,11 @@ def secret_file(tmp_path: Path) -> Path:
     return path
 
 
-def check(given: Given, *, node: str = "one", bus_auth: str = "enforce", store: str = "kv") -> object:
+def check(given: RouteFlags, *, node: str = "one", bus_auth: str = "enforce", store: str = "kv") -> object:
     return read(given, node=node, bus_auth=bus_auth, store=store, external=False)
 
 
-def near(file: Path, /, **changed: object) -> Given:
+def near(file: Path, /, **changed: object) -> RouteFlags:
     told = {
         "cluster_name": "trio",
         "cluster_bind": "127.0.0.1:6250",
@@ -37,7 +36,7 @@ def near(file: Path, /, **changed: object) -> Given:
         "cluster_pass_file": file,
         **changed,
     }
-    return Given(**told)  # type: ignore[arg-type]  # the rows change single ones, each to what its flag takes
+    return RouteFlags.model_validate(told)
 
 
 def test_a_cluster_on_loopback_needs_no_certificates(secret_file: Path) -> None:
@@ -87,8 +86,8 @@ def test_nodes_on_one_port_of_several_loopback_addresses_are_a_cluster(secret_fi
 
 
 def test_no_name_means_no_cluster() -> None:
-    assert check(Given(), node="unibus", bus_auth="off", store="sqlite") is None
-    assert check(Given(cluster_pass=Typed(SECRET, on_command_line=False))) is None
+    assert check(RouteFlags(), node="unibus", bus_auth="off", store="sqlite") is None
+    assert check(RouteFlags(cluster_pass=Secret(SECRET, on_command_line=False))) is None
 
 
 Row = tuple[Callable[[Path], object], str]
@@ -122,7 +121,7 @@ REFUSED: dict[str, Row] = {
     ),
     "no secret": (lambda file: check(near(file, cluster_pass_file=None)), "--cluster-pass-file"),
     "secret missing": (lambda file: check(near(file.with_name("none"))), "cannot read --cluster-pass-file"),
-    "two secrets": (lambda file: check(near(file, cluster_pass=Typed("other" * 9, on_command_line=False))), "differs"),
+    "two secrets": (lambda file: check(near(file, cluster_pass=Secret("other" * 9, on_command_line=False))), "differs"),
     "external": (
         lambda file: read(near(file), node="one", bus_auth="enforce", store="kv", external=True),
         "--nats-url",
@@ -191,13 +190,12 @@ def test_a_secret_in_the_routes_works_with_a_warning(secret_file: Path) -> None:
         assert SECRET not in warning
 
 
-def given_to(arguments: list[str], environment: dict[str, str]) -> Typed | None:
+def given_to(arguments: list[str], environment: dict[str, str]) -> Secret | None:
     """What click makes of the flags, as the daemon's command has them."""
-    seen: list[Typed | None] = []
+    seen: list[Secret | None] = []
 
-    @click.command(context_settings={"auto_envvar_prefix": "UNIBUS"})
-    @flags
-    def command(cluster_pass: Typed | None, **_others: object) -> None:
+    @click.command(params=click_options())
+    def command(cluster_pass: Secret | None, **_others: object) -> None:
         seen.append(cluster_pass)
 
     assert CliRunner().invoke(command, arguments, env=environment).exit_code == 0
@@ -207,12 +205,12 @@ def given_to(arguments: list[str], environment: dict[str, str]) -> Typed | None:
 def test_a_secret_on_the_command_line_is_told_from_one_in_the_environment(secret_file: Path) -> None:
     typed = given_to(["--cluster-pass", SECRET], {})
     inherited = given_to([], {"UNIBUS_CLUSTER_PASS": SECRET})
-    assert typed == Typed(SECRET, on_command_line=True)
-    assert inherited == Typed(SECRET, on_command_line=False)
+    assert typed == Secret(SECRET, on_command_line=True)
+    assert inherited == Secret(SECRET, on_command_line=False)
     assert SECRET not in repr(typed)
     assert given_to([], {}) is None
     for secret, warned in ((typed, 1), (inherited, 0)):
-        found = cluster_options.read(
+        found = read(
             near(secret_file, cluster_pass_file=None, cluster_pass=secret),
             node="one",
             bus_auth="enforce",

@@ -8,10 +8,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from tests.daemon.test_nats_options import GIVEN
-from unibus.daemon.limit_options import limits
+from unibus.daemon.config.flags import Flags, click_options
+from unibus.daemon.config.options import resolve
 from unibus.daemon.main import command
-from unibus.daemon.options import check, flags
 from unibus.errors import StartRefused
 from unibus.http.limits import Limits
 from unibus.services.abandoned import GRACE
@@ -39,18 +38,17 @@ def told(arguments: list[str], variables: dict[str, str] | None = None) -> tuple
     """How the flags of a daemon end, the limits behind them, and what is said of them."""
     found: list[Limits] = []
 
-    @click.command(context_settings={"auto_envvar_prefix": "UNIBUS"})
-    @flags
+    @click.command(params=click_options())
     def command(**given: Any) -> None:
-        found.append(check(**given).limits)
+        found.append(resolve(Flags.model_validate(given)).limits)
 
     ran = CliRunner().invoke(command, arguments, env=variables)
     return ran.exit_code, found[0] if found else None, ran.output
 
 
 def test_without_flags_the_limits_are_the_protocols() -> None:
-    assert told([])[1] == Limits() == limits({})
-    assert check(**GIVEN).abandoned_seconds == GRACE
+    assert told([])[1] == Limits() == resolve(Flags()).limits
+    assert resolve(Flags()).abandoned_seconds == GRACE
 
 
 @pytest.mark.parametrize(
@@ -59,7 +57,7 @@ def test_without_flags_the_limits_are_the_protocols() -> None:
 )
 def test_a_flag_that_is_amiss_names_itself(given: dict[str, str], said: str) -> None:
     with pytest.raises(StartRefused, match=said):
-        check(**GIVEN | given)
+        resolve(Flags.model_validate(given))
 
 
 @pytest.mark.parametrize("field", SET)
@@ -86,7 +84,7 @@ def test_so_much_that_only_an_attacker_would_use_it_is_refused(field: str) -> No
 
 def test_bodies_of_a_user_have_room_for_the_largest() -> None:
     with pytest.raises(StartRefused, match="--max-held-bodies"):
-        limits({"max_sealed_body": 128 << 20})
+        resolve(Flags(max_sealed_body=128 << 20))
 
 
 def test_help_shows_the_limits_apart() -> None:
@@ -96,3 +94,7 @@ def test_help_shows_the_limits_apart() -> None:
     assert shown == {flag for flag, _, _ in SET.values()}
     assert "--data-dir" in options
     assert "--max-headers" not in options
+
+
+def test_empty_command_line_gives_the_model_defaults() -> None:
+    assert Flags.model_validate(command.make_context("daemon", []).params).model_dump() == Flags().model_dump()

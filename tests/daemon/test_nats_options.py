@@ -7,22 +7,13 @@ import pytest
 from click.testing import CliRunner
 
 from unibus.crypto.nkeys import SigningKey, encode_public, encode_seed
+from unibus.daemon.config.broker import NatsLimits, NatsUrl, nats_limits, parse_url
+from unibus.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, Flags
+from unibus.daemon.config.options import resolve
 from unibus.daemon.main import command
-from unibus.daemon.nats_options import BIND, CONNECTIONS, NatsLimits, NatsUrl, nats_limits, parse_url
-from unibus.daemon.options import check
 from unibus.errors import StartRefused
 
 OPERATOR, ANOTHER = (SigningKey.from_seed(bytes([number]) * 32).public for number in (1, 2))
-GIVEN: dict[str, Any] = {
-    "http_bind": "127.0.0.1:0",
-    "nats_bind": BIND,
-    "data_dir": Path("data"),
-    "bus_auth": "enforce",
-    "store": "sqlite",
-    "nats_url": None,
-    "nats_server": None,
-    "node_name": "here",
-}
 
 
 @pytest.mark.parametrize(
@@ -74,22 +65,22 @@ def test_addresses_that_are_refused(text: str, told: str) -> None:
         ({"nats_ws_bind": "127.0.0.1:0"}, "--nats-ws-bind"),
         ({"max_nats_connections": 20}, "--max-nats-connections"),
         ({"nats_max_store": "1G"}, "--nats-max-store"),
-        ({"nats_operators": [OPERATOR]}, "--nats-operator"),
+        ({"nats_operator": [OPERATOR]}, "--nats-operator"),
     ],
 )
 def test_what_is_for_an_own_server_is_refused_beside_another(more: dict[str, Any], flag: str) -> None:
     with pytest.raises(StartRefused, match=f"{flag} is for a nats-server of the daemon's own"):
-        check(**{**GIVEN, "nats_url": "nats://127.0.0.1", **more})
+        resolve(Flags(nats_url="nats://127.0.0.1", **more))
 
 
 def test_the_place_of_another_server_is_what_is_told() -> None:
-    found = check(**{**GIVEN, "nats_url": "nats://127.0.0.1:4333"})
+    found = resolve(Flags(nats_url="nats://127.0.0.1:4333"))
     assert (found.nats_host, found.nats_port, found.nats_url) == (
         "127.0.0.1",
         4333,
         NatsUrl("127.0.0.1", 4333, False, None),
     )
-    assert check(**GIVEN).nats_url is None
+    assert resolve(Flags()).nats_url is None
 
 
 @pytest.mark.parametrize(
@@ -103,17 +94,17 @@ def test_the_place_of_another_server_is_what_is_told() -> None:
 )
 def test_what_means_nothing_is_refused(more: dict[str, Any], told: str) -> None:
     with pytest.raises(StartRefused, match=told):
-        check(**{**GIVEN, **more})
+        resolve(Flags(**more))
 
 
 def test_limits() -> None:
-    assert nats_limits(CONNECTIONS, None) == NatsLimits()
+    assert nats_limits(DEFAULT_NATS_CONNECTIONS, None) == NatsLimits()
     assert nats_limits(20, "2G") == NatsLimits(20, 2 << 30)
 
 
 def test_operators_are_public_keys_each_once() -> None:
-    assert check(**GIVEN).nats_operators == ()
-    assert check(**GIVEN, nats_operators=[OPERATOR, ANOTHER, OPERATOR]).nats_operators == (OPERATOR, ANOTHER)
+    assert resolve(Flags()).nats_operators == ()
+    assert resolve(Flags(nats_operator=(OPERATOR, ANOTHER, OPERATOR))).nats_operators == (OPERATOR, ANOTHER)
 
 
 @pytest.mark.parametrize(
@@ -130,7 +121,7 @@ def test_operators_are_public_keys_each_once() -> None:
 )
 def test_what_is_no_operators_key(key: str) -> None:
     with pytest.raises(StartRefused, match="--nats-operator takes a public user nkey") as refused:
-        check(**GIVEN, nats_operators=[OPERATOR, key])
+        resolve(Flags(nats_operator=(OPERATOR, key)))
     assert not key or key not in refused.value.message.removeprefix("--nats-operator takes a public user nkey (U…)")
 
 

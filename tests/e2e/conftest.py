@@ -10,8 +10,8 @@ from tests.support.daemon import Begin, Daemon, fork
 from tests.support.people import Place
 from tests.support.processes import nats_servers, no_nats_server
 from unibus.cluster.ports import free_ports
+from unibus.daemon.config.options import Options
 from unibus.daemon.node import Node
-from unibus.daemon.options import Options
 
 StartNode = Callable[..., Awaitable[Node]]
 StartDaemon = Callable[..., Awaitable[Daemon]]

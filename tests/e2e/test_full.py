@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.conftest import options
 from tests.support.people import WAIT, Place
-from unibus.daemon.nats_options import NatsLimits
+from unibus.daemon.config.broker import NatsLimits
 from unibus.daemon.node import Node
 from unibus.errors import StorageUnavailable
 

@@ -22,7 +22,7 @@ from tests.support.processes import nats_servers
 from unibus.client.identities.founding import create_bus
 from unibus.client.requests.health import fetch_health
 from unibus.cluster.ports import free_ports
-from unibus.daemon.options import parse_bind
+from unibus.daemon.config.options import parse_bind
 from unibus.errors import BootstrapRefused, StartRefused, Unreachable
 from unibus.store.sqlite.files import make_private
 

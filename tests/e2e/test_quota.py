@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.conftest import options
 from tests.support.people import WAIT, Place, tail
 from unibus import Room
-from unibus.daemon.nats_options import NatsLimits
+from unibus.daemon.config.broker import NatsLimits
 from unibus.daemon.node import Node
 from unibus.errors import QuotaExceeded
 

@@ -10,7 +10,7 @@ from unibus.bus.options import BusAuth, BusOptions, External
 from unibus.bus.plane import BusPlane
 from unibus.bus.tls import BusTls
 from unibus.daemon.bus_keys import bus_keys
-from unibus.daemon.options import Options
+from unibus.daemon.config.options import Options
 from unibus.errors import UnibusError
 from unibus.http.api import NatsPlace
 from unibus.http.metrics import Metrics

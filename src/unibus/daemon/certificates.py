@@ -13,7 +13,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.options import BusOptions
 from unibus.daemon.bus_side import bus_options
-from unibus.daemon.options import Options
+from unibus.daemon.config.options import Options
 from unibus.model.health import (
     TlsStatus,
 )

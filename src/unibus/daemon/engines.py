@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.nodes.cluster_watch import RECORDS
+from unibus.daemon.config.options import Options
 from unibus.daemon.data_dir import BLOBS, MESSAGES, REPLICA, STORE
 from unibus.daemon.moved import check_not_moved
-from unibus.daemon.options import Options
 from unibus.errors import StartRefused, StorageUnavailable
 from unibus.model.records import DIRECTORY
 from unibus.store.blobs.files import FileBlobs

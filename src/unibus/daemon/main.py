@@ -15,12 +15,12 @@ import structlog
 import uvloop
 
 from unibus import __version__
+from unibus.daemon.config.flags import Flags, SectionedCommand, click_options, service_manager
+from unibus.daemon.config.options import Options, resolve
 from unibus.daemon.data_dir import TOKEN
 from unibus.daemon.logs import configure
 from unibus.daemon.node import Node
 from unibus.daemon.notify import Manager
-from unibus.daemon.options import Options, check, flags, service_manager
-from unibus.daemon.sections import Sectioned
 from unibus.errors import UnibusError
 from unibus.model.addresses import host_port, reached_at
 from unibus.model.health import (
@@ -39,22 +39,20 @@ _STOPS_WITHIN = 120.0  # seconds, generously: members leave, what is written is 
 
 
 @click.command(
-    cls=Sectioned,
+    cls=SectionedCommand,
+    params=click_options(),
     epilog="\b\nFor example:\n  unibus-membershipd --data-dir /var/lib/unibus --tls-cert node.crt --tls-key node.key",
-    context_settings={"auto_envvar_prefix": "UNIBUS", "show_default": True, "help_option_names": ["-h", "--help"]},
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
-@flags
-@click.version_option(
-    __version__, prog_name=PROGRAM, allow_from_autoenv=False
-)  # UNIBUS_VERSION is whoever deploys this
-def command(**given: object) -> None:
+@click.version_option(__version__, prog_name=PROGRAM)
+def command(**values: object) -> None:
     """The unibus daemon: an HTTP control plane and a supervised nats-server with JetStream.
 
     Every option can also be given as a variable: UNIBUS_ and the option's name in capitals, such as UNIBUS_HTTP_BIND.
     """
     manager = Manager(service_manager(), os.getpid())
     try:
-        options = check(**given)  # type: ignore[arg-type]  # click has made the types that `flags` names
+        options = resolve(Flags.model_validate(values))
         configure()
         usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         if 0 <= usual < OPEN_FILES:  # below 0 is no limit

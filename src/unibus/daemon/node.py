@@ -16,10 +16,10 @@ from unibus.bus.nodes.peers import Peers
 from unibus.bus.plane import BusPlane
 from unibus.daemon.bus_side import BusTrail, nats_place
 from unibus.daemon.certificates import NodeCertificates
+from unibus.daemon.config.options import Options
 from unibus.daemon.data_dir import BACKUP, MOVING, DataDir
 from unibus.daemon.engines import open_engine
 from unibus.daemon.joining import Joining
-from unibus.daemon.options import Options
 from unibus.daemon.serving import Parts, serve
 from unibus.errors import BusUnavailable, JustRestored, StartRefused, StorageUnavailable
 from unibus.http.auth import check_open

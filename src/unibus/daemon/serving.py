@@ -12,7 +12,7 @@ from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
-from unibus.daemon.options import Options
+from unibus.daemon.config.options import Options
 from unibus.errors import InviteUnknown, NotAUser, StartRefused, UnibusError, reason_by_number
 from unibus.http.api import Api, NatsPlace
 from unibus.http.audit import AuditApi, Auditor

@@ -6,53 +6,25 @@ Must never put a secret into an error, a warning or a repr.
 import math
 import re
 import string
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, fields
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import SplitResult, unquote, urlsplit
 
-import click
-from click.core import ParameterSource
-
 from unibus.bus.cluster import REPLICAS
+from unibus.daemon.config.flags import DEFAULT_NODE_NAME, DEFAULT_ROUTE_PORT, ROUTES_EXAMPLE, RouteFlags, changed_flags
 from unibus.daemon.memory_files import read_file
 from unibus.daemon.tls_files import RouteTlsFiles
 from unibus.errors import StartRefused
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
 
-PORT = 6250
-ALONE = "unibus"
-"""What a node is called that was given no name."""
 _LEAST_BITS = 128
 _LEAST_LENGTH = 22
 _LEAST_DISTINCT = 10
 _SECRET = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server takes what begins with a dollar sign for a hash
-_EXAMPLE = "nats://host:6250,nats://host:6250"
 _MAKE_ONE = "make one with: openssl rand -hex 32"
-
-
-@dataclass(frozen=True, slots=True)
-class Typed:
-    """A secret from an option. `on_command_line` means that everybody who can list processes can read it."""
-
-    text: str = field(repr=False)
-    on_command_line: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Given:
-    """The options about the cluster as they were given, by the names of their flags; None for each that was not."""
-
-    cluster_name: str | None = None
-    cluster_bind: str | None = None
-    routes: str | None = None
-    route_tls_cert: Path | None = None
-    route_tls_key: Path | None = None
-    route_tls_ca: Path | None = None
-    cluster_pass_file: Path | None = None
-    cluster_pass: Typed | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,30 +39,29 @@ class ClusterOptions:
     warnings: tuple[str, ...] = ()
 
 
-def read(given: Given, *, node: str, bus_auth: str, store: str, external: bool) -> ClusterOptions | None:
+def read(flags: RouteFlags, *, node: str, bus_auth: str, store: str, external: bool) -> ClusterOptions | None:
     """The node's part in a cluster, None if it has none. Reads the secret's file. Raises StartRefused."""
-    if given.cluster_name is None:
-        for name in (field.name for field in fields(given) if getattr(given, field.name) is not None):
-            if name != "cluster_pass":  # in the environment it may be meant for another of this user's programs
-                flag = "--" + name.replace("_", "-")
+    if flags.cluster_name is None:
+        for flag in changed_flags(flags, RouteFlags):
+            if flag != "--cluster-pass":  # in the environment it may be meant for another of this user's programs
                 raise StartRefused(f"{flag} is for a cluster: name it with --cluster-name, the same on all nodes")
         return None
-    if not NODE.fullmatch(given.cluster_name):
+    if not NODE.fullmatch(flags.cluster_name):
         raise StartRefused(
-            f"--cluster-name takes 1 to 63 of a-z 0-9 - and begins with a letter, not {given.cluster_name!r}"
+            f"--cluster-name takes 1 to 63 of a-z 0-9 - and begins with a letter, not {flags.cluster_name!r}"
         )
     _refuse_weak(node=node, bus_auth=bus_auth, store=store, external=external)
-    if given.routes is None:
-        raise StartRefused(f"a node of a cluster needs --routes to the others, such as {_EXAMPLE}")
-    host, port = parse_place(given.cluster_bind or f"0.0.0.0:{PORT}", "--cluster-bind")
-    urls = [_url(text.strip()) for text in given.routes.split(",") if text.strip()]
-    peers = tuple(dict.fromkeys((str(url.hostname), url.port or PORT) for url in urls))
+    if flags.routes is None:
+        raise StartRefused(f"a node of a cluster needs --routes to the others, such as {ROUTES_EXAMPLE}")
+    host, port = parse_place(flags.cluster_bind or f"0.0.0.0:{DEFAULT_ROUTE_PORT}", "--cluster-bind")
+    urls = [_url(text.strip()) for text in flags.routes.split(",") if text.strip()]
+    peers = tuple(dict.fromkeys((str(url.hostname), url.port or DEFAULT_ROUTE_PORT) for url in urls))
     others = tuple(peer for peer in peers if not is_own(peer, (host, port)))
     if not others:
         raise StartRefused("--routes leads only to this node itself: name the others'")
-    tls = _route_tls(given, [host, *(peer for peer, _ in others)])
-    secret, warnings = _secret(given, urls)
-    return ClusterOptions(given.cluster_name, (host, port), others, secret, tls, warnings)
+    tls = _route_tls(flags, [host, *(peer for peer, _ in others)])
+    secret, warnings = _secret(flags, urls)
+    return ClusterOptions(flags.cluster_name, (host, port), others, secret, tls, warnings)
 
 
 def replicas(asked: int | None, *, store: str, clustered: bool) -> int:
@@ -144,7 +115,7 @@ def parse_place(text: str, flag: str) -> tuple[str, int]:
             return url.hostname, url.port
     except ValueError:
         pass
-    raise StartRefused(f"{flag} takes HOST:PORT, such as 10.0.0.1:{PORT}")
+    raise StartRefused(f"{flag} takes HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")
 
 
 def is_own(place: tuple[str, int], bind: tuple[str, int]) -> bool:
@@ -174,7 +145,7 @@ def _refuse_weak(*, node: str, bus_auth: str, store: str, external: bool) -> Non
         )
     if store != "kv":
         raise StartRefused(f"--store {store} is of one node: use --store kv in a cluster, which all nodes share")
-    if node == ALONE:
+    if node == DEFAULT_NODE_NAME:
         raise StartRefused("a node of a cluster needs a name of its own: give it one with --node-name")
 
 
@@ -186,11 +157,11 @@ def _url(text: str) -> SplitResult:
             return url
     except ValueError:
         pass
-    raise StartRefused(f"--routes takes {_EXAMPLE}, and no more than host and port in each")
+    raise StartRefused(f"--routes takes {ROUTES_EXAMPLE}, and no more than host and port in each")
 
 
-def _route_tls(given: Given, hosts: Sequence[str]) -> RouteTlsFiles | None:
-    match given.route_tls_cert, given.route_tls_key, given.route_tls_ca:
+def _route_tls(flags: RouteFlags, hosts: Sequence[str]) -> RouteTlsFiles | None:
+    match flags.route_tls_cert, flags.route_tls_key, flags.route_tls_ca:
         case Path() as certificate, Path() as key, Path() as authorities:
             return RouteTlsFiles(certificate, key, authorities)
         case None, None, None:
@@ -205,20 +176,20 @@ def _route_tls(given: Given, hosts: Sequence[str]) -> RouteTlsFiles | None:
     return None
 
 
-def _secret(given: Given, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, ...]]:
+def _secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, ...]]:
     """The one secret that all that was given agrees on, and what to warn of."""
     found: list[str] = []
     warnings = []
-    if given.cluster_pass_file is not None:
+    if flags.cluster_pass_file is not None:
         try:
             found.append(
-                read_file(given.cluster_pass_file, "--cluster-pass-file", private=True).decode("ascii").strip()
+                read_file(flags.cluster_pass_file, "--cluster-pass-file", private=True).decode("ascii").strip()
             )
         except UnicodeDecodeError:
-            raise StartRefused(f"--cluster-pass-file {given.cluster_pass_file} is not text: {_MAKE_ONE}") from None
-    if given.cluster_pass is not None:
-        found.append(given.cluster_pass.text)
-        if given.cluster_pass.on_command_line:
+            raise StartRefused(f"--cluster-pass-file {flags.cluster_pass_file} is not text: {_MAKE_ONE}") from None
+    if flags.cluster_pass is not None:
+        found.append(flags.cluster_pass.text)
+        if flags.cluster_pass.on_command_line:
             warnings.append("the cluster's secret is in --cluster-pass, where all users of this machine can read it")
     if inside := [unquote(url.password or url.username or "") for url in urls if url.username is not None]:
         found += inside
@@ -230,35 +201,3 @@ def _secret(given: Given, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, 
     if not _SECRET.fullmatch(found[0]) or not is_strong(found[0]):
         raise StartRefused(f"the cluster's secret can be guessed, and would let anybody in as a node: {_MAKE_ONE}")
     return found[0], tuple(f"{warning}: use --cluster-pass-file, and change the secret" for warning in warnings)
-
-
-def _typed(context: click.Context, parameter: click.Parameter, value: str | None) -> Typed | None:
-    if value is None:
-        return None
-    source = context.get_parameter_source(parameter.name or "")
-    return Typed(value, source is ParameterSource.COMMANDLINE)
-
-
-_FILE = click.Path(path_type=Path)
-
-FLAGS: tuple[Callable[..., object], ...] = (
-    click.option("--cluster-name", metavar="NAME", help="be a node of this cluster"),
-    click.option(
-        "--cluster-bind", metavar="HOST:PORT", show_default=f"0.0.0.0:{PORT}", help="where the other nodes connect"
-    ),
-    click.option("--routes", metavar="URLS", help=f"the other nodes, with commas between: {_EXAMPLE}"),
-    click.option("--route-tls-cert", type=_FILE, help="this node's certificate for routes, in pem, with its chain"),
-    click.option("--route-tls-key", type=_FILE, help="its private key, which only you can read"),
-    click.option("--route-tls-ca", type=_FILE, help="the authorities of route certificates, and of nothing else"),
-    click.option("--cluster-pass-file", type=_FILE, help="a file with the cluster's secret, which only you can read"),
-    click.option(
-        "--cluster-pass", metavar="SECRET", callback=_typed, help="the secret itself, for all users to read: avoid it"
-    ),
-    click.option(
-        "--kv-replicas",
-        type=int,
-        show_default="3 in a cluster, else 1",
-        help="how many nodes keep each record and message, from the first start on",
-    ),
-    click.option("--public-url", metavar="URL", help="where clients reach this node; each node tells them of all"),
-)

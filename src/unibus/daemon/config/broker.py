@@ -3,20 +3,17 @@
 An option for our own server is refused, and not ignored, if somebody else's is used.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import click
-
 from unibus.crypto.nkeys import decode_public
+from unibus.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, EmbeddedNatsFlags, Flags, changed_flags
 from unibus.errors import InvalidInput, StartRefused
 from unibus.model.addresses import is_loopback
 from unibus.model.sizes import parse_size
 
-BIND = "0.0.0.0:4250"
-CONNECTIONS = 10_000
 LEAST_STORE = 64 << 20
 _PORT = 4222
 
@@ -40,7 +37,7 @@ class NatsUrl:
 class NatsLimits:
     """Limits of our own server: number of `connections`, and bytes of messages (`store`), None for most of the disk."""
 
-    connections: int = CONNECTIONS
+    connections: int = DEFAULT_NATS_CONNECTIONS
     store: int | None = None
 
 
@@ -63,11 +60,15 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
     return place
 
 
-def refuse_beside_url(given: Mapping[str, object]) -> None:
-    """`given` are flags for an own server with what they say, None for nothing. Raises StartRefused for the first."""
-    for flag, value in given.items():
-        if value is not None:
-            raise StartRefused(f"{flag} is for a nats-server of the daemon's own: leave it or --nats-url out")
+def external_server(flags: Flags) -> NatsUrl | None:
+    """Return the external server's address, or None if the daemon runs its own. Raises StartRefused."""
+    if flags.nats_url is None:
+        if flags.nats_ca is not None:
+            raise StartRefused("--nats-ca is for --nats-url")
+        return None
+    if conflicts := changed_flags(flags, EmbeddedNatsFlags):
+        raise StartRefused(f"{conflicts[0]} is for a nats-server of the daemon's own: leave it or --nats-url out")
+    return parse_url(flags.nats_url, flags.nats_ca)
 
 
 def nats_limits(connections: int, store: str | None) -> NatsLimits:
@@ -91,28 +92,3 @@ def operators(keys: Sequence[str]) -> tuple[str, ...]:
         except InvalidInput as error:
             raise StartRefused(f"--nats-operator takes a public user nkey (U…): {error.message}") from error
     return tuple(dict.fromkeys(keys))
-
-
-FLAGS = (
-    click.option(
-        "--nats-max-store", metavar="SIZE", show_default="what leaves a tenth of the disk", help="all stored messages"
-    ),
-    click.option(
-        "--max-nats-connections",
-        default=CONNECTIONS,
-        type=click.IntRange(min=16),
-        help="NATS connections at once",
-    ),
-    click.option(
-        "--nats-operator",
-        "nats_operators",
-        multiple=True,
-        metavar="NKEY",
-        envvar="UNIBUS_NATS_OPERATOR",
-        help="the public key of an operator who uses stock NATS tools, to look and to keep everything on more nodes",
-    ),
-    click.option("--nats-url", metavar="URL", help="an external nats-server; see unibus nats-config"),
-    click.option(
-        "--nats-ca", type=click.Path(path_type=Path), help="authorities in pem for its certificate, not the system's"
-    ),
-)

@@ -1,0 +1,1 @@
+"""Daemon configuration: `flags` declares and parses the command line, `options` validates it as a whole."""

@@ -14,8 +14,8 @@ from unibus.bus.cluster import Cluster
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.cluster.ports import free_ports
-from unibus.daemon.route_tls import RouteCertificates
-from unibus.daemon.tls_files import RouteTlsFiles
+from unibus.daemon.tls.files import RouteTlsFiles
+from unibus.daemon.tls.routes import RouteCertificates
 
 NAMES = ("one", "two", "three")
 SECRET = "0123456789abcdef" * 4

@@ -11,6 +11,7 @@ from unibus.bus.plane import BusPlane
 from unibus.bus.tls import BusTls
 from unibus.daemon.bus_keys import bus_keys
 from unibus.daemon.config.options import Options
+from unibus.daemon.tls.certificates import NodeCertificates
 from unibus.errors import UnibusError
 from unibus.http.api import NatsPlace
 from unibus.http.metrics import Metrics
@@ -18,8 +19,10 @@ from unibus.services.audit import ACTOR, NOBODY, ORIGIN, Audit
 from unibus.services.books import Books
 
 
-def bus_options(options: Options, tls: BusTls | None, routes: BusTls | None) -> BusOptions:
-    """What the bus is told; `tls` and `routes` are what it shows to clients and to other nodes."""
+def bus_options(options: Options, certificates: NodeCertificates) -> BusOptions:
+    """Derive the broker's options from the daemon's."""
+    tls = certificates.served.bus if certificates.served else None
+    routes = certificates.routes.bus if certificates.routes else None
     ws_host, ws_port = options.ws_bind or (None, 0)
     return BusOptions(
         data_dir=options.data_dir,

@@ -14,13 +14,13 @@ import structlog
 from unibus import __version__
 from unibus.bus.nodes.peers import Peers
 from unibus.bus.plane import BusPlane
-from unibus.daemon.bus_side import BusTrail, nats_place
-from unibus.daemon.certificates import NodeCertificates
+from unibus.daemon.bus_side import BusTrail, bus_options, nats_place
 from unibus.daemon.config.options import Options
 from unibus.daemon.data_dir import BACKUP, MOVING, DataDir
 from unibus.daemon.engines import open_engine
 from unibus.daemon.joining import Joining
 from unibus.daemon.serving import Parts, serve
+from unibus.daemon.tls.certificates import NodeCertificates
 from unibus.errors import BusUnavailable, JustRestored, StartRefused, StorageUnavailable
 from unibus.http.auth import check_open
 from unibus.http.health import health, unready
@@ -84,7 +84,9 @@ class Node:
         for warning in options.cluster.warnings if options.cluster is not None else ():
             log.warning(warning)
         async with AsyncExitStack() as stack:
-            self._certificates = NodeCertificates(options, stack, log)
+            self._certificates = NodeCertificates(
+                options.tls, options.cluster.tls if options.cluster else None, stack, log
+            )
             self.data_dir = stack.enter_context(DataDir(options.data_dir))
             self._damage = DamageTracker(options.data_dir / DAMAGE_FILE)
             self._engine = await open_engine(
@@ -117,7 +119,7 @@ class Node:
                     raise StartRefused(error.message) from error
             trail = BusTrail(self.audit, self.metrics, self.books, options.bus_auth)
             self.bus = BusPlane(
-                self._certificates.bus_options(),
+                bus_options(options, self._certificates),
                 gate,
                 log,
                 decided=trail.decided,
@@ -193,7 +195,7 @@ class Node:
                 log=log,
             )
             self.http_port = await serve(parts, stack)
-            await self._certificates.look(self.http_port)
+            await self._certificates.look(self._options.http_host, self.http_port)
             self._begin_upkeep()
             if self._engine.kv is not None:
                 self._begin_joining(self._engine.kv)
@@ -312,7 +314,7 @@ class Node:
 
     async def renew_certificate(self) -> None:
         """Take up certificates that were renewed on disk; connections and routes stay. What fails is logged."""
-        await self._certificates.renew(self.http_port, self.bus.renew_certificate)
+        await self._certificates.renew(self._options.http_host, self.http_port, self.bus.renew_certificate)
 
     async def _drain(self) -> None:
         """Tell everybody that this node is about to end, and serve on until they have heard it.

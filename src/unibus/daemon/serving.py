@@ -6,13 +6,13 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
 from unibus.daemon.config.options import Options
+from unibus.daemon.tls.listeners import Certificates
 from unibus.errors import InviteUnknown, NotAUser, StartRefused, UnibusError, reason_by_number
 from unibus.http.api import Api, NatsPlace
 from unibus.http.audit import AuditApi, Auditor
@@ -48,9 +48,6 @@ from unibus.services.moving import Moving
 from unibus.services.nodes import Nodes
 from unibus.services.reading import Reading
 
-if TYPE_CHECKING:
-    from unibus.daemon.tls import Certificates
-
 
 @dataclass(frozen=True, slots=True)
 class Parts:
@@ -78,7 +75,7 @@ class Parts:
     nats: Callable[[], NatsPlace]
     nodes: Callable[[], list[str]]
     draining: Callable[[], bool]
-    certificates: "Certificates | None"
+    certificates: Certificates | None
     log: BoundLogger
 
 

@@ -14,8 +14,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 from unibus.bus.cluster import REPLICAS
 from unibus.daemon.config.flags import DEFAULT_NODE_NAME, DEFAULT_ROUTE_PORT, ROUTES_EXAMPLE, RouteFlags, changed_flags
-from unibus.daemon.memory_files import read_file
-from unibus.daemon.tls_files import RouteTlsFiles
+from unibus.daemon.tls.files import RouteTlsFiles, read_file
 from unibus.errors import StartRefused
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE

@@ -10,7 +10,7 @@ from unibus.daemon.config import broker, cluster
 from unibus.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.daemon.config.cluster import ClusterOptions
 from unibus.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
-from unibus.daemon.tls_files import TlsFiles
+from unibus.daemon.tls.files import TlsFiles
 from unibus.errors import InvalidInput, StartRefused
 from unibus.http.limits import Limits
 from unibus.model.names import NODE

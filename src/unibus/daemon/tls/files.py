@@ -3,8 +3,10 @@
 Secret files that others can read are refused. Must never put a file's contents into an error.
 """
 
+import ctypes
 import os
 import shlex
+from dataclasses import dataclass
 from pathlib import Path
 
 from unibus.errors import StartRefused, reason_of
@@ -14,11 +16,27 @@ LARGEST = 1 << 20
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)
 
 
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """What the operator named: a chain, its key, and the authorities of clients' certificates, if those are wanted."""
+
+    chain: Path
+    key: Path
+    authorities: Path | None
+
+
+@dataclass(frozen=True, slots=True)
+class RouteTlsFiles:
+    """What the operator named: this node's chain, its key, and the authorities of all nodes' route certificates."""
+
+    chain: Path
+    key: Path
+    authorities: Path
+
+
 def memory_file(name: str) -> int:
     """The descriptor of an empty file that is on no disk, and is called `name` in lists. Raises OSError."""
     # Not os.memfd_create: Pythons that are built for older systems, such as conda's and uv's, do not have it.
-    import ctypes  # here: a node without TLS is smaller without
-
     system = ctypes.CDLL(None, use_errno=True)
     descriptor: int = system.memfd_create(name.encode(), _CLOSE_ON_EXEC)
     if descriptor < 0:

@@ -17,8 +17,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.tls import BusTls
 from unibus.crypto.certificates import own_pair, read_authorities, read_pair
-from unibus.daemon.memory_files import fill, memory_file, path_of, read_file
-from unibus.daemon.tls_files import TlsFiles
+from unibus.daemon.tls.files import TlsFiles, fill, memory_file, path_of, read_file
 from unibus.errors import BusUnavailable, InvalidInput, StartRefused
 from unibus.model.addresses import reached_at
 from unibus.model.health import (

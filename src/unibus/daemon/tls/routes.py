@@ -12,8 +12,7 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.bus.tls import BusTls
 from unibus.crypto.certificates import check_route, read_authorities, read_pair, share_trust
-from unibus.daemon.memory_files import fill, memory_file, path_of, read_file
-from unibus.daemon.tls_files import RouteTlsFiles, TlsFiles
+from unibus.daemon.tls.files import RouteTlsFiles, TlsFiles, fill, memory_file, path_of, read_file
 from unibus.errors import BusUnavailable, InvalidInput, StartRefused
 
 

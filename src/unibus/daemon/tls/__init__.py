@@ -1,0 +1,1 @@
+"""TLS certificates for client listeners and cluster routes: loading, validation and renewal."""

@@ -17,8 +17,6 @@ from yarl import URL
 from unibus.crypto.httpsig import NONCE_HEADER
 
 _DONE = (b"HTTP/1.1 200 ", b"HTTP/1.1 201 ")
-_REFUSED = b'"problem":{'
-"""Where records share a request, one that is refused is named in an answer with the status 200."""
 
 
 def request(method: str, url: URL, headers: Mapping[str, str], body: bytes = b"") -> bytes:
@@ -50,7 +48,7 @@ class _Caller(asyncio.Protocol):
         head, end, body = self._received.partition(b"\r\n\r\n")
         if not end:
             return
-        if not head.startswith(_DONE) or _REFUSED in body:
+        if not head.startswith(_DONE):
             self._fail(f"the server answered {head.splitlines()[0].decode()}: {body.decode(errors='replace')}")
             return
         length = head.lower().partition(b"content-length:")[2].split(b"\r\n", 1)[0]

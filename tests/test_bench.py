@@ -15,20 +15,14 @@ from bench.cases.failover import AGAIN, first_success
 from bench.cases.returning import returned
 from bench.harness import Case, Metric, Row, Sample, Side, Spread, in_turn, percentile, rows, several, spread
 from bench.herd import Up, all_up
-from bench.load import rate, request
 from bench.plan import Plan
 from bench.plots import PLOTS, Effort, plot
 from bench.programs import program
 from bench.render import document, number, table
 from bench.stage import Stage
 from bench.svg import Chart, draw
-from yarl import URL
 
-from tests.client.hostile import always, serving
-from tests.client.world import World
-from unibus.errors import RuleBroken, StartRefused
-from unibus.model.problem import Problem, to_problem
-from unibus.model.wire import Appended, AppendedView
+from unibus.errors import StartRefused
 
 TINY = Plan(
     rounds=1,
@@ -229,15 +223,6 @@ def sound(results: list[Row]) -> None:
     assert all(row.value.low > 0 for row in results)
     assert all(row.ratio is None or row.ratio.low > 0 for row in results)
     assert sum(row.ratio is None for row in results) == len({row.metric.name for row in results})
-
-
-async def test_a_record_that_is_refused_in_a_shared_request_is_not_counted() -> None:
-    async with serving(World()) as server:
-        refused = AppendedView(appended=[Appended(problem=Problem.model_validate(to_problem(RuleBroken())))])
-        server.answers["/v1/records"] = always(200, refused.model_dump_json().encode())
-        url = URL(server.url) / "v1/records"
-        with pytest.raises(ConnectionError, match="rule-broken"):
-            await rate(url.port or 0, [request("POST", url, {})], 1)
 
 
 async def test_a_program_that_does_not_start_is_named_with_its_last_word(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 Each record makes a room, so that no two wait for the same log's head.
 """
 
-import asyncio
 import os
 import secrets
 import ssl
@@ -27,13 +26,11 @@ from bench.programs import daemon, fresh, healthy
 from bench.stage import Stage
 from unibus.client.bus import Bus, connect
 from unibus.client.identities.founding import create_bus
-from unibus.client.requests import appending
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
 from unibus.crypto.identity import Identity
 from unibus.daemon.data_dir import TOKEN
-from unibus.model.wire import AppendEachRequest, AppendRequest
-from unibus.tasks import end_tasks
+from unibus.model.wire import AppendRequest
 
 AT_ONCE = 64  # records
 VALUE = os.urandom(2_048)  # as large as a record that makes a room, with its sealed key
@@ -42,24 +39,14 @@ Appends = Callable[[], Awaitable[Sample]]
 
 
 async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
-    """For SQLite, records that share requests and one a request; the former for the KV bucket of one node, too."""
-    shared = (Metric("signed append, sqlite", "records/s"),)
-    single = (Metric("the same, a request each", "records/s"),)
+    """Signed appends on SQLite and on the KV bucket of one node."""
     writer = Identity.from_secret(secrets.token_bytes(32))  # is not on the bus, so nothing is told to it
     await stage.sender.add_user("writer", writer.card())
     async with connect(stage.url, writer) as bus, table(stage.directory / "commits.sqlite3") as db:
         yield Case(
-            shared,
+            (Metric("signed append, sqlite", "records/s"),),
             (
                 Side("unibus", promises.UNIBUS_APPEND, unibus([bus], plan.appends)),
-                Side("aiosqlite, a commit each", promises.COMMIT, _commits(db, plan.appends), (">= 0.7",)),
-                Side("aiosqlite, commits shared", promises.COMMIT, _shared(db, plan.appends)),
-            ),
-        )
-        yield Case(
-            single,
-            (
-                Side("unibus", promises.UNIBUS_APPEND_EACH, unibus([bus], plan.appends, together=1)),
                 Side("aiosqlite, a commit each", promises.COMMIT, _commits(db, plan.appends)),
                 Side("aiohttp, signature, commit", promises.BARE_APPEND, lambda: _bare(stage, plan.appends)),
             ),
@@ -70,7 +57,7 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
             (Metric("signed append, kv", "records/s"),),
             (
                 Side("unibus", promises.UNIBUS_APPEND, unibus([bus], plan.appends)),
-                Side("nats-py, KV create", promises.RAW_KV, raw, (">= 0.7",)),
+                Side("nats-py, KV create", promises.RAW_KV, raw),
             ),
             seconds=120,
         )
@@ -87,38 +74,31 @@ async def kv_bus(where: Path) -> AsyncIterator[Bus]:
             yield bus
 
 
-def unibus(
-    writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None = None, *, together: int = appending.MOST
-) -> Appends:
-    """Append so many records by way of the control plane, as each of `writers` in turn; `together` share a request.
-
-    As many as share one where the client library has so many to send.
-    """
-    return lambda: _append(writers, count, tls, together)
+def unibus(writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None = None) -> Appends:
+    """Append so many records by way of the control plane, as each of `writers` in turn."""
+    return lambda: _append(writers, count, tls)
 
 
-async def _append(writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None, together: int) -> Sample:
+async def _append(writers: Sequence[Bus], count: int, tls: ssl.SSLContext | None) -> Sample:
     for bus in writers:
         await context_of(bus).replica.sync_directory()
     url = context_of(writers[0]).api.url
     given = await server_nonce(url, tls)
     requests = []
-    for turn, number in enumerate(range(0, count, together)):
-        path, body = _body(writers[turn % len(writers)], range(number, min(count, number + together)))
-        requests.append(_signed(writers[turn % len(writers)], url / path, body, given))
+    for number in range(count):
+        writer = writers[number % len(writers)]
+        path, body = _body(writer, number)
+        requests.append(_signed(writer, url / path, body, given))
     assert url.port is not None
-    return (await rate(url.port, requests, AT_ONCE // together, tls) * count / len(requests),)
+    return (await rate(url.port, requests, AT_ONCE, tls),)
 
 
-def _body(bus: Bus, numbers: range) -> tuple[str, bytes]:
-    made = []
-    for number in numbers:
-        room, change = context_of(bus).writer.signer().create_room(bus.directory, f"room {number}", "shared")
-        sealed = {user: b64u(key) for user, key in change.sealed.items()}
-        made.append((f"v1/rooms/{room}/records", AppendRequest(record=change.record.decode(), sealed=sealed)))
-    if len(made) == 1:
-        return made[0][0], made[0][1].model_dump_json().encode()
-    return "v1/records", AppendEachRequest(records=[sent for _, sent in made]).model_dump_json().encode()
+def _body(bus: Bus, number: int) -> tuple[str, bytes]:
+    room, change = context_of(bus).writer.signer().create_room(bus.directory, f"room {number}", "shared")
+    sealed = {user: b64u(key) for user, key in change.sealed.items()}
+    return f"v1/rooms/{room}/records", AppendRequest(
+        record=change.record.decode(), sealed=sealed
+    ).model_dump_json().encode()
 
 
 def _signed(bus: Bus, target: URL, body: bytes, given: str) -> bytes:
@@ -141,39 +121,6 @@ async def _at_once(count: int, write: Callable[[], Awaitable[object]]) -> Sample
 
 def _commits(db: aiosqlite.Connection, count: int) -> Appends:
     return lambda: _at_once(count, lambda: db.execute_fetchall("INSERT INTO t VALUES (?)", (VALUE,)))
-
-
-def _shared(db: aiosqlite.Connection, count: int) -> Appends:
-    async def measure() -> Sample:
-        waiting: list[asyncio.Future[None]] = []
-        more = asyncio.Event()
-
-        async def commit() -> None:
-            while True:
-                await more.wait()
-                more.clear()
-                while waiting:
-                    served = waiting.copy()
-                    waiting.clear()
-                    await db.execute_fetchall("BEGIN IMMEDIATE")
-                    await db.executemany("INSERT INTO t VALUES (?)", [(VALUE,)] * len(served))
-                    await db.execute_fetchall("COMMIT")
-                    for each in served:
-                        each.set_result(None)
-
-        async def write() -> None:
-            written = asyncio.get_running_loop().create_future()
-            waiting.append(written)
-            more.set()
-            await written
-
-        committing = asyncio.create_task(commit())
-        try:
-            return await _at_once(count, write)
-        finally:
-            await end_tasks(committing)
-
-    return measure
 
 
 async def creates(client: Client, count: int, replicas: int) -> Appends:

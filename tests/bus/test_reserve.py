@@ -196,25 +196,3 @@ async def test_the_share_outlives_a_restart_and_follows_the_limit(tmp_path: Path
     assert await shares_in_a_life(tmp_path, 4 * STORE) <= {-1, 3 * STORE}
     assert await shares_in_a_life(tmp_path, 2 * STORE) <= {3 * STORE, STORE}
     assert await shares_in_a_life(tmp_path, 4 * STORE) <= {STORE, 3 * STORE}
-
-
-async def test_a_stream_that_an_older_node_has_closed_takes_messages_again(tmp_path: Path) -> None:
-    log, policy = Logbook(), TablePolicy()
-    plane = BusPlane(BusOptions(tmp_path, port=0, max_store=STORE, records=True), policy, log.logger)
-    await plane.start()
-    try:
-        core = await plane.core_dial()
-        try:
-            await shares(core, lambda most: most > 0)
-            found = (await core.jetstream().stream_info(STREAM)).config
-            await core.jetstream().update_stream(found.evolve(max_msgs=1))
-        finally:
-            await core.close()
-        stage = Stage(plane, policy, log)
-        async with stage.connect(stage.member(ROOM)) as member, asyncio.timeout(WAIT):
-            sent = 0
-            while sent < 2:
-                sent += "error" not in await member.publish()
-                await asyncio.sleep(0.01)
-    finally:
-        await plane.stop()

@@ -16,7 +16,7 @@ from unibus.client.requests.exchange import NamedBody
 from unibus.client.requests.server_nonces import AVOIDED, FRESH, MOST, ServerNonces
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER
-from unibus.errors import Forbidden, NonceReplayed, NonceUnknown, SignatureInvalid
+from unibus.errors import Forbidden, NonceReplayed, NonceUnknown
 
 FIRST, SECOND = b64u(bytes([1]) * 16), b64u(bytes([2]) * 16)
 RECORDS = "/v1/directory/records"
@@ -32,7 +32,7 @@ def test_each_nodes_nonce_is_used_for_a_while_after_it_was_heard() -> None:
     assert (nonces.of(N1), nonces.of(N2)) == (FIRST, None)
     now[0] += FRESH - 1
     assert nonces.of(N1) == FIRST
-    nonces.heard(N1, [])  # an older version, or something between
+    nonces.heard(N1, [])  # a proxy dropped the header
     nonces.heard(N1, [SECOND])
     now[0] += FRESH - 1
     assert nonces.of(N1) == SECOND
@@ -154,14 +154,6 @@ async def test_after_a_restart_of_the_node_nobody_notices(node: Node, api: Contr
     ask = asking(api)
     await ask()
     node.gives, node.takes = SECOND, lambda named: named in (None, SECOND)
-    await ask()
-    assert node.named == [None, FIRST, None]
-
-
-async def test_a_version_that_knows_no_such_nonces_is_asked_without(node: Node, api: ControlApi) -> None:
-    ask = asking(api)
-    await ask()
-    node.gives, node.takes, node.refuses = None, lambda named: named is None, SignatureInvalid.code
     await ask()
     assert node.named == [None, FIRST, None]
 

@@ -15,11 +15,11 @@ import structlog
 from aiohttp import web
 from structlog.testing import LogCapture
 
-from unibus.http.dispatch import dispatching
+from unibus.http.app import create_app
 from unibus.http.limits import Limits
 from unibus.http.nonces import ServerNonces
-from unibus.http.problems import Watcher, answering
-from unibus.http.site import Site, telling
+from unibus.http.problems import Watcher, error_middleware
+from unibus.http.site import Listener, ListenerOptions
 from unibus.model.rates import address_key
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -102,23 +102,11 @@ async def serving(
         None, processors=[capture], wrapper_class=structlog.stdlib.BoundLogger
     )
     numbers = count(1)
-    problems = answering(log, incident or (lambda: f"n{next(numbers)}"), *watchers, clock=clock)
-    tell = telling(nonces or ServerNonces(os.urandom, time.monotonic))
-    runner = web.ServerRunner(dispatching(routes, problems, tell), shutdown_timeout=1)
-    await runner.setup()
-    try:
-        site = Site(
-            *(runner, "127.0.0.1", 0),
-            tell=tell,
-            log=log,
-            limits=limits or Limits(),
-            draining=draining,
-            clock=clock,
-            charge=charge,
-            key=key,
-            tls=tls,
-        )
-        await site.start()
-        yield Server(runner.addresses[0][1], capture.entries, lambda: site.connections)  # type: ignore[arg-type]  # dicts, by another name
-    finally:
-        await runner.cleanup()
+    problems = error_middleware(log, incident or (lambda: f"n{next(numbers)}"), *watchers, clock=clock)
+    app = create_app(routes, problems, nonces or ServerNonces(os.urandom, time.monotonic))
+    options = ListenerOptions(
+        limits or Limits(), charge, tls=tls, draining=draining, clock=clock, key=key, shutdown_timeout=1
+    )
+    listener = Listener(app, options, log)
+    async with listener.listen("127.0.0.1", 0) as port:
+        yield Server(port, capture.entries, lambda: len(listener.connections))  # type: ignore[arg-type]  # they are dicts

@@ -20,7 +20,6 @@ from unibus.client.requests.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
 from unibus.daemon.node import Node
 from unibus.errors import (
-    AnswerTimeout,
     MalformedRecord,
     NonceReplayed,
     NonceUnknown,
@@ -28,13 +27,12 @@ from unibus.errors import (
     RateLimited,
     SignatureInvalid,
 )
+from unibus.http.app import route
 from unibus.http.connection_limit import FIRST_REQUEST_SECONDS
-from unibus.http.deadlines import Deadlines
 from unibus.http.limiting import Limiter
 from unibus.http.limits import Limits
 from unibus.http.metrics import Metrics
 from unibus.http.operations import Asker, Operation
-from unibus.http.routing import route
 from unibus.model.rates import address_key
 
 GET = raw("GET", "/", [("Host", "h")])
@@ -60,8 +58,8 @@ async def hello(request: web.Request) -> web.StreamResponse:
 async def limited(limits: Limits, now: list[float], *, exempt: bool = False) -> AsyncIterator[Server]:
     """A server with the daemon's limits, to which loopback is an address like any other unless `exempt`."""
     limiter = Limiter(limits, lambda: now[0], key=address_key if exempt else lambda peer: peer)
-    hellos = route(Operation("GET", "/", hello, Asker.ANYBODY, []), Deadlines(limits.request_seconds))
-    metrics = route(Metrics().operation(), Deadlines(limits.request_seconds))
+    hellos = route(Operation("GET", "/", hello, Asker.ANYBODY, []), limits.request_seconds)
+    metrics = route(Metrics().operation(), limits.request_seconds)
     async with serving([hellos, metrics], limits=limits, watchers=[limiter], charge=limiter.charge) as server:
         yield server
 
@@ -109,6 +107,14 @@ async def test_what_nobody_can_read_counts_as_a_strangers() -> None:
         assert (await ask(server)).status == 429
 
 
+@pytest.mark.parametrize("value", [b"miracle", b"\xf2"])
+async def test_bad_expectation_without_a_route_is_rejected_and_rate_limited(value: bytes) -> None:
+    request = b"GET /nowhere HTTP/1.1\r\nHost: h\r\nExpect: " + value + b"\r\n\r\n"
+    async with limited(Limits(rate_per_address=1), [0.0]) as server:
+        responses = [await server.send(request) for _ in range(2)]
+    assert [each and (each.status, each.problem) for each in responses] == [(417, "blank"), (429, "rate-limited")]
+
+
 async def test_loopback_has_no_rate_of_its_own() -> None:
     async with limited(Limits(rate_per_address=1), [0.0], exempt=True) as server:
         assert [(await ask(server, "stranger")).status for _ in range(50)] == [401] * 50
@@ -129,32 +135,6 @@ async def test_what_takes_too_long_is_ended_and_named() -> None:
         answer = await ask(server, "slowly")
         assert (answer.status, answer.problem) == (504, "answer-timeout")
         assert (await ask(server)).status == 200
-
-
-async def test_each_has_its_own_time_by_one_timer() -> None:
-    sleep = Deadlines(0.2).bound(asyncio.sleep)
-    clock = asyncio.get_running_loop().time
-
-    async def asked() -> float:
-        began = clock()
-        with pytest.raises(AnswerTimeout):
-            await sleep(60)
-        return clock() - began
-
-    first = asyncio.create_task(asked())
-    await asyncio.sleep(0.1)
-    second = asyncio.create_task(asked())
-    assert min(await first, await second) >= 0.2
-    assert (first.cancelling(), second.cancelling()) == (0, 0)
-    assert await sleep(0, "in time") == "in time"
-
-
-async def test_who_is_cancelled_for_another_reason_ends() -> None:
-    waiting = asyncio.create_task(Deadlines(60).bound(asyncio.sleep)(60))
-    await asyncio.sleep(0)
-    waiting.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await waiting
 
 
 async def test_one_connection_too_many_is_told_so_and_ends() -> None:
@@ -340,7 +320,7 @@ async def test_sealed_keys_weigh_as_much_as_records(tmp_path: Path) -> None:
 
 
 async def test_blobs_stored_and_deleted_count_as_records(tmp_path: Path) -> None:
-    limits, file = Limits(appends_per_user=4, append_burst=2), tmp_path / "file"
+    limits, file = Limits(appends_per_user=1, append_burst=1), tmp_path / "file"
     file.write_bytes(b"a")
     async with calls(tmp_path / "data", limits) as (api, node), Place(str(api.url), tmp_path).enter("ada") as bus:
         room = await bus.create_room("ops")
@@ -373,15 +353,3 @@ async def test_the_rate_of_one_user_is_nobody_elses(tmp_path: Path) -> None:
         await bob.close()
         assert {type(outcome) for outcome in outcomes if isinstance(outcome, BaseException)} == {RateLimited}
         assert (await ada.records("directory", 0)).head.sequence == 2
-
-
-async def test_records_that_share_a_request_are_each_counted(tmp_path: Path) -> None:
-    limits = Limits(appends_per_user=40, append_burst=20)
-    async with calls(tmp_path / "data", limits) as (api, node), Place(str(api.url), tmp_path).enter("ada") as bus:
-        began = time.monotonic()
-        await asyncio.gather(*(bus.create_room(f"room {number}") for number in range(60)))
-        assert time.monotonic() - began > (60 - 20) / 40 * 0.9
-        counted = await statuses(node)
-        assert 'route="/v1/records",status="200"' in counted
-        assert 'route="/v1/records",status="429"' in counted
-        assert len(await bus.rooms()) == 60

@@ -3,10 +3,7 @@
 import asyncio
 import json
 import re
-from base64 import b64encode
 from collections.abc import AsyncIterator
-from hashlib import sha256
-from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
@@ -118,47 +115,12 @@ async def test_the_daemon_keeps_to_its_description(daemon: Daemon) -> None:
     assert [entry for entry in daemon.log if entry.get("level") in {"error", "critical"}] == []
 
 
-class Page(HTMLParser):
-    """What a page holds: its tags, where its links lead, what can be led to, and its style."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.tags: list[str] = []
-        self.links: list[str] = []
-        self.places: list[str] = []
-        self.style = ""
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        self.tags.append(tag)
-        for name, value in attrs:
-            assert not name.startswith("on")
-            assert name not in {"style", "src"}
-            if name == "href":
-                self.links.append(value or "")
-            if name == "id":
-                self.places.append(value or "")
-
-    def handle_data(self, data: str) -> None:
-        if self.tags[-1:] == ["style"]:
-            self.style = self.style or data
-
-
-async def test_the_page_needs_nothing_from_outside(daemon: Daemon) -> None:
-    text, headers = await fetch(daemon, "/docs")
-    page = Page()
-    page.feed(text.decode())
+async def test_swagger_ui_is_served_locally(daemon: Daemon) -> None:
+    page, headers = await fetch(daemon, "/docs")
     assert headers["content-type"] == "text/html; charset=utf-8"
-    assert not {"script", "link", "img", "iframe", "object", "form", "base"} & set(page.tags)
-    assert "url(" not in page.style
-    assert "@import" not in page.style
     policy = headers["content-security-policy"]
-    assert policy.startswith("default-src 'none'; style-src 'sha256-")
-    digest = re.findall(r"'sha256-([^']+)'", policy)
-    assert digest == [b64encode(sha256(page.style.encode()).digest()).decode()]
-    assert len(set(page.places)) == len(page.places)
-    inside = {link.removeprefix("#") for link in page.links if link.startswith("#")}
-    assert inside <= set(page.places)
-    assert {link for link in page.links if not link.startswith("#")} == {"/openapi.json"}
-    document = await document_of(daemon)
-    named = {operation["operationId"] for methods in document["paths"].values() for operation in methods.values()}
-    assert {name for name in named if not name.endswith("_head")} <= set(page.places)
+    assert policy.startswith("default-src 'none';")
+    assert {source for rule in policy.split(";") for source in rule.split()[1:]} == {"'none'", "'self'", "data:"}
+    paths = re.findall(r'(?:src|href)="(?!data:)([^"]+)"', page.decode())
+    for path, expected in zip(paths, (b".swagger-ui", b"SwaggerUIBundle", b"/openapi.json"), strict=True):
+        assert expected in (await fetch(daemon, path))[0]

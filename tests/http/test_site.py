@@ -7,7 +7,7 @@ from aiohttp import web
 from tests.http.serving import raw, read_answer, serving
 
 from unibus.http.limits import Limits
-from unibus.http.site import UNREADABLE_AT_ONCE
+from unibus.http.site import INVALID_REQUEST_LOG_LIMIT
 
 
 async def hello(_request: web.Request) -> web.Response:
@@ -48,15 +48,15 @@ async def test_every_answer_tells_the_nonce_and_none_the_versions(request_bytes:
 async def test_what_is_no_request_fills_no_log() -> None:
     now = [100.0]
     async with serving([web.get("/", hello)], clock=lambda: now[0]) as server, asyncio.timeout(10):
-        for _ in range(2 * UNREADABLE_AT_ONCE):
+        for _ in range(2 * INVALID_REQUEST_LOG_LIMIT):
             answer = await server.send(b"what\r\n\r\n")
             assert answer is not None
             assert answer.status == 400
-        assert [entry["left_out"] for entry in server.log] == [0] * UNREADABLE_AT_ONCE
+        assert [entry["left_out"] for entry in server.log] == [0] * INVALID_REQUEST_LOG_LIMIT
         now[0] += 3600
         for _ in range(2):
             await server.send(b"what\r\n\r\n")
-    assert [entry["left_out"] for entry in server.log][-2:] == [UNREADABLE_AT_ONCE, 0]
+    assert [entry["left_out"] for entry in server.log][-2:] == [INVALID_REQUEST_LOG_LIMIT, 0]
 
 
 @pytest.mark.parametrize("target", ["/", "/nowhere"])

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
-from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
@@ -15,24 +14,22 @@ from unibus.daemon.config.options import Options
 from unibus.daemon.tls.listeners import Certificates
 from unibus.errors import InviteUnknown, NotAUser, StartRefused, UnibusError, reason_by_number
 from unibus.http.api import Api, NatsPlace
+from unibus.http.app import create_app, route
 from unibus.http.audit import AuditApi, Auditor
 from unibus.http.auth import Authenticator
 from unibus.http.backup import BackupApi
 from unibus.http.blobs import BlobApi
 from unibus.http.cluster import ClusterApi
-from unibus.http.deadlines import Deadlines
-from unibus.http.description import described
-from unibus.http.dispatch import dispatching
+from unibus.http.description import asset_routes, described
 from unibus.http.health import health_operations
 from unibus.http.limiting import Limiter
 from unibus.http.metrics import Metrics
 from unibus.http.moving import MovingApi
 from unibus.http.nonces import ServerNonces
 from unibus.http.operations import Operation
-from unibus.http.problems import answering
+from unibus.http.problems import error_middleware
 from unibus.http.purging import PurgeApi
-from unibus.http.routing import route
-from unibus.http.site import Site, telling
+from unibus.http.site import Listener, ListenerOptions
 from unibus.model.health import (
     Health,
 )
@@ -84,34 +81,20 @@ async def serve(parts: Parts, stack: AsyncExitStack) -> int:
     limits = parts.options.limits
     limiter = Limiter(limits, time.monotonic)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-    watchers = parts.metrics, Auditor(parts.audit), limiter
-    tell = telling(nonces)
     operations = described(_operations(parts, limiter, nonces), __version__)
-    deadlines = Deadlines(limits.request_seconds)
-    routes = [route(operation, deadlines) for operation in operations]
-    server = dispatching(routes, answering(parts.log, lambda: secrets.token_hex(8), *watchers), tell)
-    runner = web.ServerRunner(server, shutdown_timeout=5.0)
-    await runner.setup()
-    stack.push_async_callback(runner.cleanup)
+    routes = [route(operation, limits.request_seconds) for operation in operations] + asset_routes()
+    errors = error_middleware(parts.log, lambda: secrets.token_hex(8), parts.metrics, Auditor(parts.audit), limiter)
+    tls = parts.certificates.http if parts.certificates else None
+    options = ListenerOptions(limits, limiter.charge, tls=tls, draining=parts.draining)
+    listener = Listener(create_app(routes, errors, nonces), options, parts.log)
+    parts.metrics.http_connections.set_function(lambda: len(listener.connections))
     host, port = parts.options.http_host, parts.options.http_port
     try:
-        context = parts.certificates.http if parts.certificates else None
-        site = Site(
-            *(runner, host, port),
-            tell=tell,
-            log=parts.log,
-            limits=limits,
-            charge=limiter.charge,
-            tls=context,
-            draining=parts.draining,
-        )
-        parts.metrics.http_connections.set_function(lambda: site.connections)
-        await site.start()
+        return await stack.enter_async_context(listener.listen(host, port))
     except OSError as error:
         why = reason_by_number(error)
         taken = "end what listens there, or " if error.errno == errno.EADDRINUSE else ""
         raise StartRefused(f"cannot listen on --http-bind {host}:{port}: {why}; {taken}name another") from error
-    return int(runner.addresses[0][1])
 
 
 def _operations(parts: Parts, limiter: Limiter, nonces: ServerNonces) -> list[Operation]:

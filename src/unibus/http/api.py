@@ -2,14 +2,12 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import TypeVar
 
 from aiohttp import web
 from pydantic import ValidationError
-from yarl import URL
 
-from unibus.crypto.encoding import b64u, dump_json, unb64u
+from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import (
     BootstrapRefused,
@@ -27,22 +25,17 @@ from unibus.errors import (
     NotFound,
     RuleBroken,
     StorageUnavailable,
-    UnibusError,
     WrongBus,
 )
-from unibus.http.auth import Authenticator, Caller
+from unibus.http.auth import Authenticator
 from unibus.http.body import read_body
-from unibus.http.complete_response import CompleteResponse
 from unibus.http.limits import Limits
 from unibus.http.operations import Answer, Asker, Operation
 from unibus.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM
 from unibus.model.bodies import Strict
 from unibus.model.names import check_room_id
-from unibus.model.problem import to_problem
 from unibus.model.wire import (
     PAGE,
-    AppendEachRequest,
-    AppendedView,
     AppendRequest,
     BusView,
     FoundRequest,
@@ -81,7 +74,9 @@ def read_model(model: type[Model], body: bytes) -> Model:
 
 def answer(model: Strict, status: int = 200) -> web.Response:
     """`model` as a JSON response that no cache stores."""
-    return CompleteResponse(model.model_dump_json().encode(), status)
+    return web.json_response(
+        body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}
+    )
 
 
 def bootstrap_token(request: web.Request) -> str:
@@ -110,14 +105,7 @@ def page_size(query: Mapping[str, str]) -> int:
 
 
 def _page(request: web.Request) -> tuple[int, int]:
-    return _page_of(request.rel_url.raw_query_string)
-
-
-@lru_cache(maxsize=256)
-def _page_of(query: str) -> tuple[int, int]:
-    # Most who ask have read as far as most others: the same few queries, which take longer to read than to answer.
-    found = URL.build(path="/", query_string=query, encoded=True).query
-    return number(found, "after", 0, MAX_SEQUENCE), page_size(found)
+    return number(request.query, "after", 0, MAX_SEQUENCE), page_size(request.query)
 
 
 def _head(head: Head) -> HeadView:
@@ -128,25 +116,10 @@ def _to_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
     return body.record.encode(), {user: unb64u(key) for user, key in body.sealed.items()}
 
 
-def _appended(outcome: Head | UnibusError) -> dict[str, object]:
-    """The members of an `Appended`."""
-    if isinstance(outcome, Head):
-        return {"head": {"sequence": outcome.sequence, "hash": outcome.hash}, "problem": None}
-    if outcome.status >= 500:
-        raise outcome  # no fault of the record's: all of them may be sent again
-    return {"head": None, "problem": to_problem(outcome)}
-
-
 def _records(page: LogPage) -> web.Response:
-    # The JSON of a RecordsPage, by hand: a record is letters of base64url and dots, and there may be megabytes of it.
-    records = b'"%b"' % b'","'.join(page.records) if page.records else b""
-    return CompleteResponse(b'{"records":[%b],"head":%b}' % (records, _head_json(page.head.sequence, page.head.digest)))
-
-
-@lru_cache(maxsize=1024)
-def _head_json(sequence: int, digest: bytes) -> bytes:
-    # Most who ask find nothing new: the same heads again and again. Python hashes a Head slower than its two parts.
-    return b'{"sequence":%d,"hash":"%b"}' % (sequence, b64u(digest).encode())
+    return answer(
+        RecordsPage(records=[record.decode("ascii", "replace") for record in page.records], head=_head(page.head))
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,12 +206,6 @@ class Api:
                 [head],
                 takes=AppendRequest,
                 problems=(*_APPENDING, InviteUnknown, *_INVITE),
-            ),
-            Operation(
-                *("POST", "/v1/records", self.append_each, Asker.USER),
-                [Answer(200, "what became of each record", AppendedView)],
-                takes=AppendEachRequest,
-                problems=(MalformedRecord, NameInvalid, Forbidden, RuleBroken),
             ),
             Operation(
                 *("GET", "/v1/rooms", self.rooms, Asker.USER),
@@ -346,26 +313,11 @@ class Api:
         A record that is there already is answered as the first time, so this may be repeated.
         """
         caller = await self._authenticator.authenticate(request, self._limits.sealed_body)
-        self._pace_append(caller.user, self._weight(caller, 1))
+        # Sealed keys are stored permanently too, so a large body counts as several records.
+        self._pace_append(caller.user, max(1, len(caller.body) // self._limits.record_body))
         room = check_room_id(request.match_info["room"])
         body = read_model(AppendRequest, caller.body)
         return answer(_head(await self._membership.append_room(caller.user, room, *_to_append(body))), 201)
-
-    async def append_each(self, request: web.Request) -> web.Response:
-        """Append several records, to any logs: those of one log in order, others side by side.
-
-        What one is refused for is answered in its place and stops no other. The request as a whole is refused, with
-        nothing appended, where a record cannot be read or was signed by somebody else. It may be repeated.
-        """
-        caller = await self._authenticator.authenticate(request, self._limits.sealed_body)
-        body = read_model(AppendEachRequest, caller.body)
-        self._pace_append(caller.user, self._weight(caller, len(body.records)))
-        outcomes = await self._membership.append_each(caller.user, [_to_append(each) for each in body.records])
-        return CompleteResponse(dump_json({"appended": [_appended(each) for each in outcomes]}))
-
-    def _weight(self, caller: Caller, records: int) -> int:
-        """How many records a request counts as: sealed keys are stored for good too, and may be megabytes."""
-        return max(records, len(caller.body) // self._limits.record_body)
 
     async def room_keys(self, request: web.Request) -> web.Response:
         """A page of the room keys that are sealed to the asker."""

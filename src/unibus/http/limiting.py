@@ -70,11 +70,11 @@ class Limiter:
 
     def begins(self, request: web.Request) -> None:
         """See `Watcher.begins`: counts a request for its address, and refuses it if there are too many connections."""
-        if isinstance(request.protocol, Connection) and request.protocol.crowded:
+        if isinstance(request.protocol, Connection) and request.protocol.over_limit:
             raise ConnectionsExhausted("the node has as many connections as it takes; try again in a moment")
         address = self._key(request.remote)
         if address is not None:
-            cost = self._cost if request.path in _DEAR else 1
+            cost = self._cost if request.path in _DEAR or request.path.startswith("/docs/") else 1
             _refuse(self._addresses.wait(address, self._clock(), cost), "this address asks")
 
     def charge(self, peer: str | None) -> None:

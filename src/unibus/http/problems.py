@@ -13,12 +13,9 @@ from typing import Protocol
 
 import structlog
 from aiohttp import ClientConnectionResetError, hdrs, web
-from aiohttp.typedefs import Handler
-from multidict import CIMultiDict
+from aiohttp.typedefs import Handler, Middleware
 
 from unibus.errors import ConnectionsExhausted, NotFound, TooLarge, UnibusError
-from unibus.http.complete_response import CompleteResponse
-from unibus.http.dispatch import Answering
 from unibus.model.problem import CONTENT_TYPE, plain_problem, to_problem
 from unibus.services.refusals import Allowance
 
@@ -38,8 +35,10 @@ def problem_response(error: UnibusError) -> web.Response:
     return _answer(error.status, to_problem(error), headers)
 
 
-def refusal(error: web.HTTPException) -> web.Response:
+def _from_http_exception(error: web.HTTPException) -> web.Response:
     """The answer for an error that aiohttp found: unknown route, wrong method, body too large."""
+    if error.status < 400:  # a redirect
+        return web.Response(status=error.status, headers=error.headers)
     match error.status:
         case 404:
             return problem_response(NotFound("there is no such address here"))
@@ -70,27 +69,26 @@ class Watcher(Protocol):
         """
 
 
-def answering(
+def error_middleware(
     log: structlog.stdlib.BoundLogger,
     incident: Callable[[], str],
     *watchers: Watcher,
     clock: Callable[[], float] = time.perf_counter,
-) -> Answering:
-    """The function that answers all requests. `incident` gives a fresh random number for each unexpected error.
+) -> Middleware:
+    """Create the middleware that turns errors into responses. `incident` returns a new id for an unexpected error.
 
     `watchers` are called in their order at the beginning of a request, and in the reverse order at its end, also when
     one of them refuses it. `clock` gives seconds of a monotonic clock.
     """
     failures = _Failures(log, incident)
-    begins = [watcher.begins for watcher in watchers]
-    ends = [watcher.ends for watcher in reversed(watchers)]
 
-    async def answer_with_problems(request: web.Request, handler: Handler) -> web.StreamResponse:
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         began = clock()
         status, refused = 500, None
         try:
-            for begin in begins:
-                begin(request)
+            for watcher in watchers:
+                watcher.begins(request)
             response = await handler(request)
             status = response.status
         except UnibusError as error:
@@ -101,7 +99,9 @@ def answering(
             return problem_response(error)
         except web.HTTPException as error:
             status = error.status
-            raise  # aiohttp's own answers become problems in `http.site`, together with those that never get here
+            error.__traceback__ = None  # a routing error is held by the request, which its traceback holds in turn
+            _check_nothing_is_out(request)
+            return _from_http_exception(error)
         except ClientConnectionResetError:
             status = LEFT
         except Exception:  # noqa: BLE001 - whatever it was, who asked is answered
@@ -110,13 +110,13 @@ def answering(
             return response
         finally:
             seconds = clock() - began
-            for end in ends:
-                end(request, status, refused, seconds)
+            for watcher in reversed(watchers):
+                watcher.ends(request, status, refused, seconds)
             refused = None  # it holds this frame by its traceback, and must not be held by it in turn
         # The client left. aiohttp has this error hold itself: raised above, it would also hold what was being sent.
         raise ConnectionAbortedError
 
-    return answer_with_problems
+    return middleware
 
 
 class _Failures:
@@ -160,4 +160,4 @@ def _check_nothing_is_out(request: web.Request) -> None:
 
 def _answer(status: int, members: Mapping[str, object], headers: Mapping[str, str]) -> web.Response:
     own = {hdrs.CONTENT_TYPE: CONTENT_TYPE, hdrs.CACHE_CONTROL: "no-store", **headers}
-    return CompleteResponse(json.dumps(members).encode(), status, CIMultiDict(own))
+    return web.Response(body=json.dumps(members).encode(), status=status, headers=own)

@@ -1,121 +1,163 @@
-"""The HTTP server: its listening socket and its connections, with limits for every size and time.
+"""The HTTP listener and its connections.
 
-aiohttp answers some errors itself, in plain text and partly with a traceback in the log: unknown routes, and requests
-that it cannot parse. Here these become problem details like all others.
+This covers what a middleware cannot see: connection limits, clients that do not read, and requests that fail to parse.
 """
 
 import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
 import structlog
-from aiohttp import hdrs, web
-from aiohttp.http import RawRequestMessage
-from aiohttp.http_exceptions import LineTooLong
-from multidict import CIMultiDict
+from aiohttp import StreamReader, hdrs, web
+from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
+from aiohttp.typedefs import Handler
 
 from unibus.errors import HeadersTooLarge, RateLimited, TargetTooLong
-from unibus.http.complete_response import CompleteResponse
+from unibus.http.app import UNSUPPORTED_EXPECTATION, set_common_headers
 from unibus.http.connection_limit import ConnectionLimit, Place
-from unibus.http.dispatch import Tell
 from unibus.http.limits import Limits
-from unibus.http.nonces import HEADER, ServerNonces
-from unibus.http.problems import plain_response, problem_response, refusal
+from unibus.http.problems import plain_response, problem_response
 from unibus.http.tls_accept import PendingConnection, TlsAcceptor
 from unibus.model.rates import address_key
 from unibus.services.refusals import Allowance
 from unibus.tasks import end_tasks
 
-UNREADABLE_AT_ONCE = 60
-"""Invalid requests that are logged at once, and then in an hour: anybody can cause them."""
-TAKEN_AT_ONCE = 16 * 1024
-"""Bytes of an answer that Linux buffers by default although the client reads nothing (tcp_wmem)."""
-READ = 64 * 1024
-"""About how many bytes of a body are read before somebody takes them, and a sixteenth as many chunks."""
-SERVER = "unibus"
-"""The Server header. It has no version, which would help attackers."""
-
-
-def telling(nonces: ServerNonces) -> Tell:
-    """The function that sets the headers that all answers have."""
-
-    def tell(headers: CIMultiDict[str]) -> None:
-        headers[hdrs.SERVER] = SERVER  # aiohttp would name itself and Python
-        headers[HEADER] = nonces.newest()
-
-    return tell
+INVALID_REQUEST_LOG_LIMIT = 60
+"""Invalid requests that are logged in a burst, and per hour after that."""
+SOCKET_BUFFER_BYTES = 16 * 1024
+"""Bytes of a response that Linux buffers by default even if the client reads nothing (tcp_wmem)."""
+READ_BUFFER_BYTES = 64 * 1024
+"""aiohttp stops reading once it has buffered twice this much of a body."""
 
 
 @dataclass(frozen=True, slots=True)
-class ListenerContext:
-    """What all connections of one listener share.
+class ListenerOptions:
+    """A listener's settings.
 
-    While the node is `draining`, each connection ends with its next answer, and its client continues with another node.
-    `noted` decides whether an invalid request, or a refused handshake, is logged: it gives how many were left out
-    before, or None. `charge` counts it for its address, or raises RateLimited. `key` groups addresses.
+    Attributes:
+        limits: Size, time and connection limits.
+        charge: Counts a handshake or an invalid request against an address. Raises RateLimited.
+        tls: The server's TLS context, or None for plain HTTP.
+        draining: While this returns True, each connection is closed after its next response.
+        clock: Monotonic time in seconds.
+        key: Maps an address to the group whose connection limit it shares.
+        shutdown_timeout: Seconds that requests in progress get to finish at shutdown.
     """
 
-    log: structlog.stdlib.BoundLogger
     limits: Limits
-    crowd: ConnectionLimit
-    draining: Callable[[], bool]
-    tell: Tell
-    noted: Callable[[], int | None]
     charge: Callable[[str | None], None]
-    key: Callable[[str | None], str | None]
+    tls: ssl.SSLContext | None = None
+    draining: Callable[[], bool] = lambda: False
+    clock: Callable[[], float] = time.monotonic
+    key: Callable[[str | None], str | None] = address_key
+    shutdown_timeout: float = 5.0
+
+
+class Listener:
+    """Serves an application on one address. `connections` includes those still in a TLS handshake."""
+
+    def __init__(self, app: web.Application, options: ListenerOptions, log: structlog.stdlib.BoundLogger) -> None:
+        app.middlewares.insert(0, _connection_middleware)
+        self.app = app
+        self.options = options
+        self.connections = ConnectionLimit(options.limits.connections, options.clock)
+        self._log = log
+        self._log_limit = Allowance(INVALID_REQUEST_LOG_LIMIT)
+
+    @asynccontextmanager
+    async def listen(self, host: str, port: int) -> AsyncIterator[int]:
+        """Serve until the context exits.
+
+        Args:
+            host: The address to bind.
+            port: The port to bind, or 0 for any free one.
+
+        Yields:
+            The bound port.
+
+        Raises:
+            OSError: The address is in use or not local.
+        """
+        runner = web.AppRunner(self.app, shutdown_timeout=self.options.shutdown_timeout)
+        await runner.setup()
+        server, tls = runner.server, self.options.tls
+        if server is None:
+            raise RuntimeError("aiohttp's runner has no server after setup")
+        handshakes: set[asyncio.Task[None]] = set()
+
+        def create_protocol() -> asyncio.Protocol:
+            connection = Connection(server, self)
+            return connection if tls is None else TlsAcceptor(connection, tls, handshakes)
+
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(runner.cleanup)
+            stack.push_async_callback(lambda: end_tasks(*handshakes))
+            acceptor = await asyncio.get_running_loop().create_server(create_protocol, host, port)
+            stack.callback(acceptor.close)
+            yield acceptor.sockets[0].getsockname()[1]
+
+    def log_rejection(self, event: str, **fields: object) -> None:
+        """Log a rejected handshake or request, at a limited rate because anyone can cause one."""
+        suppressed = self._log_limit.note(self.options.clock())
+        if suppressed is not None:
+            self._log.info(event, **fields, left_out=suppressed)
+
+
+@web.middleware
+async def _connection_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+    if isinstance(request.protocol, Connection):
+        request.protocol.request_started(request)
+    return await handler(request)
 
 
 class Connection(web.RequestHandler, PendingConnection):
-    """One connection. An invalid HTTP request is answered with a problem, and ends it.
+    """One client connection. If it is `over_limit`, it may send one request promptly, and gets a 503."""
 
-    `crowded` says that there was no room for it: it may send one request, soon, and gets that error.
-    """
-
-    __slots__ = ("_answering", "_crowd", "_entered", "_handshake", "_ruined", "_shared", "_stopping", "crowded")
-
-    def __init__(self, server: web.Server, shared: ListenerContext) -> None:
-        limits = shared.limits
+    def __init__(self, server: web.Server, listener: Listener) -> None:
+        limits = listener.options.limits
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
             keepalive_timeout=limits.idle_seconds,
             lingering_time=limits.linger_seconds,
-            read_bufsize=READ,
+            read_bufsize=READ_BUFFER_BYTES,
             max_line_size=limits.target,
             max_field_size=limits.header,
             max_headers=limits.headers,
             auto_decompress=False,
-            access_log=None,  # type: ignore[arg-type]  # aiohttp takes None for "no access log"; its types do not say so
+            access_log=None,  # type: ignore[arg-type]  # None disables the access log; aiohttp's types omit that
         )
-        self._shared = shared
-        self._crowd = shared.crowd
-        self._ruined = False
-        self._answering = False
+        self.over_limit = False
+        self._listener = listener
+        self._options = listener.options
+        self._registered = False
         self._stopping = False
-        self._entered = False
-        self.crowded = False
+        self._discard_input = False
         self._handshake: asyncio.Task[None] | None = None
+        self._over_limit_timer: asyncio.TimerHandle | None = None
+        self._request_body: StreamReader | None = None
+        self._read_ahead = 0
+        self._max_read_ahead = limits.target + limits.headers * limits.header + 2 * READ_BUFFER_BYTES
 
     def accept(self, transport: asyncio.BaseTransport) -> bool:
         """See `PendingConnection.accept`."""
         peer = _peer(transport)
         try:
-            self._shared.charge(peer)
+            self._options.charge(peer)
         except RateLimited:
-            self._note("handshakes too often", peer=peer)
+            self._listener.log_rejection("handshakes too often", peer=peer)
             return False
-        return self._enter(transport)
+        return self._register(transport)
 
-    def _enter(self, transport: asyncio.BaseTransport) -> bool:
-        self._entered = True
-        place = self._crowd.enter(self, self._shared.key(_peer(transport)))
-        self.crowded = place is not Place.INSIDE
-        if self.crowded:
-            self._keepalive_timeout = self._shared.limits.linger_seconds
-        _end_unread(transport, self._shared.limits.idle_seconds)
+    def _register(self, transport: asyncio.BaseTransport) -> bool:
+        self._registered = True
+        place = self._listener.connections.enter(self, self._options.key(_peer(transport)))
+        self.over_limit = place is not Place.INSIDE
+        _set_send_timeout(transport, self._options.limits.idle_seconds)
         if place is Place.NONE:
             self.release()
         return place is not Place.NONE
@@ -126,153 +168,138 @@ class Connection(web.RequestHandler, PendingConnection):
 
     def release(self) -> None:
         """See `PendingConnection.release`."""
-        self._crowd.leave(self)
+        self._listener.connections.leave(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin to serve the connection, if there is room."""
+        """Start serving, if the connection limit allows it."""
         self._handshake = None
-        let_in = self._entered or self._enter(transport)
+        accepted = self._registered or self._register(transport)
         super().connection_made(transport)
-        if not let_in:
+        if not accepted:
             self.force_close()
+        elif self.over_limit:
+            loop = asyncio.get_running_loop()
+            self._over_limit_timer = loop.call_later(self._options.limits.linger_seconds, self.force_close)
+
+    def connection_lost(self, _exc: BaseException | None) -> None:
+        """Free the connection's slot."""
+        self.release()
+        self._request_body = None
+        if self._over_limit_timer is not None:
+            self._over_limit_timer.cancel()
+        # Given an error, aiohttp raises it in a blocked write, in a reference cycle that keeps the response in memory.
+        # Without one, that write returns and the next one fails.
+        super().connection_lost(None)
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
-        """Close it because the node ends; an answer may still be completed."""
+        """Close gracefully: a response in progress may still complete."""
         self._stopping = True
         await super().shutdown(timeout)
 
     def force_close(self) -> None:
-        """Close it at once, even during its handshake."""
+        """Close immediately, even during the handshake."""
         if self._handshake is not None:
             self._handshake.cancel()
         if self.transport is not None and not self._stopping:
-            # Closed only, it would stay open, and be counted nowhere, until its other side has taken the rest.
+            # close() would keep the socket open, uncounted, until the client has read everything.
             self.transport.abort()
         super().force_close()
 
+    def request_started(self, request: web.Request) -> None:
+        """Mark the connection as busy, so that it is not evicted for a new one."""
+        self._listener.connections.works(self)
+        self._request_body = request.content
+        self._read_ahead = 0
+
     def data_received(self, data: bytes) -> None:
-        """Read on, and note that the client is no longer idle. After an invalid request nothing more is read."""
-        if self._ruined:
+        """Parse input, unless too much has arrived that neither started a request nor extended its body.
+
+        After a parse error aiohttp queues another error for every read, each with a copy of the data.
+        """
+        if data and self._read_ahead > self._max_read_ahead:
+            self._discard_input = True
+        if self._discard_input:
             return
+        before = self._body_bytes()
         super().data_received(data)
-        newest = self._messages[-1][0] if self._messages else None
-        if newest is None:
-            return
-        if not self._answering:  # else it would keep its place by one more request, however slowly it takes the answer
-            self._crowd.works(self)
-        if not isinstance(newest, RawRequestMessage):
-            # Each piece that comes after this would be an error, too, and each error would hold its piece, in a circle:
-            # megabytes, until somebody looks for garbage.
-            self._ruined = True
-            _forget_where(newest.exc)
+        self._read_ahead = 0 if self._body_bytes() > before else self._read_ahead + len(data)
 
-    def connection_lost(self, exc: BaseException | None) -> None:
-        """Make room for another."""
-        self.release()
-        super().connection_lost(exc)
-
-    async def _drain_helper(self) -> None:
-        # Here aiohttp waits for who is slow to read. Its error, if they leave, holds itself by where it was raised, and
-        # with it all that was being sent, until somebody looks for garbage.
-        try:
-            await super()._drain_helper()
-        except ConnectionError as error:
-            _forget_where(error)
-            raise
+    def _body_bytes(self) -> int:
+        return 0 if self._request_body is None else self._request_body.total_bytes
 
     def handle_error(
         self,
         request: web.BaseRequest,
         status: int = 500,
         exc: BaseException | None = None,
-        message: str | None = None,  # noqa: ARG002 - aiohttp's signature; its message repeats what was sent
+        message: str | None = None,  # noqa: ARG002 - aiohttp's signature; the message echoes the client's input
     ) -> web.StreamResponse:
-        """The answer to a request that no handler has seen.
+        """Create the response to a request that failed before it reached the middlewares.
 
-        Raises ConnectionError if a part of another answer was sent already, or the client is gone.
+        Raises:
+            ConnectionAbortedError: Part of a response was already sent, or the client is gone.
         """
-        self._ruined = True
-        _forget_where(exc)
+        self._discard_input = True
+        if exc is not None:
+            exc.__traceback__ = None  # it holds the input in a reference cycle
         if request.writer.output_size > 0 or isinstance(exc, ConnectionError):
             raise ConnectionAbortedError
-        answer = self._refused(request, status, exc)
-        answer.force_close()
-        return answer
+        response = self._reject(request, status, exc)
+        set_common_headers(self._listener.app, response)
+        return response
 
-    def _refused(self, request: web.BaseRequest, status: int, exc: BaseException | None) -> web.Response:
-        if not self.crowded:
+    def _reject(self, request: web.BaseRequest, status: int, error: BaseException | None) -> web.Response:
+        if not self.over_limit:
             try:
-                self._shared.charge(request.remote)
-            except RateLimited as error:
-                return problem_response(error)
-        self._note("unreadable request", peer=request.remote, status=status, reason=type(exc).__name__)
-        return self._unreadable(status, exc)
-
-    def _note(self, event: str, **facts: object) -> None:
-        left_out = self._shared.noted()
-        if left_out is not None:
-            self._shared.log.info(event, **facts, left_out=left_out)
-
-    def _unreadable(self, status: int, exc: BaseException | None) -> web.Response:
-        limits = self._shared.limits
-        # The parser tells what was too long by nothing but the limit, and too many headers by nothing but its words.
-        match exc:
-            case LineTooLong(args=(_, limits.target, _)):
-                return problem_response(TargetTooLong(f"an address has at most {limits.target} bytes here"))
-            case LineTooLong():
-                return problem_response(HeadersTooLarge(f"a header has at most {limits.header} bytes here"))
-            case web.HTTPException() | None:
-                pass
-            case _ if str(getattr(exc, "message", "")).startswith("Too many headers"):
-                return problem_response(HeadersTooLarge(f"a request has at most {limits.headers} headers here"))
-        return plain_response(status, "this is not a readable HTTP/1.1 request")
+                self._options.charge(request.remote)
+            except RateLimited as rate_limited:
+                return problem_response(rate_limited)
+        self._listener.log_rejection(
+            "unreadable request", peer=request.remote, status=status, reason=type(error).__name__
+        )
+        # Without a route, aiohttp handles Expect itself: it echoes the value, and fails if that is not UTF-8.
+        if hdrs.EXPECT in request.headers and isinstance(error, web.HTTPExpectationFailed | UnicodeError):
+            return plain_response(417, UNSUPPORTED_EXPECTATION)
+        return _parse_error_response(status, error, self._options.limits)
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send `resp`. If it is one of aiohttp's own errors, it becomes problem details first."""
-        if resp.status >= 400 and isinstance(resp, web.HTTPException):
-            resp = refusal(resp)
-        # What nobody reads is dropped by the megabyte; but chunks are first taken apart, and may be of a byte each.
-        unwanted = not request.content.is_eof() and request.content_length is None
-        self._ruined = self._ruined or unwanted
-        if unwanted or self.crowded or self._shared.draining():
+        """Send the response. From here on the connection can be evicted, so that slow readers keep nobody out."""
+        if isinstance(resp, web.HTTPError):
+            resp = self.handle_error(request, resp.status, resp)
+        if not request.content.is_eof() and request.content_length is None:
+            self._discard_input = True  # draining a chunked body is expensive: each chunk may be a single byte
+        if self._discard_input or self.over_limit or self._options.draining():
             resp.force_close()
-        self._crowd.answers(self)
-        self._answering = True
-        # After what asks for an upgrade there may be more requests, which aiohttp reads before it answers.
-        try:
-            at_once = (
-                isinstance(resp, CompleteResponse)
-                and not self._upgraded
-                and await resp.send(request, self._shared.tell)
-            )
-        except ConnectionError:
-            return resp, True
-        sent = (resp, False) if at_once else await super().finish_response(request, resp, start_time)
-        self._answering = False
+        self._listener.connections.answers(self)
+        result = await super().finish_response(request, resp, start_time)
         if isinstance(resp, web.Response):
-            resp.body = None  # aiohttp keeps the answer until the next request comes
-        if self._messages:  # the next request is here already
-            self._crowd.works(self)
-        elif self.transport is not None and not _on_its_way(self.transport, request.writer.output_size):
-            self._crowd.rests(self)
-        return sent
+            resp.body = None  # aiohttp keeps the response until the next request
+        if self.transport is not None and not _has_unsent_data(self.transport, request.writer.output_size):
+            self._listener.connections.rests(self)
+        return result
 
 
-def _on_its_way(transport: asyncio.WriteTransport, size: int) -> bool:
+def _parse_error_response(status: int, error: BaseException | None, limits: Limits) -> web.Response:
+    # aiohttp has no separate exception types for these. If it changes their arguments, the response is a plain 400.
+    match error:
+        case LineTooLong(args=(_, limits.target, _)):
+            return problem_response(TargetTooLong(f"an address has at most {limits.target} bytes here"))
+        case LineTooLong():
+            return problem_response(HeadersTooLarge(f"a header has at most {limits.header} bytes here"))
+        case BadHttpMessage() if error.message.startswith("Too many headers"):
+            return problem_response(HeadersTooLarge(f"a request has at most {limits.headers} headers here"))
+    return plain_response(status, "this is not a readable HTTP/1.1 request")
+
+
+def _has_unsent_data(transport: asyncio.WriteTransport, size: int) -> bool:
     """Whether part of an answer of `size` bytes may still wait for the client to read.
 
     With TLS, a transport tells only about data that is not encrypted yet, so a large answer always counts as such.
     """
     encrypted = transport.get_extra_info("sslcontext") is not None
-    return transport.get_write_buffer_size() > 0 or (encrypted and size > TAKEN_AT_ONCE)
-
-
-def _forget_where(error: BaseException | None) -> None:
-    """Remove an error's traceback, which would keep the data alive that was being parsed."""
-    if error is not None:
-        error.__traceback__ = None
+    return transport.get_write_buffer_size() > 0 or (encrypted and size > SOCKET_BUFFER_BYTES)
 
 
 def _peer(transport: asyncio.BaseTransport) -> str | None:
@@ -281,7 +308,7 @@ def _peer(transport: asyncio.BaseTransport) -> str | None:
     return found[0] if found else None
 
 
-def _end_unread(transport: asyncio.BaseTransport, seconds: float) -> None:
+def _set_send_timeout(transport: asyncio.BaseTransport, seconds: float) -> None:
     """Have the kernel close the connection if the client acknowledges no data for so many seconds.
 
     Nothing else would: it is not idle, and no handler is running. This also works after it was closed on our side.
@@ -289,69 +316,3 @@ def _end_unread(transport: asyncio.BaseTransport, seconds: float) -> None:
     connection = transport.get_extra_info("socket")
     if connection is not None:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(seconds * 1000))
-
-
-class Site(web.BaseSite):
-    """Serves `runner` on `host` and `port` (0: any free one, see `runner.addresses`), over TLS with `tls`.
-
-    The other parameters are as in `ListenerContext`. `clock` gives seconds of a monotonic clock.
-    """
-
-    __slots__ = ("_host", "_port", "_shaking", "_shared", "_tls")
-
-    def __init__(
-        self,
-        runner: web.ServerRunner,
-        host: str,
-        port: int,
-        *,
-        tell: Tell,
-        log: structlog.stdlib.BoundLogger,
-        limits: Limits,
-        charge: Callable[[str | None], None],
-        tls: ssl.SSLContext | None = None,
-        draining: Callable[[], bool] = lambda: False,
-        clock: Callable[[], float] = time.monotonic,
-        key: Callable[[str | None], str | None] = address_key,
-    ) -> None:
-        super().__init__(runner)
-        self._host, self._port, self._tls = host, port, tls
-        self._shaking: set[asyncio.Task[None]] = set()
-        unreadable = Allowance(UNREADABLE_AT_ONCE)
-        self._shared = ListenerContext(
-            log,
-            limits,
-            ConnectionLimit(limits.connections, clock),
-            draining=draining,
-            tell=tell,
-            noted=lambda: unreadable.note(clock()),
-            charge=charge,
-            key=key,
-        )
-
-    @property
-    def name(self) -> str:
-        return f"{'https' if self._tls else 'http'}://{self._host}:{self._port}"
-
-    @property
-    def connections(self) -> int:
-        """How many connections are open, including those in a TLS handshake."""
-        return len(self._shared.crowd)
-
-    async def start(self) -> None:
-        """Listen. Raises OSError if the address is taken or not this machine's."""
-        await super().start()
-        server, tls = self._runner.server, self._tls
-        if server is None:
-            raise RuntimeError("the runner must be set up before its site starts")
-
-        def connection() -> asyncio.Protocol:
-            made = Connection(server, self._shared)
-            return made if tls is None else TlsAcceptor(made, tls, self._shaking)
-
-        self._server = await asyncio.get_running_loop().create_server(connection, self._host, self._port)
-
-    async def stop(self) -> None:
-        """Stop listening, and end the handshakes that are not complete."""
-        await super().stop()
-        await end_tasks(*self._shaking)

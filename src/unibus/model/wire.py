@@ -13,10 +13,8 @@ from unibus.crypto.jws import MAX_BYTES
 from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
 from unibus.model.bodies import MOST_MEMBERS, Digest, Strict, UserText
 from unibus.model.names import NODE
-from unibus.model.problem import Problem
 
 PAGE = 500  # the most records or ids in one answer
-APPENDS = 64  # the most records in one request
 _LEAST_BLOB = sealed_size(0)
 _JWS = r"^[A-Za-z0-9_.-]+$"
 JwsText = Annotated[str, Field(max_length=MAX_BYTES, pattern=_JWS)]
@@ -63,25 +61,6 @@ class AppendRequest(Strict):
     sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(
         default_factory=dict, max_length=MOST_MEMBERS
     )
-
-
-class AppendEachRequest(Strict):
-    """Records of any logs, each as in an AppendRequest; those of one log in its order."""
-
-    records: list[AppendRequest] = Field(min_length=1, max_length=APPENDS)
-
-
-class Appended(Strict):
-    """What became of one record: its log's new head, or the problem that it was refused for."""
-
-    head: HeadView | None = None
-    problem: Problem | None = None
-
-
-class AppendedView(Strict):
-    """What became of each record, in the order in which they were sent."""
-
-    appended: list[Appended]
 
 
 class JoinView(Strict):

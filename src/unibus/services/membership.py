@@ -7,7 +7,7 @@ consequences always match. If a record is in the log already, repeating it succe
 import asyncio
 import hmac
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any
@@ -123,25 +123,12 @@ class Membership:
         """
         return await asyncio.shield(self._begin(self._read(actor, raw, sealed, room_log(room)), sealed))
 
-    async def append_each(
-        self, actor: str, given: Iterable[tuple[bytes, Mapping[str, bytes]]]
-    ) -> list[Head | UnibusError]:
-        """Append records to any logs, each with its sealed keys: in order within a log, concurrently across logs.
-
-        Returns a head or an error for each; an error does not stop the others. Raises MalformedRecord, Forbidden and
-        similar errors of single records before anything is appended.
-        """
-        read = [(self._read(actor, raw, sealed), sealed) for raw, sealed in given]
-        begun = [self._begin(record, sealed) for record, sealed in read]
-        await asyncio.wait(begun)  # whoever stops waiting leaves them to go on
-        return [_outcome(each) for each in begun]
-
-    def _read(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str | None = None) -> Record:
-        """The record that `actor` sends, which must be for `log` if that is given."""
+    def _read(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
+        """The record that `actor` sends, which must be for `log`."""
         record = read_record(raw)
         if record.signer != actor:
             raise Forbidden("a record is brought by who signed it")
-        if log not in (None, record.log):
+        if record.log != log:
             raise MalformedRecord(f"this record belongs to the log {record.log}, not to {log}")
         if record.log == DIRECTORY:
             if sealed:
@@ -295,13 +282,6 @@ class Membership:
         # Whoever was asked first may have ended before the other nodes had followed, so a repeated record waits, too.
         if taken or (not actions and takes_away(record.raw)):
             await self._effects.took_effect(record.log, record.sequence, taken)
-
-
-def _outcome(appended: asyncio.Task[Head]) -> Head | UnibusError:
-    try:
-        return appended.result()
-    except UnibusError as error:
-        return error
 
 
 def _target(record: Record) -> str | None:

@@ -130,7 +130,7 @@ class Reserve:
         servers, asked = await self._stored()
         replicas = int(str(config.get("num_replicas", 1)))
         wanted = most_bytes(share(servers, replicas), most, sure=is_sure(len(servers), asked, replicas))
-        if wanted != most or config.get("max_msgs", -1) != -1:  # by which older nodes close it
+        if wanted != most:
             await self._set(wanted)
         return wanted
 
@@ -138,7 +138,7 @@ class Reserve:
         """Change the limit. An update names all settings, so the current ones are read again just before."""
         match await self._links.jetstream(f"STREAM.INFO.{STREAM}"):
             case {"config": dict(config)}:
-                changed = {**config, "max_bytes": most, "max_msgs": -1}
+                changed = {**config, "max_bytes": most}
                 await self._links.jetstream(f"STREAM.UPDATE.{STREAM}", changed)
             case _:
                 raise BusUnavailable("nats-server's description of the stream is not understood")

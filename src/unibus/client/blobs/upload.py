@@ -69,7 +69,7 @@ class Sender:
                 cut = isinstance(error, UploadConflict | NotFound) or self._api.may_go_on(error)
                 if not cut or loop.time() - moved > PATIENCE:
                     raise
-                if isinstance(error, UploadConflict):  # perhaps from an older version, for a part that came too early
+                if isinstance(error, UploadConflict):  # a load balancer may send pipelined parts to different nodes
                     self._unanswered = max(0, self._unanswered - 1)
                 await asyncio.sleep(next(pauses))
             else:

@@ -9,7 +9,7 @@ and reading the audit trail, because each node has its own. Answers are never tr
 import asyncio
 import logging
 import ssl
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -18,7 +18,6 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client.backoff import PASSING, waits
-from unibus.client.requests.appending import Appending
 from unibus.client.requests.exchange import Exchange, NamedBody, read_whole
 from unibus.client.requests.failover import ANSWER_SECONDS, CONNECT_SECONDS, Trying, Verdict, verdict
 from unibus.client.requests.nodes import Nodes, parse_urls
@@ -38,9 +37,6 @@ from unibus.errors import (
 )
 from unibus.model.bodies import Strict
 from unibus.model.wire import (
-    AppendEachRequest,
-    Appended,
-    AppendedView,
     AppendRequest,
     AuditPage,
     BusView,
@@ -83,7 +79,6 @@ class ControlApi:
         self.tls = tls
         self._deadline = deadline
         self._exchange = Exchange(key, clock, deadline, tls)
-        self._appending = Appending(self._append_alone, self._append_together)
         self._serves: dict[URL, str] = {}
         self._audited: URL | None = None
         self.bus: str | None = None
@@ -103,7 +98,6 @@ class ControlApi:
 
     async def close(self) -> None:
         """End the session. Safe to call twice."""
-        await self._appending.close()
         await self._exchange.close()
 
     async def bus_view(self) -> BusView:
@@ -145,18 +139,7 @@ class ControlApi:
     async def append(self, log_name: str, record: bytes, sealed: Mapping[str, bytes]) -> HeadView:
         """Append a record with the sealed keys that it commits to."""
         sent = AppendRequest(record=record.decode("ascii"), sealed={user: b64u(key) for user, key in sealed.items()})
-        return await self._appending.append(log_name, sent)
-
-    async def _append_alone(self, log_name: str, sent: AppendRequest) -> HeadView:
         return await self.call(HeadView, "POST", URL(_path(log_name, "records")), sent.model_dump_json().encode())
-
-    async def _append_together(self, sent: Sequence[AppendRequest]) -> Sequence[Appended]:
-        def check(view: AppendedView) -> None:
-            if len(view.appended) != len(sent):
-                raise Untrusted(f"the server was sent {len(sent)} records, and answers for {len(view.appended)}")
-
-        body = AppendEachRequest(records=list(sent)).model_dump_json().encode()
-        return (await self.call(AppendedView, "POST", URL("/v1/records"), body, check=check)).appended
 
     async def keys(self, log_name: str, after: int) -> KeysPage:
         """Keys sealed to this identity in a room, after record number `after`."""

@@ -26,7 +26,6 @@ from unibus.errors import (
     CertificateRefused,
     NonceUnknown,
     RateLimited,
-    SignatureInvalid,
     UnibusError,
     Unreachable,
     Untrusted,
@@ -176,7 +175,7 @@ class Exchange:
         try:
             try:
                 response = await answer(at_hand)
-            except (NonceUnknown, SignatureInvalid):  # the latter from an older version, which knows no such nonces
+            except NonceUnknown:
                 if at_hand is None:
                     raise
                 self._nonces.refused(node)

@@ -1,8 +1,9 @@
-"""Answers that go out in one step are the bytes that aiohttp would have sent, and nothing slips into their headers."""
+"""Sending responses: common headers, back pressure and memory use."""
 
 import asyncio
 import gc
 import socket
+import tracemalloc
 import weakref
 from collections.abc import Sequence
 
@@ -10,7 +11,6 @@ import pytest
 from aiohttp import hdrs, web
 from tests.http.serving import raw, serving
 
-from unibus.http.complete_response import HEADERS, CompleteResponse
 from unibus.http.sending import send_block
 
 BODY = b'{"a":1}'
@@ -19,20 +19,16 @@ LAST = [("Connection", "close")]
 
 
 async def whole(_request: web.Request) -> web.Response:
-    return CompleteResponse(BODY, 201)
-
-
-async def by_aiohttp(_request: web.Request) -> web.Response:
-    return web.Response(body=BODY, status=201, headers=HEADERS)
+    return web.Response(body=BODY, status=201)
 
 
 async def smuggling(_request: web.Request) -> web.Response:
-    answer = CompleteResponse(BODY)
+    answer = web.Response(body=BODY)
     answer.headers[hdrs.ETAG] = '"a"\r\nSet-Cookie: b'
     return answer
 
 
-ROUTES = (web.get("/whole", whole), web.get("/aiohttp", by_aiohttp), web.get("/smuggling", smuggling))
+ROUTES = (web.get("/whole", whole), web.get("/smuggling", smuggling))
 
 
 def ask(target: str, headers: Sequence[tuple[str, str]] = (), method: str = "GET", version: str = "1.1") -> bytes:
@@ -63,24 +59,19 @@ async def answered(port: int, data: bytes) -> list[bytes]:
     ],
     ids=["simple", "head", "last", "old", "old and kept", "upgrade"],
 )
-async def test_an_answer_is_what_aiohttp_sends(
+async def test_keep_alive_and_common_headers(
     method: str, headers: list[tuple[str, str]], version: str, answers: int
 ) -> None:
     after = ask("/nowhere", LAST) if answers == 2 else b""
     async with serving(ROUTES) as server, asyncio.timeout(10):
-        got, expected = [
-            await answered(server.port, ask(target, headers, method, version) + after)
-            for target in ("/whole", "/aiohttp")
-        ]
-    assert got == expected
+        got = await answered(server.port, ask("/whole", headers, method, version) + after)
     assert b"".join(got).count(b"HTTP/1.") == got.count(b"Date") == got.count(b"Unibus-Nonce") == answers
     assert (BODY in b"".join(got)) == (method != "HEAD")
 
 
-@pytest.mark.parametrize("target", ["/whole", "/aiohttp"])
-async def test_a_node_that_ends_says_so_with_the_answer(target: str) -> None:
+async def test_a_node_that_ends_says_so_with_the_answer() -> None:
     async with serving(ROUTES, draining=lambda: True) as server, asyncio.timeout(10):
-        got = await answered(server.port, ask(target) + ask(target))
+        got = await answered(server.port, ask("/whole") * 2)
     assert got.count(b"HTTP/1.1 201 Created") == got.count(b"Connection: close") == 1
 
 
@@ -95,7 +86,7 @@ async def test_who_does_not_read_is_waited_for() -> None:
     async def large(_request: web.Request) -> web.Response:
         nonlocal begun
         begun += 1
-        return CompleteResponse(b"a" * 2**22)
+        return web.Response(body=b"a" * 2**22)
 
     async with serving([*ROUTES, web.get("/large", large)]) as server, asyncio.timeout(20):
         _, writer = await asyncio.open_connection("127.0.0.1", server.port)
@@ -105,13 +96,12 @@ async def test_who_does_not_read_is_waited_for() -> None:
         writer.transport.abort()
 
 
-@pytest.mark.parametrize("kind", [web.Response, CompleteResponse])
-async def test_nothing_of_an_answer_is_kept_for_who_rests(kind: type[web.Response]) -> None:
+async def test_nothing_of_an_answer_is_kept_for_who_rests() -> None:
     """A member once had five hundred connections hold a page each: most of a gigabyte."""
     answers: list[web.Response] = []
 
     async def page(_request: web.Request) -> web.Response:
-        answers.append(kind(body=BODY))
+        answers.append(web.Response(body=BODY))
         return answers[0]
 
     async with serving([web.get("/page", page)]) as server, asyncio.timeout(10):
@@ -146,6 +136,23 @@ async def test_nothing_of_an_answer_is_kept_whose_client_leaves() -> None:
         gc.enable()
 
 
-def test_answers_do_not_share_their_headers() -> None:
-    CompleteResponse(BODY).headers[hdrs.ETAG] = '"a"'
-    assert hdrs.ETAG not in CompleteResponse(BODY).headers
+async def test_invalid_input_behind_a_slow_request_is_not_queued() -> None:
+    started, release = asyncio.Event(), asyncio.Event()
+
+    async def slow(_request: web.Request) -> web.Response:
+        started.set()
+        await release.wait()
+        return web.Response()
+
+    data = b"x" * 2**25
+    async with serving([web.get("/slow", slow)]) as server:
+        tracemalloc.start()
+        try:
+            with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
+                client.sendall(ask("/slow"))
+                await started.wait()
+                await asyncio.to_thread(client.sendall, data)
+                assert tracemalloc.get_traced_memory()[0] < 4 * 2**20
+        finally:
+            tracemalloc.stop()
+            release.set()

@@ -43,7 +43,7 @@ WRONG = (
     ("client/logs/replica.py", "unibus.store.port"),
     ("client/logs/replica.py", "unibus.services.ports"),
     ("client/sending/sealer.py", "unibus.client.room"),
-    ("http/api.py", "unibus.bus.login.permissions"),
+    ("http/app.py", "unibus.bus.login.permissions"),
     ("daemon/config/options.py", "unibus.client.requests.api"),
     ("services/gate.py", "nats"),
     ("services/books.py", "aiosqlite"),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from unibus.http.ranges import NotModified, Slice, Unsatisfiable, choose
+from unibus.http.caching import NotModified, Slice, Unsatisfiable, choose
 
 TAG = '"id"'
 WHOLE = (0, 100)

@@ -21,8 +21,7 @@ from unibus.client.bus import Bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.daemon.node import Node
-from unibus.http.caching import conditional, takes_gzip
-from unibus.http.ranges import tag_matches
+from unibus.http.caching import conditional, tag_matches, takes_gzip
 from unibus.model.wire import RecordsPage
 
 LARGE, SMALL = b'{"text": "' + b"hello " * 1000 + b'"}', b'{"text": "hello"}'

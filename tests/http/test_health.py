@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from unibus.http.health import health, unready
+from unibus.http.routes.health import health, unready
 from unibus.model.health import (
     BrokerStatus,
     Health,

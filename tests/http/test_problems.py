@@ -21,11 +21,9 @@ from unibus.errors import (
     StorageUnavailable,
     UnibusError,
 )
-from unibus.http.api import read_model
-from unibus.http.body import read_body
+from unibus.http.body import read_body, read_model, send_block
 from unibus.http.limits import Limits
 from unibus.http.problems import FAILED_AT_ONCE
-from unibus.http.sending import send_block
 from unibus.model.problem import from_problem
 from unibus.model.wire import AppendRequest
 

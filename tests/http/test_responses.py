@@ -11,7 +11,7 @@ import pytest
 from aiohttp import hdrs, web
 from tests.http.serving import raw, serving
 
-from unibus.http.sending import send_block
+from unibus.http.body import send_block
 
 BODY = b'{"a":1}'
 HOST = ("Host", "h")

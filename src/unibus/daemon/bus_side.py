@@ -13,8 +13,8 @@ from unibus.daemon.bus_keys import bus_keys
 from unibus.daemon.config.options import Options
 from unibus.daemon.tls.certificates import NodeCertificates
 from unibus.errors import UnibusError
-from unibus.http.api import NatsPlace
 from unibus.http.metrics import Metrics
+from unibus.http.routes.records import NatsPlace
 from unibus.services.audit import ACTOR, NOBODY, ORIGIN, Audit
 from unibus.services.books import Books
 

@@ -23,8 +23,8 @@ from unibus.daemon.serving import Parts, serve
 from unibus.daemon.tls.certificates import NodeCertificates
 from unibus.errors import BusUnavailable, JustRestored, StartRefused, StorageUnavailable
 from unibus.http.auth import check_open
-from unibus.http.health import health, unready
 from unibus.http.metrics import Metrics
+from unibus.http.routes.health import health, unready
 from unibus.model.health import (
     Health,
     StoreStatus,

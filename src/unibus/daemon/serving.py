@@ -13,22 +13,22 @@ from unibus import __version__
 from unibus.daemon.config.options import Options
 from unibus.daemon.tls.listeners import Certificates
 from unibus.errors import InviteUnknown, NotAUser, StartRefused, UnibusError, reason_by_number
-from unibus.http.api import Api, NatsPlace
 from unibus.http.app import create_app, route
-from unibus.http.audit import AuditApi, Auditor
 from unibus.http.auth import Authenticator
-from unibus.http.backup import BackupApi
-from unibus.http.blobs import BlobApi
-from unibus.http.cluster import ClusterApi
-from unibus.http.description import asset_routes, described
-from unibus.http.health import health_operations
 from unibus.http.limiting import Limiter
 from unibus.http.metrics import Metrics
-from unibus.http.moving import MovingApi
 from unibus.http.nonces import ServerNonces
 from unibus.http.operations import Operation
 from unibus.http.problems import error_middleware
-from unibus.http.purging import PurgeApi
+from unibus.http.routes.audit import AuditApi, Auditor
+from unibus.http.routes.backup import BackupApi
+from unibus.http.routes.blobs import BlobApi
+from unibus.http.routes.cluster import ClusterApi
+from unibus.http.routes.docs import asset_routes, described
+from unibus.http.routes.health import health_operations
+from unibus.http.routes.moving import MovingApi
+from unibus.http.routes.purge import PurgeApi
+from unibus.http.routes.records import Api, NatsPlace
 from unibus.http.site import Listener, ListenerOptions
 from unibus.model.health import (
     Health,

@@ -24,6 +24,7 @@ from multidict import MultiMapping, istr
 
 from unibus.crypto import httpsig
 from unibus.errors import (
+    BootstrapRefused,
     InvalidInput,
     JustRestored,
     NonceReplayed,
@@ -249,3 +250,11 @@ def _target_uri(request: web.BaseRequest) -> str:
     if host is None or not _HOST.fullmatch(host) or not path.startswith("/"):
         raise InvalidInput("a signed request needs one Host header with a plain name, and a target that starts with /")
     return f"{request.scheme}://{host}{path}"
+
+
+def bootstrap_token(request: web.Request) -> str:
+    """The bootstrap token in a request. Raises BootstrapRefused without one."""
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() != "bearer" or not token:
+        raise BootstrapRefused("this takes the bootstrap token, as a bearer token")
+    return token

@@ -1,18 +1,25 @@
-"""Reads a request's body, with limits on its size and time.
+"""Reads request bodies and writes response bodies, with size and time limits.
 
 Must never hold more than the limit and what aiohttp has read in memory, whatever the headers claim.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator
+from typing import TypeVar
 
-from aiohttp import hdrs, web
+from aiohttp import ClientConnectionResetError, hdrs, web
+from pydantic import ValidationError
 
-from unibus.errors import InvalidInput, RequestTimeout, TooLarge
+from unibus.errors import InvalidInput, ListTooLong, RequestTimeout, TooLarge
 from unibus.http.limits import BODY_SECONDS
+from unibus.model.bodies import Strict
 
 SLOWEST = 32 * 1024
 """Bytes a second that a large body must have on average, apart from the time that every body has."""
+STALL_SECONDS = 60.0
+"""Seconds that a client may take to accept a block."""
+
+Model = TypeVar("Model", bound=Strict)
 
 
 async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_SECONDS) -> bytes:
@@ -59,3 +66,34 @@ async def _pieces(request: web.BaseRequest, limit: int, seconds: float) -> Async
 
 def _too_large(limit: int) -> TooLarge:
     return TooLarge(f"the body is larger than the limit of {limit} bytes", limit=limit)
+
+
+def read_model(model: type[Model], body: bytes) -> Model:
+    """The JSON `body` as a `model`. Raises InvalidInput or ListTooLong, naming the first field that is wrong."""
+    # All that is amiss is found before the first can be named: of 4 MB of members that took ten seconds and a gigabyte.
+    # What may be many, records and sealed keys, is long.
+    if body.count(b",") > 256 + len(body) // 1024:
+        raise ListTooLong("the body has more members than a request can have")
+    try:
+        return model.model_validate_json(body)
+    except ValidationError as error:
+        first = error.errors(include_url=False, include_input=False)[0]
+        where = ".".join(str(part) for part in first["loc"])
+        kind = ListTooLong if first["type"] == "too_long" else InvalidInput
+        raise kind(f"the body is amiss at {where[:80]!r}: {first['msg'].lower()}") from error
+
+
+def answer(model: Strict, status: int = 200) -> web.Response:
+    """`model` as a JSON response that no cache stores."""
+    return web.json_response(
+        body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}
+    )
+
+
+async def send_block(response: web.StreamResponse, block: bytes) -> None:
+    """Send a block. Raises ClientConnectionResetError if the client is gone or does not read."""
+    try:
+        async with asyncio.timeout(STALL_SECONDS):
+            await response.write(block)
+    except (ConnectionError, TimeoutError):
+        raise ClientConnectionResetError("nobody takes the answer any more") from None

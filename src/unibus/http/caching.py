@@ -1,15 +1,19 @@
-"""ETags, conditional requests and gzip for answers that are often read again (RFC 9110 sections 8.8, 12.5.3 and 13).
+"""ETags, conditional requests, range requests and gzip (RFC 9110 sections 8.8, 12.5.3, 13 and 14).
 
 The tag is a hash of the answer, so it changes with it. If-None-Match and Accept-Encoding are not signed: whoever could
 change them could as well drop the answer. The tag is compared only after the handler has authenticated the request.
 
 A compressed answer must never hold a secret beside something that a stranger chooses (the BREACH attack). Records and
 sealed keys are no secrets, and these answers repeat nothing from the request.
+
+Only a single range of bytes is supported. Any other Range header is ignored, as the RFC allows, because many or
+overlapping ranges can be used to overload a server.
 """
 
 import asyncio
 import gzip
 import re
+from dataclasses import dataclass
 from functools import wraps
 from hashlib import sha256
 
@@ -17,12 +21,13 @@ from aiohttp import hdrs, web
 
 from unibus.crypto.encoding import b64u
 from unibus.http.operations import Handler
-from unibus.http.ranges import tag_matches
 
 WORTH_IT = 1024
 """Bytes from which on an answer is compressed."""
 LEVEL = 5
 
+_RANGE = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
+_TAG = re.compile(r'(?:W/)?("[^"]*")')
 _GZIP = re.compile(r"(?:^|,)\s*(?:gzip|\*)\s*(?:;\s*q=(?P<weight>[0-9.]+)\s*)?(?=,|$)", re.IGNORECASE)
 
 
@@ -64,3 +69,48 @@ def conditional(handler: Handler) -> Handler:
         return response
 
     return tagged
+
+
+@dataclass(frozen=True, slots=True)
+class Slice:
+    """Send the bytes from `start` up to, but not including, `stop`; `partial` if a range was requested."""
+
+    start: int
+    stop: int
+    partial: bool
+
+
+class NotModified:
+    """The client has it: 304."""
+
+
+class Unsatisfiable:
+    """The range is outside of the content: 416."""
+
+
+def tag_matches(if_none_match: str | None, *tags: str) -> bool:
+    """Whether an If-None-Match header names one of `tags`, which include their quotes."""
+    found = if_none_match or ""
+    return found.strip() == "*" or not set(tags).isdisjoint(_TAG.findall(found))
+
+
+def choose(
+    size: int, etag: str, *, wanted: str | None, if_none_match: str | None, if_range: str | None
+) -> Slice | NotModified | Unsatisfiable:
+    """What to answer for content of `size` bytes with the strong `etag`. A header is None if it is absent."""
+    if tag_matches(if_none_match, etag):
+        return NotModified()
+    whole = Slice(0, size, partial=False)
+    if wanted is None or if_range not in {None, etag}:
+        return whole
+    found = _RANGE.fullmatch(wanted)
+    if found is None or found.group(1, 2) == ("", ""):
+        return whole
+    first, last = found.groups()
+    if not first:
+        start, stop = max(0, size - int(last)), size
+    else:
+        start, stop = int(first), min(size, int(last) + 1) if last else size
+        if last and int(last) < start:
+            return whole
+    return Slice(start, stop, partial=True) if start < stop else Unsatisfiable()

@@ -1,5 +1,8 @@
-"""The parameters that several operations share, for the API's description."""
+"""Declares and parses the parameters that several operations share."""
 
+from collections.abc import Mapping
+
+from unibus.errors import InvalidInput, ListTooLong
 from unibus.http.operations import Parameter
 from unibus.model.names import ROOM_ID
 from unibus.model.wire import PAGE
@@ -68,3 +71,20 @@ THROUGH = Parameter(
 RANGE = Parameter("Range", "header", "one range of bytes (RFC 9110 section 14.2)", {"type": "string"})
 IF_RANGE = Parameter("If-Range", "header", "the blob's ETag", {"type": "string"})
 IF_NONE_MATCH = Parameter("If-None-Match", "header", "the ETag of an answer that the asker has", {"type": "string"})
+
+
+def number(query: Mapping[str, str], name: str, default: int | None, top: int) -> int:
+    """The query parameter `name`, an integer from 0 to `top`; required without a `default`. Raises InvalidInput."""
+    text = query.get(name)
+    if text is None and default is not None:
+        return default
+    found = int(text) if text and len(text) <= 16 and text.isascii() and text.isdigit() else None
+    if found is None or found > top:
+        kind = ListTooLong if found is not None and name == "limit" else InvalidInput
+        raise kind(f"the parameter {name!r} is a number from 0 to {top}")
+    return found
+
+
+def page_size(query: Mapping[str, str]) -> int:
+    """How much the asker wants of a list at once, by the query parameter `limit`. Raises as `number`."""
+    return max(1, number(query, "limit", PAGE, PAGE))

@@ -2,10 +2,8 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from aiohttp import web
-from pydantic import ValidationError
 
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.heads import Head
@@ -13,12 +11,10 @@ from unibus.errors import (
     BootstrapRefused,
     Forbidden,
     HeadConflict,
-    InvalidInput,
     InviteExpired,
     InviteUnknown,
     InviteUsed,
     InviteWithdrawn,
-    ListTooLong,
     MalformedRecord,
     NameInvalid,
     NotAUser,
@@ -27,15 +23,13 @@ from unibus.errors import (
     StorageUnavailable,
     WrongBus,
 )
-from unibus.http.auth import Authenticator
-from unibus.http.body import read_body
+from unibus.http.auth import Authenticator, bootstrap_token
+from unibus.http.body import answer, read_body, read_model
 from unibus.http.limits import Limits
 from unibus.http.operations import Answer, Asker, Operation
-from unibus.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM
-from unibus.model.bodies import Strict
+from unibus.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, number, page_size
 from unibus.model.names import check_room_id
 from unibus.model.wire import (
-    PAGE,
     AppendRequest,
     BusView,
     FoundRequest,
@@ -53,55 +47,6 @@ from unibus.services.reading import LogPage, Reading
 
 _APPENDING = (MalformedRecord, NameInvalid, WrongBus, Forbidden, NotAUser, HeadConflict, RuleBroken, StorageUnavailable)
 _INVITE = (InviteUsed, InviteExpired, InviteWithdrawn)
-
-Model = TypeVar("Model", bound=Strict)
-
-
-def read_model(model: type[Model], body: bytes) -> Model:
-    """The JSON `body` as a `model`. Raises InvalidInput or ListTooLong, naming the first field that is wrong."""
-    # All that is amiss is found before the first can be named: of 4 MB of members that took ten seconds and a gigabyte.
-    # What may be many, records and sealed keys, is long.
-    if body.count(b",") > 256 + len(body) // 1024:
-        raise ListTooLong("the body has more members than a request can have")
-    try:
-        return model.model_validate_json(body)
-    except ValidationError as error:
-        first = error.errors(include_url=False, include_input=False)[0]
-        where = ".".join(str(part) for part in first["loc"])
-        kind = ListTooLong if first["type"] == "too_long" else InvalidInput
-        raise kind(f"the body is amiss at {where[:80]!r}: {first['msg'].lower()}") from error
-
-
-def answer(model: Strict, status: int = 200) -> web.Response:
-    """`model` as a JSON response that no cache stores."""
-    return web.json_response(
-        body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}
-    )
-
-
-def bootstrap_token(request: web.Request) -> str:
-    """The bootstrap token in a request. Raises BootstrapRefused without one."""
-    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() != "bearer" or not token:
-        raise BootstrapRefused("this takes the bootstrap token, as a bearer token")
-    return token
-
-
-def number(query: Mapping[str, str], name: str, default: int | None, top: int) -> int:
-    """The query parameter `name`, an integer from 0 to `top`; required without a `default`. Raises InvalidInput."""
-    text = query.get(name)
-    if text is None and default is not None:
-        return default
-    found = int(text) if text and len(text) <= 16 and text.isascii() and text.isdigit() else None
-    if found is None or found > top:
-        kind = ListTooLong if found is not None and name == "limit" else InvalidInput
-        raise kind(f"the parameter {name!r} is a number from 0 to {top}")
-    return found
-
-
-def page_size(query: Mapping[str, str]) -> int:
-    """How much the asker wants of a list at once, by the query parameter `limit`. Raises as `number`."""
-    return max(1, number(query, "limit", PAGE, PAGE))
 
 
 def _page(request: web.Request) -> tuple[int, int]:

@@ -3,8 +3,8 @@
 from aiohttp import web
 
 from unibus.errors import BusUnavailable, Forbidden, NotFound, RuleBroken, StorageUnavailable
-from unibus.http.api import answer, read_model
 from unibus.http.auth import Authenticator
+from unibus.http.body import answer, read_model
 from unibus.http.limits import Limits
 from unibus.http.operations import Answer, Asker, Operation
 from unibus.model.wire import NodeName, Replicas

@@ -3,10 +3,10 @@
 from aiohttp import web
 
 from unibus.errors import Forbidden, NonceUnknown, UnibusError
-from unibus.http.api import answer, number, page_size
 from unibus.http.auth import Authenticator
+from unibus.http.body import answer
 from unibus.http.operations import Answer, Asker, Operation
-from unibus.http.parameters import AFTER_ENTRY, LIMIT, LONGEST_WAIT, MAX_ENTRY, WAIT
+from unibus.http.parameters import AFTER_ENTRY, LIMIT, LONGEST_WAIT, MAX_ENTRY, WAIT, number, page_size
 from unibus.model.wire import AuditPage
 from unibus.services.audit import ACTOR, ORIGIN, Audit
 from unibus.services.gate import Gate

@@ -15,10 +15,10 @@ from unibus.errors import (
     StorageUnavailable,
     UnibusError,
 )
-from unibus.http.api import number
 from unibus.http.auth import Authenticator
+from unibus.http.body import send_block
 from unibus.http.operations import Answer, Asker, Operation, Parameter
-from unibus.http.sending import send_block
+from unibus.http.parameters import number
 from unibus.model.damage import VerifyEvent
 from unibus.services.backups import Backups
 from unibus.tasks import end_tasks

@@ -18,11 +18,11 @@ from unibus.errors import (
     StorageUnavailable,
     UploadConflict,
 )
-from unibus.http.api import answer, bootstrap_token, number
-from unibus.http.blobs import blob_place, upload_answer
-from unibus.http.body import read_pieces
+from unibus.http.auth import bootstrap_token
+from unibus.http.body import answer, read_pieces
 from unibus.http.operations import Answer, Asker, Operation
-from unibus.http.parameters import BLOB, OFFSET, ROOM
+from unibus.http.parameters import BLOB, OFFSET, ROOM, number
+from unibus.http.routes.blobs import blob_place, upload_answer
 from unibus.model.blobs import MAX_PART, MAX_SIZE
 from unibus.model.moving import MoveView
 from unibus.model.wire import UploadView

@@ -19,8 +19,9 @@ from unibus.errors import (
     StorageUnavailable,
     UploadConflict,
 )
-from unibus.http.api import answer, number, page_size, read_model
 from unibus.http.auth import Authenticator
+from unibus.http.body import answer, read_model, send_block
+from unibus.http.caching import NotModified, Slice, Unsatisfiable, choose
 from unibus.http.operations import Answer, Asker, Operation
 from unibus.http.parameters import (
     AFTER_BLOB,
@@ -33,10 +34,10 @@ from unibus.http.parameters import (
     ROOM,
     THROUGH,
     UPLOAD,
+    number,
+    page_size,
 )
 from unibus.http.problems import plain_response
-from unibus.http.ranges import NotModified, Slice, Unsatisfiable, choose
-from unibus.http.sending import send_block
 from unibus.model.blobs import MAX_MANIFEST, MAX_PART, check_blob_id
 from unibus.model.wire import BlobBegin, BlobComplete, BlobsPage, BlobView, UploadView
 from unibus.services.blobs import Blobs

@@ -31,10 +31,10 @@ from unibus.crypto.encoding import transcript
 from unibus.daemon.main import command
 from unibus.daemon.node import Node
 from unibus.errors import BY_CODE, UnibusError
-from unibus.http import api
 from unibus.http.auth import Authenticator
 from unibus.http.limits import BURST_SECONDS, Limits
 from unibus.http.nonces import ServerNonces
+from unibus.http.routes import records as api
 from unibus.model import bodies, subjects, wire
 from unibus.model.bodies import MOST_MEMBERS
 from unibus.model.names import room_name_stands

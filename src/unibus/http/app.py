@@ -56,8 +56,9 @@ async def _on_response_prepare(request: web.Request, response: web.StreamRespons
 def _with_timeout(handler: Handler, seconds: float) -> Handler:
     @wraps(handler)
     async def wrapper(request: web.Request) -> web.StreamResponse:
+        timeout = asyncio.timeout(seconds)
         try:
-            async with asyncio.timeout(seconds) as timeout:
+            async with timeout:
                 return await handler(request)
         except TimeoutError:
             if not timeout.expired():

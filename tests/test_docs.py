@@ -29,7 +29,7 @@ from unibus.client.signals import signal_rules
 from unibus.crypto import frames, httpsig, jws, sealing
 from unibus.crypto.encoding import transcript
 from unibus.daemon.main import command
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.errors import BY_CODE, UnibusError
 from unibus.http.auth import Authenticator
 from unibus.http.limits import BURST_SECONDS, Limits
@@ -87,7 +87,7 @@ def test_every_error_that_a_client_finds_in_the_server_stands_in_the_trust_rules
 
 async def test_every_metric_stands_in_the_table_of_metrics_and_no_other(tmp_path: Path) -> None:
     async with (
-        Node(options(tmp_path / "data")) as node,
+        open_node(options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{node.http_port}/metrics") as answer,
     ):
@@ -141,7 +141,7 @@ async def test_every_route_stands_in_the_table_of_routes_and_no_other(tmp_path: 
 
 async def test_every_address_that_is_served_is_told(tmp_path: Path) -> None:
     async with (
-        Node(options(tmp_path / "data")) as node,
+        open_node(options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{node.http_port}/openapi.json") as answer,
     ):

@@ -10,7 +10,7 @@ from tests.e2e.conftest import options
 from tests.support.cluster import Cluster, cluster
 from tests.support.moved import Kept, goes_on, make, migrate
 from tests.support.people import Place
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.store.sqlite.snapshot import read_snapshot
 
 pytestmark = pytest.mark.slow
@@ -21,7 +21,7 @@ AGES = 61.0
 
 async def filled(home: Path) -> Kept:
     """A bus on sqlite, whose daemon is stopped."""
-    async with Node(options(home / "data")) as node:
+    async with open_node(options(home / "data")) as node:
         return await make(Place(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
 
 

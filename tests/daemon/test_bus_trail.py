@@ -14,7 +14,7 @@ from tests.e2e.conftest import options
 from tests.support.people import Place
 from tests.support.processes import no_nats_server
 from unibus.bus.connected.pace import MESSAGES_AT_ONCE
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.model.wire import AuditEntry
 from unibus.services.refusals import ACTOR_AT_ONCE
 
@@ -26,20 +26,22 @@ ROOM = "a" * 26
 async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Node]:
     """A node whose bus ada founded, with eve on it; the mode may be given."""
     data_dir = tmp_path / "data"
-    async with Node(options(data_dir, getattr(request, "param", "enforce"))) as node:
+    async with open_node(options(data_dir, getattr(request, "param", "enforce"))) as node:
         await Place(f"http://127.0.0.1:{node.http_port}", data_dir).found("eve")
         yield node
     await no_nats_server(data_dir)
 
 
 def member_of(node: Node, name: str) -> Member:
-    return Member(identity(name).signing, node.books.directory.bus or "")
+    return Member(identity(name).signing, node.state.books.directory.bus or "")
 
 
 async def refusals(node: Node, action: str) -> list[AuditEntry]:
     """The refusals of that kind in the trail."""
-    await node.audit.close()
-    return [entry for entry in await node.audit.read(0, 1000) if (entry.action, entry.outcome) == (action, "refused")]
+    await node.state.audit.close()
+    return [
+        entry for entry in await node.state.audit.read(0, 1000) if (entry.action, entry.outcome) == (action, "refused")
+    ]
 
 
 async def turned_away(node: Node, member: Member) -> None:
@@ -62,8 +64,8 @@ async def test_a_delivery_of_a_foreign_room_is_noted_with_user_and_room(node: No
         (identity("eve").user, ROOM, "not-found")
     }
     assert len(noted) == ACTOR_AT_ONCE
-    await node.audit.done("x", actor=identity("eve").user)
-    assert (await node.audit.read(0, 1000))[-1].left_out == 6
+    await node.state.audit.done("x", actor=identity("eve").user)
+    assert (await node.state.audit.read(0, 1000))[-1].left_out == 6
 
 
 async def test_a_request_that_is_none_is_noted_without_a_room(node: Node) -> None:

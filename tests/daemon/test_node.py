@@ -17,7 +17,7 @@ from tests.support.processes import nats_servers
 from unibus.crypto.encoding import b64u
 from unibus.daemon.data_dir import BLOBS, STORE
 from unibus.daemon.moving import open_source
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.errors import StartRefused
 from unibus.store.blobs.files import FileBlobs
 from unibus.store.blobs.port import Place as BlobPlace
@@ -28,14 +28,14 @@ async def test_a_port_that_is_taken_ends_all_that_had_begun(tmp_path: Path) -> N
     with socket.create_server(("127.0.0.1", 0)) as taken:
         told = replace(options(tmp_path / "data"), http_port=taken.getsockname()[1])
         with pytest.raises(StartRefused, match="--http-bind"):
-            await Node(told).__aenter__()
+            await open_node(told).__aenter__()
     assert asyncio.all_tasks() == {asyncio.current_task()}
     assert nats_servers(tmp_path / "data") == []
 
 
 @pytest.mark.parametrize(("store", "sweeps"), [("kv", True), ("sqlite", False)])
 async def test_only_a_node_on_kv_sweeps_parts_of_records(tmp_path: Path, store: str, sweeps: bool) -> None:
-    async with Node(replace(options(tmp_path / "data"), store=store)):
+    async with open_node(replace(options(tmp_path / "data"), store=store)):
         names = {task.get_name() for task in asyncio.all_tasks()}
     assert "blobs upkeep" in names
     assert ("parts upkeep" in names) is sweeps
@@ -52,10 +52,10 @@ async def test_a_node_whose_clock_was_set_back_sweeps_all_the_same(tmp_path: Pat
     for path in (told.data_dir / BLOBS).rglob("*"):
         os.utime(path, (0, 0))
     assert (await blobs.survey())[0] != []
-    async with Node(told) as node, asyncio.timeout(10):
+    async with open_node(told) as node, asyncio.timeout(10):
         while (await blobs.survey())[0]:  # noqa: ASYNC110 - a sweep tells nobody
             await asyncio.sleep(0.01)
-        assert "behind where it was" in str((await node.health()).reasons)
+        assert "behind where it was" in str((await node.health.report()).reasons)
 
 
 @pytest.mark.parametrize("left", [None, b""], ids=["gone", "empty"])
@@ -63,52 +63,52 @@ async def test_a_node_whose_records_are_lost_begins_no_other_bus_on_what_is_ther
     tmp_path: Path, left: bytes | None
 ) -> None:
     told = options(tmp_path / "data")
-    async with Node(told):
+    async with open_node(told):
         pass
     (told.data_dir / STORE).unlink()
     if left is not None:
         (told.data_dir / STORE).write_bytes(left)
     with pytest.raises(StartRefused, match="put it back, or move the directory away and restore a backup"):
-        await Node(told).__aenter__()
+        await open_node(told).__aenter__()
 
 
 async def test_a_node_whose_blobs_are_on_a_disk_that_is_not_there_does_not_begin_without_them(tmp_path: Path) -> None:
     told = options(tmp_path / "data")
     blobs, disk = told.data_dir / BLOBS, tmp_path / "disk"
-    async with Node(told):
+    async with open_node(told):
         pass
     shutil.rmtree(blobs)
-    async with Node(told) as node:  # nobody had founded it, so nothing can be missing
+    async with open_node(told) as node:  # nobody had founded it, so nothing can be missing
         await Place(f"http://127.0.0.1:{node.http_port}", told.data_dir).found()
     blobs.rename(disk)
     blobs.symlink_to(disk)
-    async with Node(told):
+    async with open_node(told):
         pass
     disk.rename(tmp_path / "away")
     for mounted in (False, True):  # a link to nowhere, and a mount point with nothing on it
         if mounted:
             disk.mkdir()
         with pytest.raises(StartRefused, match=f"the blobs of this bus are not in {blobs}: mount their disk"):
-            await Node(told).__aenter__()
+            await open_node(told).__aenter__()
         with pytest.raises(StartRefused, match="mount their disk"):
             async with open_source(told.data_dir, nats_server=None, clock=time.time):
                 pytest.fail("it would be moved without them")
     assert list(disk.iterdir()) == []
     (disk / "held").mkdir()
-    async with Node(told):
+    async with open_node(told):
         pass
 
 
 async def test_a_users_key_is_no_operators(tmp_path: Path) -> None:
     told = options(tmp_path / "data")
-    async with Node(told) as node:
+    async with open_node(told) as node:
         await Place(f"http://127.0.0.1:{node.http_port}", told.data_dir).found()
     user = identity("ada").user
     with pytest.raises(StartRefused, match=f"{user} is a user of this bus"):
-        await Node(replace(told, nats_operators=(user,))).__aenter__()
+        await open_node(replace(told, nats_operators=(user,))).__aenter__()
     assert nats_servers(told.data_dir) == []
-    async with Node(replace(told, nats_operators=(identity("nobody").user,))) as node:
-        assert (await node.health()).broker.operator is True
+    async with open_node(replace(told, nats_operators=(identity("nobody").user,))) as node:
+        assert (await node.health.report()).broker.operator is True
 
 
 async def test_what_a_node_owns_and_that_ends_by_itself_fails_it(tmp_path: Path) -> None:
@@ -125,10 +125,10 @@ async def test_what_a_node_owns_and_that_ends_by_itself_fails_it(tmp_path: Path)
 
     for part, error in ((fails, ValueError), (ends, RuntimeError)):
         ended = asyncio.Event()
-        async with Node(options(tmp_path / part.__name__)) as node:
-            node.own(stays(ended), "staying")
-            node.own(part(), "going")
+        async with open_node(options(tmp_path / part.__name__)) as node:
+            node.tasks.spawn(stays(ended), "staying")
+            node.tasks.spawn(part(), "going")
             with pytest.raises(error):
-                await asyncio.wait_for(node.failed, 5)
+                await asyncio.wait_for(node.tasks.failed, 5)
             assert not ended.is_set()
         assert ended.is_set()

@@ -13,7 +13,7 @@ from tests.e2e.conftest import options
 from tests.support.nats_server import real_server, seeming_server
 from tests.support.pki import Authority
 from tests.support.processes import WAIT, kill_nats_server, no_nats_server
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.daemon.tls.files import TlsFiles
 from unibus.services.moves import LOG
 
@@ -25,7 +25,7 @@ def server(tmp_path: Path) -> Path:
 
 @pytest.fixture
 async def node(tmp_path: Path, server: Path) -> AsyncIterator[Node]:
-    async with Node(replace(options(tmp_path / "data"), nats_server=server)) as node:
+    async with open_node(replace(options(tmp_path / "data"), nats_server=server)) as node:
         yield node
     await no_nats_server(tmp_path / "data")
 
@@ -59,13 +59,13 @@ async def test_while_the_bus_is_down_the_node_is_not_ready(node: Node, server: P
 async def test_a_node_with_a_certificate_that_ends_soon_is_ready(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     chain, key = authority.server(lasts=timedelta(days=6))
-    async with Node(replace(options(tmp_path / "data"), tls=TlsFiles(chain, key, None))) as node:
-        assert (await node.health()).status == "degraded"
-        assert node.hindrances() == []
+    async with open_node(replace(options(tmp_path / "data"), tls=TlsFiles(chain, key, None))) as node:
+        assert (await node.health.report()).status == "degraded"
+        assert node.health.readiness_errors() == []
     await no_nats_server(tmp_path / "data")
 
 
 async def test_while_a_bus_is_moved_in_the_node_is_not_ready(node: Node) -> None:
-    node.books.heard(LOG, 1)
+    node.state.books.heard(LOG, 1)
     status, said = await ready(node)
     assert (status, "moved in" in said) == (503, True)

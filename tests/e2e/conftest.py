@@ -11,7 +11,7 @@ from tests.support.people import Place
 from tests.support.processes import nats_servers, no_nats_server
 from unibus.cluster.ports import free_ports
 from unibus.daemon.config.options import Options
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 
 StartNode = Callable[..., Awaitable[Node]]
 StartDaemon = Callable[..., Awaitable[Daemon]]
@@ -39,15 +39,21 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def start_node(data_dir: Path) -> AsyncIterator[StartNode]:
-    """Starts a node in this process; `bus_auth` may be given."""
-    async with AsyncExitStack() as ending:
-
-        async def start(bus_auth: str = "enforce") -> Node:
-            return await ending.enter_async_context(Node(options(data_dir, bus_auth)))
-
-        yield start
+async def node_stack(data_dir: Path) -> AsyncIterator[AsyncExitStack]:
+    """Owns the nodes from `start_node`. Close it to stop them before the test ends."""
+    async with AsyncExitStack() as stack:
+        yield stack
     assert nats_servers(data_dir) == []
+
+
+@pytest.fixture
+def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
+    """Starts a node in this process; `bus_auth` may be given."""
+
+    async def start(bus_auth: str = "enforce") -> Node:
+        return await node_stack.enter_async_context(open_node(options(data_dir, bus_auth)))
+
+    return start
 
 
 @pytest.fixture

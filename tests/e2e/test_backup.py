@@ -26,7 +26,7 @@ from unibus.client.identities.founding import create_bus
 from unibus.client.identities.joining import join_bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.daemon.restore import Restored, restore
 from unibus.errors import (
     BootstrapRefused,
@@ -64,7 +64,7 @@ async def restored(backup: Path, data_dir: Path, *, ago: float = httpsig.WINDOW 
 @asynccontextmanager
 async def serving(data_dir: Path) -> AsyncIterator[Place]:
     """A node on a restored directory, from when on it takes requests."""
-    async with Node(options(data_dir)) as node:
+    async with open_node(options(data_dir)) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
         async with asyncio.timeout(PATIENCE):
             while True:
@@ -78,15 +78,15 @@ async def serving(data_dir: Path) -> AsyncIterator[Place]:
 
 async def content(node: Node) -> dict[str, Any]:
     """All that a node's store holds, but for what it notes of itself."""
-    logs = [log for log in await node.store.logs("", "", 1000) if not log.startswith(("audit/", "restores"))]
+    logs = [log for log in await node.state.store.logs("", "", 1000) if not log.startswith(("audit/", "restores"))]
     return {
-        "logs": {log: await node.store.entries(log, 0, 10_000) for log in logs},
+        "logs": {log: await node.state.store.entries(log, 0, 10_000) for log in logs},
         "keys": {
-            (log, user): await node.store.attachments(log, user, 0, 1000)
+            (log, user): await node.state.store.attachments(log, user, 0, 1000)
             for log in logs
-            for user in node.books.directory.users
+            for user in node.state.books.directory.users
         },
-        "marks": await node.store.marks("", "", 1000),
+        "marks": await node.state.store.marks("", "", 1000),
     }
 
 
@@ -125,7 +125,7 @@ async def test_a_backup_under_load_comes_back_whole(node: tuple[Node, Place], tm
             assert reading.positions == positions[: len(reading.got)]
             assert reading.refused == []
         assert await found.send("on") > reading.positions[-1]
-    async with Node(options(tmp_path / "again")) as again_node:
+    async with open_node(options(tmp_path / "again")) as again_node:
         after = await content(again_node)
     for log, entries in after["logs"].items():
         assert entries == before["logs"][log][: len(entries)]
@@ -152,7 +152,7 @@ async def test_at_rest_everything_is_the_same_and_clients_go_on(node: tuple[Node
         await fetch_backup(context_of(ada), tmp_path / "backup", silent)
         before = await content(running)
     done = await restored(tmp_path / "backup", tmp_path / "again")
-    assert (done.bus, done.handle, done.rooms, done.messages) == (running.books.directory.bus, "ada", 1, 5)
+    assert (done.bus, done.handle, done.rooms, done.messages) == (running.state.books.directory.bus, "ada", 1, 5)
     async with (
         serving(tmp_path / "again") as again,
         again.enter("bob", state) as bob,
@@ -160,10 +160,10 @@ async def test_at_rest_everything_is_the_same_and_clients_go_on(node: tuple[Node
     ):
         assert await reading.until(3) == ["2", "3", "4"]
         assert reading.positions == positions[2:]
-    async with Node(options(tmp_path / "again")) as again_node:
+    async with open_node(options(tmp_path / "again")) as again_node:
         assert await content(again_node) == before
-        assert again_node.founded
-        assert not again_node.data_dir.token_path.exists()
+        assert again_node.state.founded
+        assert not again_node.state.data_dir.token_path.exists()
 
 
 async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple[Node, Place], tmp_path: Path) -> None:
@@ -205,27 +205,27 @@ async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tm
         assert [await outcome(headers) for headers in (slow, right, fast)] == ["taken"] * 3
         await running.__aexit__(None, None, None)
         await restored(tmp_path / "backup", tmp_path / "soon", ago=0)
-        async with Node(replace(options(tmp_path / "soon"), http_port=port)) as soon:
+        async with open_node(replace(options(tmp_path / "soon"), http_port=port)) as soon:
             replayed = [await outcome(headers) for headers in (slow, right, fast, signed(time.time(), 4))]
             assert replayed == ["just-restored"] * 4
-            for (reason,) in ((await soon.health()).reasons, soon.hindrances()):
+            for (reason,) in ((await soon.health.report()).reasons, soon.health.readiness_errors()):
                 assert re.search("restored or moved a moment ago, and takes requests in [1-6][0-9] s", reason)
         await restored(tmp_path / "backup", tmp_path / "later")
-        async with Node(replace(options(tmp_path / "later"), http_port=port)) as later:
+        async with open_node(replace(options(tmp_path / "later"), http_port=port)) as later:
             number = 10
             while await outcome(signed(time.time(), number := number + 1)) != "taken":  # noqa: ASYNC110 - only the clock tells
                 await asyncio.sleep(0.1)
             assert [await outcome(headers) for headers in (slow, right)] == ["signature-stale"] * 2
             with pytest.raises(BootstrapRefused):
                 await create_bus(f"http://127.0.0.1:{port}", identity("eve"), token, "eve")
-            assert not later.data_dir.token_path.exists()
+            assert not later.state.data_dir.token_path.exists()
 
 
 async def test_a_backup_has_no_nonces(node: tuple[Node, Place], tmp_path: Path) -> None:
     running, place = node
     await place.found()
     secret = os.urandom(16).hex()
-    assert await running.store.claim(f"nonce/{secret}", 2**40)
+    assert await running.state.store.claim(f"nonce/{secret}", 2**40)
     async with place.enter("ada") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", silent)
     assert secret.encode() not in (tmp_path / "backup").read_bytes()
@@ -247,7 +247,7 @@ async def test_only_an_admin_gets_one_and_only_one_at_a_time(node: tuple[Node, P
         assert sorted(map(type, outcomes), key=str) == sorted([int, LimitReached], key=str)
         with pytest.raises(InvalidInput, match="already"):
             await fetch_backup(context_of(ada), tmp_path / "first", silent)
-        trail = await running.audit.read(0, 100)
+        trail = await running.state.audit.read(0, 100)
     assert [(entry.outcome, entry.actor) for entry in trail if "backup" in entry.action] == [
         ("refused", identity("bob").user),
         ("ok", identity("ada").user),
@@ -326,7 +326,7 @@ async def test_a_directory_in_use_or_with_a_bus_is_left_alone(node: tuple[Node, 
 async def test_a_restore_that_was_decided_is_finished_at_the_next_start(
     start_node: StartNode, data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
 ) -> None:
-    async with Node(options(tmp_path / "first")) as first:
+    async with open_node(options(tmp_path / "first")) as first:
         place = Place(f"http://127.0.0.1:{first.http_port}", tmp_path / "first")
         await place.found("bob")
         async with place.enter("ada") as ada:
@@ -336,7 +336,7 @@ async def test_a_restore_that_was_decided_is_finished_at_the_next_start(
     for name in {"nats", "blobs", "unibus.sqlite3"} - set(moved):
         (data_dir / name).rename(data_dir / "restored" / name)
     node = await start_node()
-    assert node.books.directory.by_handle("bob") is not None
+    assert node.state.books.directory.by_handle("bob") is not None
     assert not (data_dir / "restored").exists()
 
 
@@ -344,7 +344,7 @@ async def test_a_restore_that_was_cut_is_undone_at_the_next_start(start_node: St
     (data_dir / "restoring" / "nats").mkdir(parents=True)
     (data_dir / "restoring" / "unibus.sqlite3").write_bytes(b"half of it")
     node = await start_node()
-    assert not node.founded
+    assert not node.state.founded
     assert not (data_dir / "restoring").exists()
 
 

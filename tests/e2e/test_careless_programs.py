@@ -92,7 +92,7 @@ async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> No
         assert set(room.members) == {"ada", *names}
         # None was tried in vain: each is a record, and each refused one would have used up what ada may append.
         assert ada.directory.head.sequence == 1 + len(names)
-        trail = await running.audit.read(0, 500)
+        trail = await running.state.audit.read(0, 500)
         assert [entry for entry in trail if entry.outcome == "refused"] == []
 
 

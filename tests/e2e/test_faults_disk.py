@@ -19,7 +19,7 @@ from tests.support.daemon import Daemon
 from tests.support.moved import migrate
 from tests.support.people import Place
 from tests.support.processes import no_nats_server
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.errors import BusUnavailable, LimitReached
 
 DISK = 24 * 2**20
@@ -114,7 +114,7 @@ async def test_a_bus_that_does_not_fit_onto_its_new_node_is_told_so(
     data_dir: Path, messages: Path, tmp_path: Path
 ) -> None:
     source = tmp_path / "source"
-    async with Node(options(source)) as node:
+    async with open_node(options(source)) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", source)
         await place.found()
         async with place.enter("ada") as ada:

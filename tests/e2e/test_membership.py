@@ -230,8 +230,8 @@ async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node:
 
 async def _settled(node: Node) -> int:
     """The number of the last entry once all refusals are written."""
-    await node.audit.close()
-    return len(await node.audit.read(0, 1000))
+    await node.state.audit.close()
+    return len(await node.state.audit.read(0, 1000))
 
 
 async def test_no_secret_and_no_message_is_in_any_log(start_daemon: StartDaemon, data_dir: Path) -> None:

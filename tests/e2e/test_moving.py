@@ -24,7 +24,7 @@ from unibus.client.identities.founding import create_bus
 from unibus.client.moving.move_target import reach_target, target_url
 from unibus.client.requests.health import fetch_health
 from unibus.daemon.moving import open_source
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.errors import StorageUnavailable
 
 pytestmark = pytest.mark.slow
@@ -40,7 +40,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Kept:
     home = tmp_path_factory.mktemp("kept")
 
     async def fill() -> Kept:
-        async with Node(options(home / "data")) as node:
+        async with open_node(options(home / "data")) as node:
             return await make(Place(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
 
     return asyncio.run(fill())

@@ -11,7 +11,7 @@ from tests.e2e.conftest import options
 from tests.support.people import WAIT, Place, tail
 from unibus import Room
 from unibus.daemon.config.broker import NatsLimits
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.errors import QuotaExceeded
 
 STORE, MESSAGE = 64 << 20, 500_000
@@ -25,7 +25,7 @@ async def send_on(room: Room) -> None:
 
 async def test_who_fills_the_bus_is_told_so_and_goes_on_once_there_is_room(data_dir: Path) -> None:
     small = replace(options(data_dir), nats_limits=NatsLimits(store=STORE))
-    async with Node(small) as node, asyncio.timeout(WAIT):
+    async with open_node(small) as node, asyncio.timeout(WAIT):
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
         await place.found("bob")
         async with place.enter("ada") as ada, place.enter("bob") as bob:

@@ -14,7 +14,7 @@ from tests.support.internals import context_of
 from tests.support.people import Place
 from unibus.client.backup import fetch_backup
 from unibus.crypto.encoding import b64u
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.daemon.restore import restore, verify_backup
 from unibus.errors import BackupInvalid, StartRefused
 from unibus.model.backup import BLOCK, END, MANIFEST, SIGNATURE, LogHead, member
@@ -26,7 +26,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
     home = tmp_path_factory.mktemp("home")
 
     async def make() -> None:
-        async with Node(options(home / "data")) as node:
+        async with open_node(options(home / "data")) as node:
             place = Place(f"http://127.0.0.1:{node.http_port}", home / "data")
             await place.found("bob", "eve")
             async with place.enter("ada") as ada:

@@ -68,7 +68,7 @@ async def test_no_room_key_is_on_the_servers_disk_and_none_of_a_later_epoch_is_s
         keys = {epoch: await context_of(ada).keyring.key(room.state, epoch) for epoch in room.state.epochs}
         gone = {name: identity(name).user for name in ("bob", "cyd")}
         log = room_log(room.id)
-        sealed = {name: await running.store.attachments(log, user, 0, 100) for name, user in gone.items()}
+        sealed = {name: await running.state.store.attachments(log, user, 0, 100) for name, user in gone.items()}
     assert [entry.position for entry in sealed["bob"]] == [2, 3, 4, 5]
     assert [entry.position for entry in sealed["cyd"]] == [3]
     on_disk = place.bytes_on_disk()

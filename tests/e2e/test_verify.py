@@ -15,16 +15,16 @@ from tests.e2e.conftest import options
 from tests.support.archives import without_triggers
 from tests.support.people import Place
 from unibus import Bus
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.daemon.restore import verify_backup
 from unibus.errors import DataDamaged, StorageUnavailable
 
 
 @asynccontextmanager
 async def running(data_dir: Path) -> AsyncIterator[tuple[Node, Bus]]:
-    async with Node(options(data_dir)) as node:
+    async with open_node(options(data_dir)) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
-        if not node.founded:
+        if not node.state.founded:
             await place.found()
         async with place.enter("ada") as ada:
             yield node, ada
@@ -97,7 +97,7 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
     blobs = damage_blobs(data_dir)
     async with running(data_dir) as (node, _):
         with pytest.raises(StorageUnavailable):
-            await node.books.room(rooms[0])
+            await node.state.books.room(rooms[0])
         assert "(blob: 2, log: 1)" in await health_reasons(node)
     flip_row(data_dir, "entries", rooms[0])
     for blob in blobs:

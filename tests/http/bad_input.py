@@ -114,7 +114,7 @@ class Stage:
             tables = [file.execute(query).fetchall() for query in _QUERIES]
         blobs = self.place.data_dir / "blobs"
         found = {str(path): sha256(path.read_bytes()).digest() for path in blobs.rglob("*") if path.is_file()}
-        directory = self.node.books.directory
+        directory = self.node.state.books.directory
         return (*tables, found, directory.head, {name: directory.active(name) for name in directory.users})
 
 

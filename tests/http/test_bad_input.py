@@ -14,7 +14,7 @@ from tests.http.bad_input import QUICK, Stage
 from tests.http.bad_rows import ROWS, Row, room_change
 from tests.support.people import Place
 
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.model.bodies import RoomRename
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def stage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage]:
     """One node for all rows, because none of them changes it."""
     data_dir = tmp_path_factory.mktemp("bad") / "data"
-    async with Node(replace(options(data_dir), limits=QUICK)) as node:
+    async with open_node(replace(options(data_dir), limits=QUICK)) as node:
         stage = Stage(node, Place(f"http://127.0.0.1:{node.http_port}", data_dir))
         await stage.set()
         yield stage
@@ -69,7 +69,7 @@ async def test_a_conflict_tells_the_head(stage: Stage) -> None:
 
 
 async def test_the_same_record_twice_is_one_record(tmp_path: Path) -> None:
-    async with Node(options(tmp_path / "data")) as node:
+    async with open_node(options(tmp_path / "data")) as node:
         stage = Stage(node, Place(f"http://127.0.0.1:{node.http_port}", tmp_path / "data"))
         await stage.set()
         before, rotation = stage.kept(), stage.room.rotation()
@@ -84,7 +84,7 @@ async def test_the_same_record_twice_is_one_record(tmp_path: Path) -> None:
 
 
 async def test_of_racing_appends_one_wins_and_the_others_hear_its_head(tmp_path: Path) -> None:
-    async with Node(options(tmp_path / "data")) as node:
+    async with open_node(options(tmp_path / "data")) as node:
         stage = Stage(node, Place(f"http://127.0.0.1:{node.http_port}", tmp_path / "data"))
         await stage.set()
         renames = [stage.room.sign("ada", RoomRename(name=f"name {number}")) for number in range(8)]
@@ -93,4 +93,4 @@ async def test_of_racing_appends_one_wins_and_the_others_hear_its_head(tmp_path:
         assert sorted(answer.status for answer in answers if answer) == [201] + [409] * 7
         assert {answer.problem for answer in answers if answer} == {None, "head-conflict"}
         assert len(heads) == 1
-        assert (await node.books.room(stage.room.id)).head.sequence == heads.pop()[0]
+        assert (await node.state.books.room(stage.room.id)).head.sequence == heads.pop()[0]

@@ -20,7 +20,7 @@ from tests.support.people import Place
 from unibus.client.bus import Bus
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.http.caching import conditional, tag_matches, takes_gzip
 from unibus.model.wire import RecordsPage
 
@@ -108,7 +108,7 @@ async def test_who_has_it_gets_no_body(coding: str) -> None:
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
-    async with Node(options(tmp_path / "data")) as node:
+    async with open_node(options(tmp_path / "data")) as node:
         yield node
 
 
@@ -116,7 +116,7 @@ async def read(node: Node, path: str, tag: str = "", by: str = "ada", bus: str |
     """Status, tag and JSON of a signed read."""
     url = f"http://127.0.0.1:{node.http_port}{path}"
     nonce = b64u(next(_nonces).to_bytes(16))
-    known = bus or node.books.directory.bus
+    known = bus or node.state.books.directory.bus
     assert known is not None
     headers = httpsig.sign(identity(by).signing, "GET", url, b"", bus=known, created=int(time.time()), nonce=nonce)
     if tag:

@@ -19,7 +19,7 @@ from tests.support.daemon import Daemon, spawn
 from tests.support.pki import Authority
 
 from unibus.client.requests.trust import make_context
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.http.limits import Limits
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -188,7 +188,7 @@ async def test_chunks_that_nobody_wants_are_not_taken_apart(daemon: Daemon) -> N
 @contextlib.asynccontextmanager
 async def impatient(data_dir: Path) -> AsyncIterator[int]:
     """A node that waits for half a second only; its port."""
-    async with Node(replace(options(data_dir), limits=Limits(idle_seconds=0.5))) as node:
+    async with open_node(replace(options(data_dir), limits=Limits(idle_seconds=0.5))) as node:
         yield node.http_port
 
 

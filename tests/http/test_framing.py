@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 from tests.e2e.conftest import options
 
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -25,7 +25,7 @@ _STATUS = re.compile(rb"HTTP/1\.[01] ([0-9]{3}) ")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def port(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[int]:
-    async with Node(options(tmp_path_factory.mktemp("framing") / "data")) as node:
+    async with open_node(options(tmp_path_factory.mktemp("framing") / "data")) as node:
         yield node.http_port
 
 

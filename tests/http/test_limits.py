@@ -18,7 +18,7 @@ from tests.support.processes import no_nats_server
 
 from unibus.client.requests.api import ControlApi
 from unibus.crypto.nkeys import SigningKey
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.errors import (
     MalformedRecord,
     NonceReplayed,
@@ -257,11 +257,11 @@ async def answer_on(reader: asyncio.StreamReader) -> Answer:
 @asynccontextmanager
 async def calls(data_dir: Path, limits: Limits) -> AsyncIterator[tuple[ControlApi, Node]]:
     """Ada's calls to a node of her own."""
-    async with Node(replace(options(data_dir), limits=limits)) as node:
+    async with open_node(replace(options(data_dir), limits=limits)) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
         await place.found()
         api = ControlApi(place.url, identity("ada").signing, time.time)
-        bus = node.books.directory.bus
+        bus = node.state.books.directory.bus
         assert bus is not None
         api.bus = bus
         await api.open()

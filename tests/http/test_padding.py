@@ -10,7 +10,7 @@ from tests.support.people import Place
 
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.jws import MAX_BYTES
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.model.bodies import RoomRename
 from unibus.store.port import PAGE_BYTES
 
@@ -24,7 +24,7 @@ def padded(change: Change) -> Change:
 
 
 async def test_a_page_of_padded_records_is_bounded_and_their_log_is_read_whole(tmp_path: Path) -> None:
-    async with Node(options(tmp_path / "data")) as node:
+    async with open_node(options(tmp_path / "data")) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", tmp_path / "data")
         stage = Stage(node, place)
         await stage.set()

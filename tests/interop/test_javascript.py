@@ -23,7 +23,7 @@ from tests.support.people import WAIT, Place, tail
 from unibus import Bus
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 
 
 async def join(client: Client, ada: Bus, file: Path) -> dict[str, object]:
@@ -139,7 +139,7 @@ async def test_it_judges_every_type_of_record_alike(client: Client, place: Place
 
 
 async def test_it_names_frames_that_are_left_out_or_change_places(client: Client, tmp_path: Path, jay: Path) -> None:
-    async with asyncio.timeout(WAIT), Node(options(tmp_path / "bus")) as server, AsyncExitStack() as stack:
+    async with asyncio.timeout(WAIT), open_node(options(tmp_path / "bus")) as server, AsyncExitStack() as stack:
         place = Place(f"http://127.0.0.1:{server.http_port}", tmp_path / "bus")
         await place.found()
         ada = await stack.enter_async_context(place.enter("ada"))

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
-from structlog.stdlib import BoundLogger
+from structlog.typing import FilteringBoundLogger
 
 from unibus import __version__
 from unibus.crypto.httpsig import WINDOW
@@ -42,7 +42,7 @@ class Joining:
     `kv` is the store that they share; it is set once that is open, and stays None on a node with another.
     """
 
-    def __init__(self, options: Options, log: BoundLogger) -> None:
+    def __init__(self, options: Options, log: FilteringBoundLogger) -> None:
         self._name = options.node_name
         self._log = log
         self._instance = secrets.token_hex(8)

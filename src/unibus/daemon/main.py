@@ -19,7 +19,7 @@ from unibus.daemon.config.flags import Flags, SectionedCommand, click_options, s
 from unibus.daemon.config.options import Options, resolve
 from unibus.daemon.data_dir import TOKEN
 from unibus.daemon.logs import configure
-from unibus.daemon.node import Node
+from unibus.daemon.node import Node, open_node
 from unibus.daemon.notify import Manager
 from unibus.errors import UnibusError
 from unibus.model.addresses import host_port, reached_at
@@ -107,18 +107,18 @@ async def run(options: Options, manager: Manager) -> int:
 
 async def _serve(options: Options, hangups: asyncio.Event, manager: Manager) -> int:
     """Run one node until it fails, which is what the status says, or this is cancelled."""
-    async with Node(options) as node:
+    async with open_node(options) as node:
         # A node of a kv does not know yet whether there are users; its log says so once it has joined.
-        founded = node.founded or options.store == "kv"
+        founded = node.state.founded or options.store == "kv"
         _say(greeting(options, node.http_port, node.bus.client_port, founded=founded, program=_program()))
         manager.tell(READY="1")
         http, nats = host_port(options.http_host, node.http_port), host_port(options.nats_host, node.bus.client_port)
         where = f"http {http}, nats {nats}"
         informing = manager.keep_informed(node.bus.status, lambda bus: status(where, bus), time.monotonic)
-        node.own(_renew_at(hangups, node, manager), "certificate renewal")
-        node.own(informing, "watchdog")
-        await asyncio.wait([node.failed])
-        error = node.failed.exception()
+        node.tasks.spawn(_renew_at(hangups, node, manager), "certificate renewal")
+        node.tasks.spawn(informing, "watchdog")
+        await asyncio.wait([node.tasks.failed])
+        error = node.tasks.failed.exception()
         if isinstance(error, UnibusError):
             raise error
         log.critical("a part of the node failed", exc_info=error)

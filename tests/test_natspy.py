@@ -1,8 +1,12 @@
 """What a NATS client takes from a peer that is no nats-server, or that hands on what anybody wrote."""
 
+import ast
 import asyncio
 import contextlib
+import inspect
 import json
+import logging
+import ssl
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager
@@ -10,11 +14,16 @@ from itertools import repeat
 from pathlib import Path
 
 import pytest
+from nats.aio.client import Client as Nats
 from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
+from nats.aio.transport import TcpTransport
 from nats.errors import ConnectionClosedError, Error
 
 from tests.support.nats_server import nats_server
+from tests.support.pki import Authority
 from tests.support.proxies import Proxy, State
+from unibus import natspy
 from unibus.crypto.nkeys import encode_seed
 from unibus.natspy import LARGEST_MESSAGE, LONGEST_LINE, Client
 
@@ -245,3 +254,71 @@ async def test_nothing_without_end_is_kept(begin: bytes) -> None:
         assert await heard.get() is None
     assert peer.said < 16 * 2**20, "what is on its way in buffers, and not all of it"
     assert LONGEST_LINE < 2**20
+
+
+UPSTREAM_NAMES: dict[type, set[str]] = {
+    Nats: {
+        "_close",
+        "_connect_command",
+        "_error_cb",
+        "_pending",
+        "_pending_data_size",
+        "_pings_outstanding",
+        "_pongs",
+        "_process_connect_init",
+        "_process_err",
+        "_process_headers",
+        "_process_info",
+        "_process_msg",
+        "_process_ping",
+        "_process_pong",
+        "_ps",
+        "_public_nkey",
+        "_status",
+        "_subs",
+        "_transport",
+    },
+    Subscription: {"_id"},
+    TcpTransport: {"_io_writer"},
+}
+OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_ordered", "_take", "_unread", "_wire"}
+
+
+def private_names(source: str) -> set[str]:
+    nodes = list(ast.walk(ast.parse(source)))
+    names = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+    names |= {node.name for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)}
+    return {name for name in names if name.startswith("_") and not name.startswith("__")}
+
+
+def test_private_names_still_exist_upstream() -> None:
+    """A renamed method or attribute would silently switch its hardening off."""
+    assert private_names(inspect.getsource(natspy)) == OWN_NAMES.union(*UPSTREAM_NAMES.values())
+    for upstream, names in UPSTREAM_NAMES.items():
+        available = private_names(inspect.getsource(upstream))
+        assert not names - available, f"nats-py changed {upstream.__name__}: update {natspy.__name__}"
+        assert not OWN_NAMES & available
+    for name in UPSTREAM_NAMES[Nats] & vars(Client).keys():
+        ours, theirs = (list(inspect.signature(getattr(cls, name)).parameters) for cls in (Client, Nats))
+        assert ours == theirs, name
+
+
+async def test_tls_close_is_quiet_without_filtering_the_hosts_log(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    authority = Authority(tmp_path)
+    certificate, key = authority.server()
+    config = f'tls {{ cert_file: "{certificate}", key_file: "{key}", handshake_first: true }}'
+    client, closed = Client(), asyncio.Event()
+
+    async def on_closed() -> None:
+        closed.set()
+
+    async with asyncio.timeout(20), nats_server(tmp_path / "nats", config) as server:
+        tls = ssl.create_default_context(cafile=authority.ca)
+        await client.connect(server.url, tls=tls, tls_handshake_first=True, allow_reconnect=False, closed_cb=on_closed)
+        await server.kill()
+        await closed.wait()
+    host_error = "Fatal error: protocol.eof_received() call failed."
+    logging.getLogger("asyncio").error(host_error)
+    assert [message for message in caplog.messages if "eof_received" in message] == [host_error]

@@ -1,21 +1,23 @@
-"""nats-py's client, made robust: a message that cannot be parsed costs only that message.
+"""Hardens nats-py's client against hostile publishers, hostile servers and broken links.
 
-Reply subjects and headers are whatever the publisher wrote; nats-server does not check them. In nats-py, one that is
-not valid text, or has an unexpected blank, ends all reading on the connection, mostly without an error. And the
-announced size of a message is not limited. Must never drop a message because of its headers: its receiver counts
-messages.
+nats-server does not validate reply subjects or headers. In nats-py, a malformed one stops all reading on the
+connection, usually without an error, and the announced size of a message is unbounded. Here a malformed subject costs
+only its own message. Malformed headers never drop a message, because receivers count messages.
+
+This is the only module that may use nats-py's private names. Each use is needed by a test with hostile input or a
+faulty link, and `tests/test_natspy.py` fails if upstream renames one.
 """
+# ruff: noqa: SLF001 - see above
 
 import asyncio
 import contextlib
 import json
-import logging
-import re
 from typing import Any
 from weakref import WeakSet
 
 from nats.aio.client import Client as Nats
 from nats.aio.subscription import Subscription
+from nats.aio.transport import TcpTransport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
@@ -28,11 +30,14 @@ CLOSE_WITHIN = 2.0
 _HEADERS, _HEADER_BYTES = 32, 8192
 """Headers, and bytes of them, that are looked at: more than nats-server writes, or anybody whose headers matter."""
 
-_HEADER = re.compile(r"^([^:\s]++):[ \t]*+([^\r\n]*+)", re.MULTILINE)
-
 
 class Wire(Parser):
     """The protocol as a client reads it, divided only where nats-server divides: at single blanks and line ends."""
+
+    def __init__(self, client: Nats, *, ordered: bool) -> None:
+        super().__init__(client)
+        self._ordered = ordered
+        self._last_sid = 0
 
     def reset(self) -> None:
         """Begin anew, on a new connection."""
@@ -43,6 +48,8 @@ class Wire(Parser):
         """Take what was read. Raises ProtocolError for what no nats-server sends, or nobody should keep."""
         buffer: bytearray = self.buf
         buffer += data
+        if data:
+            self.nc._pings_outstanding = 0  # any data proves liveness; on a slow link the PONG is queued behind it
         while buffer:
             if self._coming is None:
                 end = buffer.find(b"\r\n", 0, LONGEST_LINE)
@@ -61,9 +68,12 @@ class Wire(Parser):
                     shown, payload = bytes(seen[:headers]), bytes(seen[headers:size])
                 del buffer[: size + 2]
                 self._coming = None
-                await self.nc._process_msg(sid, subject, reply, payload, shown or None)  # noqa: SLF001 - its parser
+                if self._ordered and sid != self._last_sid:
+                    self._last_sid = sid
+                    await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
+                await self.nc._process_msg(sid, subject, reply, payload, shown or None)
 
-    def half(self, sid: int) -> int:
+    def partial_bytes(self, sid: int) -> int:
         """How many bytes are here of a message to the subscription `sid` that is not all here."""
         return len(self.buf) if self._coming is not None and self._coming[0] == sid else 0
 
@@ -74,16 +84,16 @@ class Wire(Parser):
             case b"MSG" | b"HMSG":
                 self._coming = _announced(rest.split(b" "), with_headers=kind == b"HMSG")
             case b"PING":
-                await client._process_ping()  # noqa: SLF001 - the same
+                await client._process_ping()
             case b"PONG":
-                await client._process_pong()  # noqa: SLF001 - the same
+                await client._process_pong()
             case b"+OK":
                 pass
             case b"-ERR":
-                await client._process_err(rest.decode(errors="replace").lower())  # noqa: SLF001 - the same
+                await client._process_err(rest.decode(errors="replace").lower())
             case b"INFO":
                 try:
-                    await client._process_info(json.loads(rest))  # noqa: SLF001 - the same
+                    await client._process_info(json.loads(rest))
                 except Exception as error:
                     raise ProtocolError from error
             case _:
@@ -107,12 +117,23 @@ def _announced(words: list[bytes], *, with_headers: bool) -> tuple[int, bytes, b
 
 
 class Client(Nats):
-    """nats-py's client; `error_cb` is told of what could not be read."""
+    """A hardened nats-py client. Unreadable messages are reported to `error_cb`.
 
-    def __init__(self) -> None:
+    Args:
+        nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
+            signs whatever the server sends.
+        ordered: Start the callbacks of different subscriptions in the order in which their messages arrived.
+
+    Attributes:
+        server_info: The INFO that the server sent when the connection was opened.
+    """
+
+    def __init__(self, *, nkey: str | None = None, ordered: bool = False) -> None:
         super().__init__()
-        logging.getLogger("asyncio").addFilter(_matters)
-        self._ps = Wire(self)
+        self.server_info: dict[str, Any] = {}
+        self._public_nkey = nkey
+        self._wire = Wire(self, ordered=ordered)
+        self._ps = self._wire
         self._unread: WeakSet[Subscription] = WeakSet()
 
     async def subscribe_unread(self, subject: str) -> Subscription:
@@ -120,6 +141,27 @@ class Client(Nats):
         made = await self.subscribe(subject)
         self._unread.add(made)
         return made
+
+    def partial_bytes(self, subscription: Subscription) -> int:
+        """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
+        return self._wire.partial_bytes(subscription._id)
+
+    def abort(self) -> None:
+        """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
+        if (transport := self._asyncio_transport()) is not None:
+            transport.abort()
+
+    def _asyncio_transport(self) -> asyncio.WriteTransport | None:
+        writer = self._transport._io_writer if isinstance(self._transport, TcpTransport) else None
+        return None if writer is None else writer.transport
+
+    def _connect_command(self) -> bytes:
+        # nats-py's TLS upgrade creates a protocol but never gives it its transport. Without that, reading has no
+        # backpressure, and asyncio logs a warning when the server closes. This is the first hook after the upgrade.
+        transport = self._asyncio_transport()
+        if transport is not None and not transport.is_closing() and transport.get_extra_info("sslcontext"):
+            transport.get_protocol().connection_made(transport)
+        return super()._connect_command()
 
     async def _process_connect_init(self) -> None:
         try:
@@ -133,6 +175,8 @@ class Client(Nats):
         # Where else there are servers is not asked of this one: nats-py compares each address that it is told with all
         # that it was told before, and a few lines of them would have it do nothing else for hours.
         await super()._process_info({**info, "connect_urls": None}, initial_connection)
+        if initial_connection:
+            self.server_info = info
 
     async def _close(self, status: int, do_cbs: bool = True) -> None:
         try:
@@ -157,11 +201,6 @@ class Client(Nats):
         except Exception as error:  # noqa: BLE001 - whatever it is, the next message has nothing to do with it
             await self._error_cb(error)
 
-    @staticmethod
-    def _parse_header_lines(raw: bytes) -> dict[str, str]:
-        # nats-py looks at each character of each name by itself: a sixth of all that a node of a cluster did.
-        return dict(_HEADER.findall(raw.decode(errors="replace")))
-
     async def _process_headers(self, headers: Any) -> dict[str, str] | None:
         if headers and (headers.count(b"\r\n") > _HEADERS or len(headers) > _HEADER_BYTES):
             # A member's may be as long as a message, and to read them all takes a second.
@@ -178,8 +217,3 @@ async def close(client: Nats) -> None:
     with contextlib.suppress(Error, OSError, TimeoutError):
         async with asyncio.timeout(CLOSE_WITHIN):
             await client.close()
-
-
-def _matters(record: logging.LogRecord) -> bool:
-    # nats-py upgrades a connection to TLS in a way that asyncio remarks on when it ends, to nobody's use.
-    return "eof_received" not in str(record.msg)

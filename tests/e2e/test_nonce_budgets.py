@@ -52,7 +52,7 @@ async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(node: t
         await room.add("bob")
         frames = list[bytes]()
         connection = await context_of(bob).link.connection((await bob.room(room.id)).id)
-        await connection.nats.hear(room_signals(room.id), lambda msg: frames.append(msg.data))
+        await connection.nats.listen(room_signals(room.id), lambda msg: frames.append(msg.data))
         await connection.subscribed()
         await room.signal("before")
         child = os.fork()

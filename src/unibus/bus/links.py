@@ -60,7 +60,7 @@ class Links:
     """Connections to the accounts CORE, AUTH and SYS. `lost` is done, with the reason, once one has broken for good."""
 
     core: natspy.Client
-    auth: Client
+    auth: natspy.Client
     system: Client
     lost: asyncio.Future[str]
     _closed: tuple[asyncio.Event, ...]
@@ -128,7 +128,7 @@ class Links:
     @property
     def curve(self) -> str:
         """The curve key (`X…`) of the server that these links go to."""
-        return str(self.auth._server_info.get("xkey", ""))  # noqa: SLF001 - nats-py shows the server's INFO nowhere else
+        return str(self.auth.server_info.get("xkey", ""))
 
     async def unless_lost(self, asked: Awaitable[T]) -> T:
         """The result of `asked`; TimeoutError as soon as a connection breaks, where nats-py would go on waiting."""

@@ -13,12 +13,11 @@ from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, TypeVar, cast
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
-from nats.errors import ConnectionClosedError, MaxPayloadError
+from nats.errors import ConnectionClosedError
 
 from unibus import natspy
 from unibus.client.requests.trust import refused
@@ -33,7 +32,7 @@ CONNECT_SECONDS = 5
 PING_SECONDS = 3  # a peer that has gone without a word is noticed after three of these
 LONGEST_ANSWER = 4096
 LONGEST_ANNOUNCEMENT = 8192
-_STATUS = len(b"NATS/1.0")  # in a header block, where a status follows if one does
+MAX_BUFFERED_BYTES = 256 * 1024
 _REFUSED = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 T = TypeVar("T")
@@ -63,29 +62,14 @@ def read_answer(data: bytes, longest: int = LONGEST_ANSWER) -> object:
     return load_json(data)
 
 
-class _Reading(natspy.Wire):
-    """Whatever is read is a sign of life: over a slow link the answer to a PING is behind it."""
-
-    async def parse(self, data: bytes = b"") -> None:
-        """See `Wire.parse`."""
-        if data:
-            self.nc._pings_outstanding = 0  # noqa: SLF001 - what nats-py does for a PONG
-        await super().parse(data)
-
-
 class Client(natspy.Client):
-    """nats-py's client for one identity. Given a seed, nats-py signs whatever the server sends; here, only nonces.
-
-    Frames do not take nats-py's way through queues and tasks of its own: each of these is one more turn of the event
-    loop, and together they cost more than the cryptography. `post` and `hear` are what is left of that way.
-    """
+    """nats-py's client for one identity. Given a seed, nats-py signs whatever the server sends; here, only nonces."""
 
     msg_class = _Arrived
 
     def __init__(self, key: SigningKey) -> None:
-        super().__init__()
-        self._reading = self._ps = _Reading(self)
-        self._public_nkey = key.public
+        # Signals of one session arrive on two subscriptions, and look like replays if they are reordered too far.
+        super().__init__(nkey=key.public, ordered=True)
         self._key = key
 
     def prove(self, nonce: str) -> bytes:
@@ -95,65 +79,20 @@ class Client(natspy.Client):
         except InvalidInput as error:
             raise Untrusted(error.message) from error
 
-    def post(self, subject: str, reply: str, headers: bytes, payload: bytes) -> None:
-        """Publish now: it is written before this returns, after all that waited to be written.
+    async def listen(self, subject: str, handler: Callable[[Msg], None]) -> Subscription:
+        """Subscribe with a synchronous handler. It cannot fall behind, so nats-py's queue needs no limit."""
 
-        `headers` is a whole NATS header block, or nothing. Raises ConnectionClosedError, MaxPayloadError.
-        """
-        writer = self._writer
-        # It may just have broken, which nats-py does not know yet; asyncio would log a warning of each write into it.
-        if not self.is_connected or self._transport is None or writer is None or writer.is_closing():
-            raise ConnectionClosedError
-        if len(payload) > self.max_payload:
-            raise MaxPayloadError
-        kind, sizes = ("HPUB", f"{len(headers)} {len(headers) + len(payload)}") if headers else ("PUB", len(payload))
-        self._pending += (f"{kind} {subject} {reply} {sizes}\r\n".encode(), headers, payload, b"\r\n")
-        self._transport.writelines(self._pending)
-        self._pending, self._pending_data_size = [], 0
+        async def callback(msg: Msg) -> None:
+            handler(msg)
 
-    async def written(self) -> None:
-        """Return once little of what was posted still waits for the network. Raises OSError."""
-        if self._writer is not None:
-            await self._writer.drain()
-
-    async def hear(self, subject: str, take: Callable[[Msg], None]) -> Subscription:
-        """Subscribe; `take` gets each message as soon as it is read, and must not take long.
-
-        Only status messages show their headers. Nothing is ever dropped.
-        """
-        return await self.subscribe(subject, cb=partial(_handed, take), pending_msgs_limit=-1, pending_bytes_limit=-1)
-
-    def half(self, subscription: Subscription) -> int:
-        """How many bytes have come of the next message to `subscription`; 0 while none is on its way."""
-        return self._reading.half(subscription._id)  # noqa: SLF001 - nats-py shows it nowhere else
-
-    async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
-        found = self._subs.get(sid)
-        handed = found._cb if found is not None else None  # noqa: SLF001 - nats-py shows it nowhere else
-        if not isinstance(handed, partial) or handed.func is not _handed:
-            await super()._process_msg(sid, subject, reply, data, headers)
-            return
-        shown = await self._process_headers(headers) if headers and headers[_STATUS : _STATUS + 1] == b" " else None
-        try:
-            handed.args[0](self._build_message(sid, subject, reply, data, shown))
-        except Exception as error:  # noqa: BLE001 - as nats-py does it: one bad message must not end the reading
-            await self._error_cb(error)
+        return await self.subscribe(subject, cb=callback, pending_msgs_limit=-1, pending_bytes_limit=-1)
 
     async def end(self) -> None:
         """Close it, and let go of its socket however that goes."""
         try:
             await natspy.close(self)
         finally:
-            if self._writer is not None:
-                self._writer.transport.abort()
-
-    @property
-    def _writer(self) -> asyncio.StreamWriter | None:
-        return getattr(self._transport, "_io_writer", None)
-
-
-async def _handed(take: Callable[[Msg], None], msg: Msg) -> None:
-    take(msg)
+            self.abort()
 
 
 class Connection:
@@ -217,6 +156,19 @@ class Connection:
     async def flush(self, seconds: int) -> None:
         """Return once the bus has what was published before. Raises NatsError, OSError."""
         await self.unless_gone(self.nats.flush(seconds))
+
+    async def wait_writable(self, seconds: int) -> None:
+        """Apply backpressure after a publish that has no acknowledgement.
+
+        Args:
+            seconds: How long to wait for the server if the send buffer is full.
+
+        Raises:
+            nats.errors.Error: The connection closed, or the server did not respond in time.
+        """
+        await asyncio.sleep(0)  # nats-py writes from its own task
+        while self.nats.pending_data_size > MAX_BUFFERED_BYTES:
+            await self.flush(seconds)
 
     async def subscribed(self) -> None:
         """Return once the bus has every subscription that was made. Raises NatsError, OSError."""
@@ -282,7 +234,7 @@ async def dial(
             # Nothing goes over the wire before TLS: a server's INFO could otherwise say that there is none.
             tls_handshake_first=tls is not None,
         )
-        await nats.hear(events(login.user), on_event)
+        await nats.listen(events(login.user), on_event)
         await connection.subscribed()  # from here on nothing announced is missed
     except BaseException as error:
         await nats.end()

@@ -187,9 +187,9 @@ class Reader:
         Not a context manager made of a generator: an event loop that ends closes all generators, in any order.
         """
         left, token = self._token, b64u(secrets.token_bytes(16))
-        subscription = await connection.nats.hear(delivery(self._context.user, token), inbox.put)
+        subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         until.push_async_callback(_unsubscribe, subscription)
-        inbox.half = partial(connection.nats.half, subscription)
+        inbox.half = partial(connection.nats.partial_bytes, subscription)
         request = dump_json({"room": self._room, "token": token, "after": after, "instead": left})
         self._token = token
         asking = connection.request(control(self._context.user, "deliver"), request, OPEN_SECONDS)

@@ -6,8 +6,8 @@ the server deduplicates. Retries stop before its deduplication window ends: a se
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass, field
 from math import inf
 
 from nats.aio.msg import Msg
@@ -51,6 +51,7 @@ class _InFlight:
     sent_at: float | None = None  # None while no reply is expected
     open_attempts: int = 0  # publishes that were not rejected, and so may have been stored
     rejection: UnibusError | None = None  # of the latest attempt
+    backoff: Iterator[float] = field(default_factory=lambda: delays(first=0.005, cap=UNREADY_CAP))
 
     @property
     def id(self) -> str:
@@ -220,7 +221,7 @@ class Outbox:
 
     async def _begin(self, connection: Connection) -> None:
         if connection is not self._connection:  # else a frame was not acknowledged in time
-            await connection.nats.hear(f"{connection.inbox}.{self._room}.*", self._on_reply)
+            await connection.nats.listen(f"{connection.inbox}.{self._room}.*", self._on_reply)
             self._connection = connection
             if self._watch is not None:
                 self._watch.cancel()
@@ -300,7 +301,8 @@ class Outbox:
         flight.open_attempts -= 1
         flight.rejection = error
         if isinstance(error, RateLimited):
-            self._awake.later(retry_delay(error), self._retry)
+            # All of a user's rooms and processes share the limit; the backoff keeps them from retrying in step.
+            self._awake.later(retry_delay(error) + next(flight.backoff), self._retry)
         elif isinstance(error, Forbidden):
             self._doubt = True  # the logs can say why: removed, revoked, demoted, or the room was archived
             self._wake.set()

@@ -138,8 +138,8 @@ class Hearing:
         nats, room, user = connection.nats, self._room.id, self._context.user
         # Only who may write can be asked, or hear an answer; the bus would refuse a reader the other two.
         directed = [room_signals(room, "*", user)] if self._may_write() else []
-        made = [await nats.hear(subject, self._arrived) for subject in (room_signals(room), *directed)]
-        made.append(await nats.hear(f"{self.replies}.*", self._replied))
+        made = [await nats.listen(subject, self._arrived) for subject in (room_signals(room), *directed)]
+        made.append(await nats.listen(f"{self.replies}.*", self._replied))
         try:
             await connection.subscribed()
             yield

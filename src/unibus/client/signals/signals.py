@@ -53,7 +53,7 @@ from unibus.errors import (
 from unibus.model.subjects import ALL, room_signals
 from unibus.tasks import end_tasks
 
-SEND_SECONDS = 5.0
+SEND_SECONDS = 5
 WAITING = 256  # signals, or questions, that the application has not taken yet
 Report = Callable[[Refusal], None]
 T = TypeVar("T", Signal, Question)
@@ -174,8 +174,8 @@ class Signals:
                 connection, seal = await self._ready()
                 subject = room_signals(self._room.id, self._context.user, to)
                 reader = None if to == ALL else self._context.directory.users[to].sealing
-                connection.nats.post(subject, reply, b"", seal(parts, signal_purpose(to), reader=reader))
-                await connection.nats.written()
+                await connection.nats.publish(subject, seal(parts, signal_purpose(to), reader=reader), reply)
+                await connection.wait_writable(SEND_SECONDS)
         except (NatsError, OSError, TimeoutError) as error:
             raise BusUnavailable(f"the bus did not take this within {SEND_SECONDS:g} s") from error
 

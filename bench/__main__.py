@@ -34,6 +34,7 @@ from bench.cases import (
     receive,
     returning,
     scale,
+    senders,
     start,
 )
 from bench.harness import Case, Row, in_turn, rows
@@ -57,6 +58,7 @@ SHORT: Mapping[str, Question] = {
     "start": start.cases,
 }
 LONG: Mapping[str, Question] = {
+    "senders": senders.cases,
     "cluster": cluster.cases,
     "failover": failover.cases,
     "fanout": fanout.cases,

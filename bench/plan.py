@@ -15,6 +15,7 @@ class Plan:
     """How much is read in one round: as many messages as fit, `receive_most` at most."""
     receive_most: int
     latency_messages: int
+    senders: int
     requests: int
     windows: tuple[int, ...]
     """How many unacknowledged messages a client may have; the fastest is found before it is measured."""
@@ -54,6 +55,7 @@ DEFAULT = Plan(
     receive_bytes=64 * 2**20,
     receive_most=100_000,
     latency_messages=400,
+    senders=64,
     requests=5_000,
     windows=(256, 1_000, 4_000),
     appends=2_000,
@@ -81,6 +83,7 @@ QUICK = Plan(
     receive_bytes=24 * 2**20,
     receive_most=40_000,
     latency_messages=150,
+    senders=64,
     requests=2_000,
     windows=(256, 1_000),
     appends=500,

@@ -31,6 +31,7 @@ TINY = Plan(
     receive_bytes=100_000,
     receive_most=200,
     latency_messages=5,
+    senders=2,
     requests=64,
     windows=(64, 256),
     appends=20,
@@ -201,6 +202,7 @@ async def test_what_takes_long_runs_too(tmp_path: Path) -> None:
     found = Found()
     await run(tmp_path, TINY, list(LONG.values()), found)
     assert list(dict.fromkeys(row.metric.name for row in found.results)) == [
+        *("2 senders", "send beside wildcard replies, p99", "send beside excess frames, p99"),
         *("signed append, kv of three", "leader killed, writes again", "and the calls it took", "1 to 2, 128 B"),
         *("rooms made", "members taken in", "messages, each waited for", "cut off, p50", "cut off, p99"),
         *("20 connected, memory", "20 cut off, one back", "20 cut off, half back", "20 cut off, 99 % back"),

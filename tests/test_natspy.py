@@ -281,7 +281,7 @@ UPSTREAM_NAMES: dict[type, set[str]] = {
     Subscription: {"_id"},
     TcpTransport: {"_io_writer"},
 }
-OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_ordered", "_take", "_unread", "_wire"}
+OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_keep_order", "_take", "_unread", "_wire"}
 
 
 def private_names(source: str) -> set[str]:

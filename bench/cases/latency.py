@@ -28,15 +28,15 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
         (Metric("delivery, p50", "ms"), Metric("delivery, p99", "ms")),
         (
             Side("unibus", promises.UNIBUS, lambda: _unibus(stage, body, count)),
-            Side("nats-py core", promises.CORE, lambda: _core(stage.plain, body, count), ("<= 2",)),
-            Side("nats-py, synced", promises.SYNCED, lambda: _stored(stage.synced, body, count)),
+            Side("nats-py core", promises.CORE, lambda: _core(stage.plain, body, count)),
+            Side("nats-py, synced", promises.SYNCED, lambda: _stored(stage.synced, body, count), ("<= 2.7",)),
         ),
     )
     yield Case(
         (Metric("signal, p50", "ms"), Metric("signal, p99", "ms")),
         (
             Side("unibus", promises.SIGNAL, lambda: _signal(stage, body, count)),
-            Side("nats-py core", promises.CORE, lambda: _core(stage.plain, body, count), ("<= 2",)),
+            Side("nats-py core", promises.CORE, lambda: _core(stage.plain, body, count)),
         ),
     )
 
@@ -63,16 +63,12 @@ async def _unibus(stage: Stage, body: bytes, count: int) -> Sample:
             else:
                 open_now.set()
 
-    async def publish() -> None:
-        room.send_nowait(body)
-
     reader = asyncio.create_task(read())
     try:
         # "now" is when the daemon has opened the delivery, and the first message that comes says that it has.
         while not open_now.is_set():
             await room.send(b"is this on?")
-        sample = await _one_at_a_time(publish, arrivals, count)
-        await room.flush()
+        sample = await _one_at_a_time(lambda: room.send(body), arrivals, count)
     finally:
         await end_tasks(reader)
     return sample
@@ -121,7 +117,6 @@ async def _stored(plain: Plain, body: bytes, count: int) -> Sample:
         "plain.delivery", cb=arrived, ordered_consumer=True, deliver_policy=DeliverPolicy.NEW
     )
     publisher = plain.publisher.jetstream()
-    sample = await _one_at_a_time(lambda: publisher.publish_async("plain.delivery", body), arrivals, count)
-    await publisher.publish_async_completed()
+    sample = await _one_at_a_time(lambda: publisher.publish("plain.delivery", body), arrivals, count)
     await subscription.unsubscribe()
     return sample

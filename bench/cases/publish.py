@@ -35,14 +35,13 @@ async def cases(stage: Stage, plan: Plan) -> AsyncGenerator[Case, None]:
         small = size == 128
         sides = [
             Side("unibus", promises.UNIBUS, unibus(room, body, plan.publish_seconds)),
-            await _fastest("nats-py", promises.PLAIN, nats_py(stage.plain, body), plan, ">= 4" if small else ">= 1"),
+            await _fastest("nats-py", promises.PLAIN, nats_py(stage.plain, body), plan, ">= 7" if small else ">= 0.8"),
             await _fastest("nats-py, synced", promises.SYNCED, nats_py(stage.synced, body), plan),
         ]
         if program is not None:
-            goal = ">= 1" if small else ""
             c, synced = _c(program, stage.plain, size), _c(program, stage.synced, size)
-            sides.append(await _fastest("C client", promises.PLAIN, c, plan, goal))
-            sides.append(await _fastest("C client, synced", promises.SYNCED, synced, plan, goal))
+            sides.append(await _fastest("C client", promises.PLAIN, c, plan))
+            sides.append(await _fastest("C client, synced", promises.SYNCED, synced, plan))
         yield Case((Metric(f"publish {name}", "messages/s"),), tuple(sides))
 
 

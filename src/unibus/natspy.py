@@ -36,7 +36,7 @@ class Wire(Parser):
 
     def __init__(self, client: Nats, *, ordered: bool) -> None:
         super().__init__(client)
-        self._ordered = ordered
+        self._keep_order = ordered
         self._last_sid = 0
 
     def reset(self) -> None:
@@ -68,7 +68,7 @@ class Wire(Parser):
                     shown, payload = bytes(seen[:headers]), bytes(seen[headers:size])
                 del buffer[: size + 2]
                 self._coming = None
-                if self._ordered and sid != self._last_sid:
+                if self._keep_order and sid != self._last_sid:
                     self._last_sid = sid
                     await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
                 await self.nc._process_msg(sid, subject, reply, payload, shown or None)

@@ -278,8 +278,7 @@ async def test_a_connection_that_breaks_under_many_rooms_is_remarked_on_by_nobod
         await asyncio.gather(*(room.send("before") for room in rooms))
         connection = await context_of(ada).link.connection(rooms[0].id)
         sent = [room.send_nowait("after") for room in rooms]
-        assert connection.nats._writer is not None  # noqa: SLF001 - nothing else breaks it at this very moment
-        connection.nats._writer.transport.abort()  # noqa: SLF001 - the same
+        connection.nats.abort()
         await asyncio.gather(*sent)
     # What asyncio says of writing into it anyway would be on every program's standard error.
     assert [record.getMessage() for record in caplog.records if record.name == "asyncio"] == []

@@ -239,7 +239,7 @@ class Outbox:
         flight.open_attempts += 1
         reply = f"{connection.inbox}.{self._room}.{flight.id}"
         try:
-            await connection.nats.publish(self._subject, flight.frame, reply, {"Nats-Msg-Id": flight.id})
+            await connection.nats.publish(self._subject, flight.frame, reply)
         except MaxPayloadError:
             size, limit = len(flight.frame), connection.nats.max_payload
             self._finish(flight, TooLarge(f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes"))

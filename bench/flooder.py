@@ -29,10 +29,11 @@ async def flood(url: str, identity: Identity, attack: str) -> None:
     """Flood until the process is terminated, and reconnect whenever the server disconnects."""
     async with connect(url, identity) as client:
         room = await client.create_room("flood")
+        login = identity.nats_login(client.id)
     address, rooms = f"nats://127.0.0.1:{await nats_port(url)}", frozenset({room.id})
     while True:
         with contextlib.suppress(NatsError, OSError):
-            connection = await dial(identity, address, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
+            connection = await dial(login, address, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
             try:
                 await _publish(connection, room_messages(room.id, identity.user), attack)
             finally:

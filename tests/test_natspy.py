@@ -275,13 +275,12 @@ UPSTREAM_NAMES: dict[type, set[str]] = {
         "_ps",
         "_public_nkey",
         "_status",
-        "_subs",
         "_transport",
     },
     Subscription: {"_id"},
     TcpTransport: {"_io_writer"},
 }
-OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_keep_order", "_take", "_unread", "_wire"}
+OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_keep_order", "_take", "_wire"}
 
 
 def private_names(source: str) -> set[str]:

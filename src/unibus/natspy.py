@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import json
 from typing import Any
-from weakref import WeakSet
 
 from nats.aio.client import Client as Nats
 from nats.aio.subscription import Subscription
@@ -134,13 +133,6 @@ class Client(Nats):
         self._public_nkey = nkey
         self._wire = Wire(self, ordered=ordered)
         self._ps = self._wire
-        self._unread: WeakSet[Subscription] = WeakSet()
-
-    async def subscribe_unread(self, subject: str) -> Subscription:
-        """Subscribe to messages whose `data` begins with their header block as it came: nobody reads it before."""
-        made = await self.subscribe(subject)
-        self._unread.add(made)
-        return made
 
     def partial_bytes(self, subscription: Subscription) -> int:
         """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
@@ -194,8 +186,6 @@ class Client(Nats):
         await super()._process_pong()
 
     async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
-        if headers and self._subs.get(sid) in self._unread:
-            data, headers = headers + data, b""
         try:
             await super()._process_msg(sid, subject, reply, data, headers)
         except Exception as error:  # noqa: BLE001 - whatever it is, the next message has nothing to do with it

@@ -181,7 +181,7 @@ async def test_a_consumer_that_another_node_is_just_making_is_asked_again(tmp_pa
     async with watched(tmp_path) as bus, bus.inside(bus.keys.core) as client:
         await client.jetstream().publish(room_messages(ROOM, "U"), bytes(10))
         links = Links(client, client, client, asyncio.get_running_loop().create_future(), ())
-        coming = await client.subscribe_unread(client.new_inbox())
+        coming = await client.subscribe(client.new_inbox())
         asking = asyncio.create_task(next_frames(links, "late", coming, 1))
         await asyncio.sleep(0.1)
         assert not asking.done()

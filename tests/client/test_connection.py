@@ -93,7 +93,8 @@ async def test_nothing_is_posted_after_the_end(server: NatsServer, ada: Ada) -> 
 async def test_publisher_is_held_back_by_a_slow_link(server: NatsServer) -> None:
     async with Proxy(server.port, up=10_000) as proxy:
         url, rooms = f"nats://127.0.0.1:{proxy.port}", frozenset[str]()
-        connection = await dial(identity("ada"), url, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
+        login = identity("ada").nats_login("A" * 43)
+        connection = await dial(login, url, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
 
         async def publish_60_megabytes() -> None:
             for _ in range(1000):

@@ -11,7 +11,6 @@ import contextlib
 import logging
 import random
 import ssl
-import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from copy import copy
@@ -30,13 +29,11 @@ from unibus.errors import (
     Forbidden,
     InvalidInput,
     LimitReached,
-    QuotaExceeded,
     SignatureStale,
     TlsDowngraded,
     UnibusError,
     Untrusted,
 )
-from unibus.model.problem import from_refusal
 from unibus.tasks import end_tasks
 
 ROOMS_CARRIED = 200
@@ -47,7 +44,6 @@ PROBE_SECONDS = 2
 LEAVE_SECONDS = 6.0  # without an answer to anything, after which another node may do better
 MISSED_SECONDS = 15.0  # without a connection, after which it is said that there is none; a restart takes less
 GOING_SECONDS = 1.0  # within which the clients of a server that is about to end leave it, each at a time of its own
-FULL_SECONDS = 10.0  # for which nothing is stored once the bus has said so, unless it says it again
 
 _TOO_LATE = "authentication timeout"  # nats-server's word when nobody has said in time who may come in
 
@@ -95,7 +91,6 @@ class Link:
         self._changed = asyncio.Condition()
         self._task: asyncio.Task[None] | None = None
         self._failure: UnibusError | None = None
-        self._full: tuple[QuotaExceeded, Connection, float] | None = None
 
     def start(self) -> None:
         """Begin to connect, if it has not begun."""
@@ -145,13 +140,6 @@ class Link:
             if not (self._may_write if write else self._may_hear)(room):
                 raise Forbidden("this room takes no messages from you" if write else "this room is closed to you")
             self._connection.short.set()
-
-    def check_quota(self) -> None:
-        """Raise QuotaExceeded while the bus says, over the connection of now, that nothing more is stored."""
-        if self._full is not None:
-            reason, told_over, until = self._full
-            if told_over is self._connection and not told_over.gone.is_set() and time.monotonic() < until:
-                raise copy(reason)
 
     def carry(self, room: str) -> None:
         """From the next connection on, open `room` too, while there is a place."""
@@ -310,10 +298,6 @@ class Link:
             told = read_answer(msg.data, LONGEST_ANNOUNCEMENT)
         except InvalidInput:
             return
-        refusal = from_refusal(told)
-        # Other refusals can be sent here by any member, who asks the daemon for something and has it answer here.
-        if isinstance(refusal, QuotaExceeded) and self._connection is not None:
-            self._full = refusal, self._connection, time.monotonic() + FULL_SECONDS
         self._on_event(told)
 
     async def _publish(self, connection: Connection) -> bool:

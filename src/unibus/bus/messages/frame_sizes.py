@@ -42,7 +42,7 @@ async def frames_after(links: Links, room: str, after: int, seconds: float = mat
     """
     found: list[Seen] = []
     until, batch = time.monotonic() + seconds, _FIRST
-    coming = await links.core.subscribe_unread(links.core.new_inbox())
+    coming = await links.core.subscribe(links.core.new_inbox())
     try:
         begin = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
         async with _looking(links, room, begin) as (name, _, pending):
@@ -87,13 +87,8 @@ async def next_frames(links: Links, consumer: str, coming: Subscription, number:
 
 
 def _seen(message: Msg) -> Seen:
-    """A frame that came without its payload.
-
-    The headers are the publisher's, and take room too; the last one is nats-server's, and tells the size of the
-    payload. Each frame counts at least as much as an empty one of ours.
-    """
-    headers, _, content = message.data.rpartition(b"Nats-Msg-Size:")
-    size = max(OVERHEAD, len(headers) + int(content))
+    """Describe a frame that was delivered without its payload. It counts at least as much as an empty frame."""
+    size = max(OVERHEAD, int((message.headers or {}).get("Nats-Msg-Size", 0)))
     return Seen(message.metadata.sequence.stream, size, message.subject.rpartition(".")[2])
 
 

@@ -173,7 +173,6 @@ class Outbox:
 
     async def _send_waiting(self) -> None:
         while self.busy:
-            self._link.check_quota()
             if self._connection is None or self._connection.gone.is_set():
                 await self._prepare(False)  # no connection is made for a room that may not be written into
             connection = await self._link.connection(self._room)

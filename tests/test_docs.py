@@ -21,13 +21,14 @@ from tests.services.running import running
 from unibus.bus.connected import pace
 from unibus.bus.delivering import deliveries, delivery_book
 from unibus.bus.ingest import admission, fair_queue
-from unibus.bus.login import callout, callout_core
+from unibus.bus.login import authorizer
 from unibus.bus.login.permissions import permissions
 from unibus.bus.server import config
 from unibus.client.reading import judge
 from unibus.client.signals import signal_rules
 from unibus.crypto import frames, httpsig, jws, sealing
 from unibus.crypto.encoding import transcript
+from unibus.crypto.nats_login import ROOMS_PREFIX
 from unibus.daemon.main import command
 from unibus.daemon.node import open_node
 from unibus.errors import BY_CODE, UnibusError
@@ -282,7 +283,7 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
             f"{delivery_book.MOST_PER_USER:,}; requests for one: {deliveries.OPENED} a second, "
             f"{deliveries.OPENED_AT_ONCE:,} at once",
         ),
-        ("NATS connections of one user", f"{callout.MOST_OF_ONE:,}"),
+        ("NATS connections of one user", f"{authorizer.MAX_CONNECTIONS_PER_USER:,}"),
         ("subscriptions of one NATS connection", f"{config.MAX_SUBSCRIPTIONS:,}"),
         ("parts of a subject that is subscribed to", f"{config.MAX_PARTS}"),
         (
@@ -298,7 +299,7 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
             f"first {pace.SUBJECTS} messages of a connection; "
             f"whoever has more is cut off for {pace.KEPT_OUT:g} s",
         ),
-        ("NATS logins from one address", f"{callout.LOGINS} a second, {callout.LOGINS_AT_ONCE} at once"),
+        ("NATS logins from one address", f"{authorizer.LOGIN_RATE} a second, {authorizer.LOGIN_BURST} at once"),
         ("time to answer a callout, and so to connect", f"{config.AUTH_TIMEOUT} s"),
     ],
 )
@@ -316,7 +317,7 @@ def test_limits_are_those_of_the_code(what: str, value: str) -> None:
         f"more than {signal_rules.FRESH_SECONDS} s from its hearer's clock",
         f"a random id of {signal_rules.ID_BYTES} bytes",
         *(f"`{word.decode()}`" for word in (signal_rules.QUESTION, signal_rules.ANSWER, signal_rules.DECLINED)),
-        f"`{callout_core.ROOMS_PREFIX}<id>,<id>,…`",
+        f";{ROOMS_PREFIX}<id>,<id>,…`",
         f"every {delivery_book.HEARTBEAT} s without frames",
         f"ends within {delivery_book.ABANDONED_AFTER} s",
         f"A sealed key is {sealing.SEALED_BYTES} bytes",

@@ -9,7 +9,7 @@ import pytest
 
 from tests.bus.stage import BUS, OTHER_ROOM, ROOM, WAIT, Member, Stage, can_connect, login_of, shake_hands, signed
 from tests.bus.test_limits import log_in
-from unibus.bus.login.callout import RECALLS_AT_ONCE
+from unibus.bus.login.authorizer import REAUTH_BURST
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nats_login import certify
 from unibus.errors import UnibusError
@@ -131,7 +131,7 @@ async def test_a_connection_stays_who_it_was_with_its_rooms_whatever_it_says_lat
 
 
 @pytest.mark.parametrize(
-    ("later", "taken"), [("{}", RECALLS_AT_ONCE), ('{"sig": "AAAA"}', 0)], ids=["without end", "with another signature"]
+    ("later", "taken"), [("{}", REAUTH_BURST), ('{"sig": "AAAA"}', 0)], ids=["without end", "with another signature"]
 )
 async def test_who_logs_in_again_on_one_connection_is_kept_out(stage: Stage, later: str, taken: int) -> None:
     """Each time costs the daemon a login, and of a connection that ends so it does not hear how much it has sent."""

@@ -24,7 +24,7 @@ from tests.bus.stage import (
 )
 from unibus.bus.connected.pace import BYTES, BYTES_AT_ONCE, KEPT_OUT, MESSAGES, MESSAGES_AT_ONCE, Pace, Received
 from unibus.bus.connected.registry import Registry
-from unibus.bus.login.callout import MOST_OF_ONE
+from unibus.bus.login.authorizer import MAX_CONNECTIONS_PER_USER
 from unibus.bus.messages.disk_limit import KEPT_FREE, LEAST, measured_limit, store_limit
 from unibus.bus.options import BusAuth, BusOptions
 from unibus.bus.plane import BusPlane
@@ -185,7 +185,7 @@ async def test_one_user_cannot_have_all_connections_nor_send_a_little_over_each(
     port = stage.plane.client_port
     held: list[Streams] = []
     try:
-        while len(held) < MOST_OF_ONE:
+        while len(held) < MAX_CONNECTIONS_PER_USER:
             held += await asyncio.gather(*(log_in(port, mallory) for _ in range(10)))
         with pytest.raises(ConnectionRefusedError, match="Authorization"):
             await log_in(port, mallory)
@@ -193,7 +193,7 @@ async def test_one_user_cannot_have_all_connections_nor_send_a_little_over_each(
         await stage.log.heard("a connection was refused", user=mallory.user, code="limit-reached")
         little = b"PUB %s 0\r\n\r\n" % room_signals(ROOM, mallory.user).encode()
         for _, writer in held:
-            writer.write(little * (2 * MESSAGES_AT_ONCE // MOST_OF_ONE))
+            writer.write(little * (2 * MESSAGES_AT_ONCE // MAX_CONNECTIONS_PER_USER))
         await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
         async with asyncio.timeout(10):
             await asyncio.gather(*(reader.read() for reader, _ in held), return_exceptions=True)

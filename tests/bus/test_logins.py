@@ -15,11 +15,12 @@ from tests.bus.watched import watched
 from unibus.bus.connected.pace import Pace
 from unibus.bus.connected.registry import Registry
 from unibus.bus.keys import BusKeys
-from unibus.bus.links import Links
 from unibus.bus.login import callout_core as core
 from unibus.bus.login import natsjwt
-from unibus.bus.login.callout import LOGINS, LOGINS_AT_ONCE, Callout
-from unibus.bus.options import BusAuth
+from unibus.bus.login.authorizer import LOGIN_BURST, LOGIN_RATE, LoginAuthorizer
+from unibus.bus.login.callout import Callout, CalloutCodec
+from unibus.bus.login.login_log import LoginLog
+from unibus.bus.options import BusOptions
 from unibus.crypto.nkeys import SigningKey, decode_public, encode_public
 from unibus.errors import UnibusError
 from unibus.services.refusals import ACTOR_AT_ONCE, WITHIN
@@ -70,21 +71,12 @@ async def answering(
             return outcomes[-1]
 
         # In the account where callouts are asked only the server may ask; the test, in its place, asks in another.
-        callout = Callout(
-            Links(client, client, client, asyncio.get_running_loop().create_future(), ()),
-            bus.keys,
-            SERVER.public,
-            policy,
-            Registry(),
-            Pace(),
-            BusAuth.ENFORCE,
-            clock=lambda: NOW,
-            random=lambda count: b"r" * count,
-            log=(log or Logbook()).logger,
-            decided=decided,
-            monotonic=monotonic,
+        logins = LoginLog((log or Logbook()).logger, decided, monotonic)
+        authorizer = LoginAuthorizer(
+            BusOptions(data_dir), policy, Registry(), Pace(), logins, lambda _user: False, monotonic
         )
-        await callout.start()
+        callout = Callout(CalloutCodec(bus.keys, SERVER.public, clock=lambda: NOW), authorizer, logins, monotonic)
+        await callout.start(client)
         try:
             yield ask
         finally:
@@ -96,7 +88,7 @@ async def test_logins_from_one_address_have_a_rate(tmp_path: Path) -> None:
     policy.rooms[alice.user] = {ROOM}
     async with answering(tmp_path, policy, lambda: now) as ask:
         assert await ask(alice, 1) == "ok"
-        assert {await ask(Member(), 10 + cid) for cid in range(LOGINS_AT_ONCE - 1)} == {"not-a-user"}
+        assert {await ask(Member(), 10 + cid) for cid in range(LOGIN_BURST - 1)} == {"not-a-user"}
         policy.asked = asyncio.Queue()
         assert await ask(alice, 5001) == "rate-limited"
         assert policy.asked.empty()
@@ -104,7 +96,7 @@ async def test_logins_from_one_address_have_a_rate(tmp_path: Path) -> None:
         assert await ask(alice, 5002, OTHER) == "ok"
         assert {await ask(alice, 6000 + cid, LOOPBACK) for cid in range(20)} == {"ok"}
         now += 1.0
-        assert [await ask(alice, 7000 + cid) for cid in range(LOGINS + 1)] == ["ok"] * LOGINS + ["rate-limited"]
+        assert [await ask(alice, 7000 + cid) for cid in range(LOGIN_RATE + 1)] == ["ok"] * LOGIN_RATE + ["rate-limited"]
 
 
 async def test_who_is_refused_often_hides_nobody_else_in_the_log(tmp_path: Path) -> None:

@@ -78,7 +78,7 @@ def test_an_identity_that_others_can_read_is_refused(person: Person, mode: int) 
 def test_a_file_that_holds_no_seed_is_refused_and_not_repeated(person: Person, content: bytes) -> None:
     path = person.write("wrong.nk", content)
     said = person.refused("--identity", "wrong.nk", "identity", "show")
-    assert said.startswith("wrong.nk is not a unibus identity file: ")
+    assert said.startswith("wrong.nk is not a valid identity file: ")
     assert not content or content.decode(errors="replace") not in said
     assert path.read_bytes() == content
 

@@ -26,7 +26,9 @@ from unibus.bus.ingest.flow_control import forward_flow_control
 from unibus.bus.ingest.service import IngestService
 from unibus.bus.keys import BusKeys
 from unibus.bus.links import Links, dial_core, dial_ingest
-from unibus.bus.login.callout import Callout
+from unibus.bus.login.authorizer import LoginAuthorizer
+from unibus.bus.login.callout import Callout, CalloutCodec
+from unibus.bus.login.login_log import LoginLog
 from unibus.bus.login.operators import OperatorTools
 from unibus.bus.login.warn_mode import watch_subscriptions
 from unibus.bus.messages import importing, stream
@@ -270,26 +272,20 @@ class Life:
         await ingest.start()
         if around.peers is not None:
             self._closing.push_async_callback(await around.peers.listen(links))
-        callout = Callout(
-            links,
-            around.keys,
-            server,
-            around.policy,
-            members.registry,
-            members.pace,
-            options.mode,
-            clock=around.clock,
-            random=around.random,
-            log=around.log,
-            decided=around.decided,
-            lease=self._server.lease,
-            node=options.cluster_node,
-            withheld=self.deliveries.lingers,
-            monotonic=monotonic,
-        )
-        self._closing.push_async_callback(callout.close)
-        await callout.start()
+        await self._start_callout(links, server, members, self.deliveries)
         self._run(self._keep_checking(links), "nats-server check")
+
+    async def _start_callout(self, links: Links, server: str, members: Members, deliveries: Deliveries) -> None:
+        around = self._around
+        options, monotonic = around.options, around.monotonic
+        logins = LoginLog(around.log, around.decided, monotonic)
+        authorizer = LoginAuthorizer(
+            options, around.policy, members.registry, members.pace, logins, deliveries.lingers, monotonic
+        )
+        codec = CalloutCodec(around.keys, server, self._server.lease, around.clock, around.random)
+        callout = Callout(codec, authorizer, logins, monotonic)
+        self._closing.push_async_callback(callout.close)
+        await callout.start(links.auth, links.curve if options.cluster else None)
 
     def _memory(self) -> int:
         """The bytes that the server takes; 0 for an external one, which may have other work."""

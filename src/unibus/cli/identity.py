@@ -52,7 +52,7 @@ def show(shared: Shared, what: str | None) -> None:
 @command.command(
     "nats-seed",
     short_help="credentials for a stock NATS client",
-    epilog=examples("(umask 077; unibus identity nats-seed > nats.seed)", "unibus identity nats-seed --token"),
+    epilog=examples("unibus identity nats-seed", "unibus identity nats-seed --token"),
 )
 @click.option("--token", is_flag=True, help="print the auth token instead of the seed")
 @pass_shared

@@ -51,8 +51,8 @@ class Identity:
         """
         if text.startswith("SU"):
             raise InvalidInput(
-                "this is a NATS seed; if an earlier unibus wrote it, use that version's `unibus identity export` "
-                "and then `unibus identity import`"
+                "this is a NATS seed; if an earlier unibus wrote it, export it with that version "
+                "(`identity export`) and import it into a new file (`identity import`)"
             )
         if not text.startswith(SEED_PREFIX):
             raise InvalidInput(f"expected text that starts with {SEED_PREFIX!r}")

@@ -6,16 +6,16 @@ Runs before the auth callout starts, so nobody is admitted meanwhile. Must never
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Callable
 
 import nats.errors
 from nats.aio.msg import Msg
 
 from unibus import natspy
 from unibus.bus.external.vetting import ADVICE, Unfit
-from unibus.bus.keys import BusKeys, login_seed
+from unibus.bus.keys import login_seed
 from unibus.bus.links import Links
 from unibus.bus.login import callout_core as core
+from unibus.bus.login.callout import CalloutCodec
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInput
 
@@ -23,13 +23,10 @@ _TRY_WITHIN = 5
 
 
 class Probe:
-    """One test of the server with the id `server`. `clock` gives Unix seconds."""
+    """One test of the server whose requests `codec` decodes."""
 
-    def __init__(
-        self, links: Links, keys: BusKeys, server: str, *, clock: Callable[[], float], random: Callable[[int], bytes]
-    ) -> None:
-        self._links, self._keys, self._server = links, keys, server
-        self._clock, self._random = clock, random
+    def __init__(self, links: Links, codec: CalloutCodec) -> None:
+        self._links, self._codec = links, codec
         self._strangers: set[str] = set()
         self._trouble = ""
 
@@ -38,7 +35,7 @@ class Probe:
         asked = await self._links.auth.subscribe(core.SUBJECT, cb=self._asked)
         try:
             await self._links.auth.flush()
-            stranger = SigningKey.from_seed(self._random(32))
+            stranger = SigningKey.from_seed(self._codec.random(32))
             if any(await asyncio.gather(_gets_in(address, tls, stranger), _gets_in(address, tls, None))):
                 raise Unfit(f"lets strangers in without asking{ADVICE}")
             if stranger.public not in self._strangers:
@@ -48,16 +45,13 @@ class Probe:
                 await asked.unsubscribe()
 
     async def _asked(self, message: Msg) -> None:
-        reply_to = (message.headers or {}).get(core.XKEY_HEADER, "")
-        now = int(self._clock())
         try:
-            attempt = core.read_request(message.data, reply_to, self._keys, self._server, now)
+            attempt = self._codec.decode(message)
         except InvalidInput as error:
             self._trouble = f" in a way that is understood ({error.message}): compare keys and clocks"
             return
-        self._strangers.add(attempt.claimed)
-        answer = core.refusal(attempt, "not-yet", self._keys, now)
-        await message.respond(core.seal(answer, reply_to, self._keys.curve, self._random(24)))
+        self._strangers.add(attempt.nkey)
+        await message.respond(self._codec.encode_rejection(attempt, "not-yet"))
 
 
 async def _gets_in(address: str, tls: ssl.SSLContext | None, stranger: SigningKey | None) -> bool:

@@ -17,6 +17,7 @@ from unibus import natspy
 from unibus.bus.external import eviction, vetting
 from unibus.bus.external.probing import Probe
 from unibus.bus.links import Links, dial_ingest
+from unibus.bus.login.callout import CalloutCodec
 from unibus.bus.options import BusOptions, External
 from unibus.bus.server.port import Reached
 from unibus.crypto.trust import trusting
@@ -84,7 +85,7 @@ class ExternalServer:
             server = await self._check_logins(links)
             sent_away = await eviction.send_away(links, server)
             seen = await vetting.look(links, server, self._options.max_payload)
-            probe = Probe(links, self._external.keys, server, clock=self._clock, random=self._random)
+            probe = Probe(links, CalloutCodec(self._external.keys, server, clock=self._clock, random=self._random))
             await probe.run(self._external.address, self._tls)
             await eviction.end_deliveries(links)
         except vetting.Unfit as trouble:

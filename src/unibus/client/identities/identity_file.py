@@ -35,7 +35,7 @@ def load_identity(path: Path | str) -> Identity:
     try:
         return Identity.from_seed(text)
     except InvalidInput as error:
-        raise KeyCustody(f"{path} is not a unibus identity file: {error}") from error
+        raise KeyCustody(f"{path} is not a valid identity file: {error}") from error
 
 
 def new_identity(path: Path | str) -> Identity:

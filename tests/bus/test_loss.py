@@ -9,7 +9,7 @@ import pytest
 from tests.bus.stage import ROOM, Logbook, Stage, TablePolicy
 from tests.support.processes import nats_servers
 from unibus.bus.messages.disk import shortage
-from unibus.bus.messages.loss import MARK, Mark, after, describe_unreadable
+from unibus.bus.messages.loss import MARK, Mark, Marker, after, describe_unreadable
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.errors import StartRefused
@@ -80,3 +80,8 @@ async def test_a_mark_that_cannot_be_read_is_named_and_not_taken_for_none(tmp_pa
 def test_a_disk_that_has_space_is_no_shortage_and_one_that_is_not_there_is(tmp_path: Path) -> None:
     assert shortage(tmp_path) == ""
     assert shortage(tmp_path / "nowhere") == "the disk for messages cannot be looked at: no such file or directory"
+
+
+def test_no_frame_is_acknowledged_once_a_sequence_is_reused(tmp_path: Path) -> None:
+    marker = Marker(tmp_path, Logbook().logger)
+    assert [marker.acknowledge(sequence, must_exceed=4) for sequence in (5, 4, 5)] == [5, None, None]

@@ -12,6 +12,7 @@ from unibus.client.messages import Message, Position, from_unix_ms, messages_of_
 from unibus.client.reading.reader import read_opened
 from unibus.client.sending.acks import read_ack
 from unibus.errors import InvalidInput, LimitReached, NotFound, UnibusError, Untrusted
+from unibus.model.numbering import MAX_NUMBER, NO_JUMPS
 
 
 @pytest.mark.parametrize(
@@ -45,7 +46,7 @@ def test_a_refusal_that_will_not_change_is_told_in_the_buss_words() -> None:
     assert "message size exceeds maximum allowed" in refused.message
 
 
-@given(st.integers(0, 10**15 - 1), st.integers(0, 4095))
+@given(st.integers(0, MAX_NUMBER), st.integers(0, 4095))
 def test_a_position_reads_back(sequence: int, offset: int) -> None:
     assert parse_position(str(Position(sequence, offset))) == Position(sequence, offset)
 
@@ -87,7 +88,7 @@ def test_clients_do_not_wait_in_step() -> None:
 
 
 def test_an_opened_delivery_names_where_it_begins() -> None:
-    assert read_opened(b'{"after":12}') == 12
+    assert read_opened(b'{"after":12}') == (12, NO_JUMPS)
 
 
 @pytest.mark.parametrize(

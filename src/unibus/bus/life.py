@@ -231,6 +231,7 @@ class Life:
             bounded = options.records or options.external is not None
             await stream.ensure(links, options.max_payload, bounded=bounded)
             await around.marker.begin(links)
+            self._run(around.marker.follow(links), "high-water mark")
         self.deliveries = Deliveries(links, around.policy, options.mode, around.log, seat, around.undelivered)
         server, monotonic = self.posture.server, around.monotonic
         members = Members(links, server, self.deliveries, monotonic, self._lose_control, around.cut_off, around.log)
@@ -265,7 +266,15 @@ class Life:
             self._run(self.quota.run(), "quota")
             self._run(watch_staleness(members, around.current, monotonic, around.log), "standing")
         ingest = IngestService(
-            connection, links.core, options, around.policy, members, self.deliveries, self.quota, around.log
+            connection,
+            links.core,
+            options,
+            around.policy,
+            members,
+            self.deliveries,
+            self.quota,
+            around.marker,
+            around.log,
         )
         self._closing.push_async_callback(ingest.close)
         self._run(forward_flow_control(connection, links.core, options.cluster_node), "flow control")

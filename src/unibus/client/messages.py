@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from unibus.errors import FrameMissing, HistoryUnreadable, InvalidInput, UnibusError
+from unibus.model.numbering import MAX_NUMBER
 
 log = logging.getLogger("unibus.client")
 
@@ -26,7 +27,7 @@ class Position(NamedTuple):
 
 
 START = Position(0, 0)
-_NUMBER = re.compile(r"[0-9]{1,15}")  # no bus has more frames, nor takes a larger number
+_NUMBER = re.compile(r"[0-9]{1,16}")
 
 
 def parse_position(text: str) -> Position:
@@ -34,7 +35,7 @@ def parse_position(text: str) -> Position:
     if not isinstance(text, str):  # a position that was made JSON comes back as a list
         raise InvalidInput(f"a position looks like 17.0 and is text, not {text!r}")
     sequence, _, offset = text.strip().partition(".")
-    if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset):
+    if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset) and int(sequence) <= MAX_NUMBER:
         return Position(int(sequence), int(offset))
     raise InvalidInput(f"a position looks like 17.0, not {text!r}; reading can also begin at start, or now")
 

@@ -8,7 +8,7 @@ import contextlib
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -210,6 +210,7 @@ class _Restore:
         self._progress("restoring messages", 0, None)
         options = BusOptions(self._work, port=0, binary=nats_server, node=node)
         state = stream_state(part)
+        state = replace(state, numbering=state.numbering.with_jump(state.last, self._clock()))
         try:
             found = await restore_stream(options, self._work / part.name, state)
         except BusUnavailable as error:

@@ -12,7 +12,7 @@ else that a tar could contain (links, other paths or types, long names) has no e
 
 from typing import Annotated, Literal
 
-from pydantic import Field, TypeAdapter, ValidationError
+from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
 
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
@@ -20,6 +20,7 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BackupInvalid, InvalidInput, MalformedRecord
 from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
 from unibus.model.bodies import Digest, Strict, UserText
+from unibus.model.numbering import Numbering
 
 BLOCK = 512
 """Bytes; each member of a tar is padded to a multiple of them (POSIX.1-1988, ustar)."""
@@ -33,6 +34,7 @@ MAX_SEAL = 4096
 TYP = "unibus-backup+jws"
 Count = Annotated[int, Field(ge=0, le=MAX_SIZE)]
 RoomId = Annotated[str, Field(pattern=r"^[a-z2-7]{26}$")]
+Jumps = Annotated[list[list[int]], AfterValidator(lambda jumps: Numbering.from_json(jumps).to_json())]
 
 
 class Header(Strict):
@@ -55,6 +57,7 @@ class Messages(Strict):
     bytes: Count
     first: Count
     last: Count
+    jumps: Jumps = Field(default_factory=list)
 
     @property
     def name(self) -> str:

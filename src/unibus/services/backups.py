@@ -285,7 +285,13 @@ async def _copied(
     state = await messages.snapshot(path)
     size, found = await asyncio.to_thread(measure, path)
     yield Messages(
-        size=size, sha256=found, messages=state.messages, bytes=state.bytes, first=state.first, last=state.last
+        size=size,
+        sha256=found,
+        messages=state.messages,
+        bytes=state.bytes,
+        first=state.first,
+        last=state.last,
+        jumps=state.numbering.to_json(),
     )
     async for held in blobs:
         place, note = held.place, b64u(held.note)

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Protocol
 
 from unibus.errors import UnibusError
+from unibus.model.numbering import NO_JUMPS, Numbering
 from unibus.model.records import Record
 
 
@@ -106,6 +107,7 @@ class StreamState:
     bytes: int
     first: int
     last: int
+    numbering: Numbering = NO_JUMPS
 
 
 class MessageDrop(Protocol):

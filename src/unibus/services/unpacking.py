@@ -33,6 +33,7 @@ from unibus.model.backup import (
     read_size,
 )
 from unibus.model.damage import Damage, DamageHandler, fail_fast
+from unibus.model.numbering import Numbering
 from unibus.services.ports import StreamState
 
 READ = 2**20
@@ -40,7 +41,7 @@ READ = 2**20
 
 def stream_state(part: Messages) -> StreamState:
     """The state of the stream that a manifest describes."""
-    return StreamState(part.messages, part.bytes, part.first, part.last)
+    return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.jumps))
 
 
 def damaged_part(part: Part, detail: str) -> Damage:

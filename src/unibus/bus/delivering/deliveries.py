@@ -140,7 +140,7 @@ class Deliveries:
             room = wanted.delivery.room
             if wanted.instead is not None and (left := self._book.strike_of(user, wanted.instead)) is not None:
                 await self._delete(left, withheld=False)  # or it would count until JetStream misses its reader
-            answer: dict[str, object] = {"after": await self._open(wanted.delivery, wanted.after)}
+            answer = await self._open(wanted.delivery, wanted.after)
         except UnibusError as error:
             self._undelivered(user, room, error)
             answer = to_refusal(error)
@@ -151,8 +151,8 @@ class Deliveries:
             self._asking -= Counter({user: 1})
         await reply(dump_json(answer))
 
-    async def _open(self, delivery: delivery_book.Delivery, asked_after: int | None) -> int:
-        """Open the delivery; the sequence after which it begins."""
+    async def _open(self, delivery: delivery_book.Delivery, asked_after: int | None) -> dict[str, object]:
+        """Open the delivery, and return the response."""
         await self._check(delivery)
         self._book.enter(delivery)
         try:
@@ -163,15 +163,17 @@ class Deliveries:
             await self._delete(delivery, withheld=lost)
             raise
 
-    async def _feed(self, delivery: delivery_book.Delivery, asked_after: int | None) -> int:
-        """Create the consumer, which pushes the room's frames to the reader; the sequence after which it begins."""
-        last = (await stream.state(self._links)).last
+    async def _feed(self, delivery: delivery_book.Delivery, asked_after: int | None) -> dict[str, object]:
+        """Create the consumer, which pushes the room's frames to the reader, and return the response."""
+        state = await stream.state(self._links)
+        numbering = state.numbering
+        last = numbering.end(state.last)
         # Beyond the end lies nothing yet: to begin there would skip what comes first.
         after = last if asked_after is None else min(asked_after, last)
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
         made = await self._links.js.request_or_none(
             f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
-            delivery_book.consumer(delivery, after, self._seat.server if self._seat else None),
+            delivery_book.consumer(delivery, numbering.sequence(after), self._seat.server if self._seat else None),
         )
         if made is None:
             raise BusUnavailable("the stream of frames is gone: restore the data directory")
@@ -179,7 +181,7 @@ class Deliveries:
         if delivery not in self._book:
             raise NotFound
         await self._check(delivery)
-        return after
+        return {"after": after, "jumps": numbering.to_json()} if numbering.jumps else {"after": after}
 
     async def _check(self, delivery: delivery_book.Delivery) -> None:
         if self._mode is BusAuth.OFF:

@@ -6,6 +6,7 @@ after JetStream has, and a frame that is retried after a crash is deduplicated.
 
 import asyncio
 import contextlib
+import json
 import time
 from functools import partial
 from weakref import WeakValueDictionary
@@ -22,8 +23,10 @@ from unibus.bus.delivering.deliveries import Deliveries
 from unibus.bus.ingest import admission
 from unibus.bus.ingest.admission import Rejection, SenderLimits, unavailable
 from unibus.bus.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
+from unibus.bus.messages.loss import Marker
 from unibus.bus.options import BusAuth, BusOptions
 from unibus.bus.workers import Workers
+from unibus.crypto.encoding import dump_json
 from unibus.errors import BusUnavailable, UnibusError
 from unibus.model import subjects
 from unibus.services.ports import BusPolicy
@@ -45,6 +48,7 @@ class IngestService:
         members: Disconnects users who flood.
         deliveries: Handles control requests.
         quota: Tracks who may store no more; None if quotas are not enforced.
+        marker: Numbers the stored frames.
         log: Receives the violations that `warn` mode tolerates.
     """
 
@@ -57,6 +61,7 @@ class IngestService:
         members: Members,
         deliveries: Deliveries,
         quota: Quota | None,
+        marker: Marker,
         log: FilteringBoundLogger,
     ) -> None:
         self._connection = connection
@@ -66,6 +71,7 @@ class IngestService:
         self._members = members
         self._deliveries = deliveries
         self._quota = quota
+        self._marker = marker
         self._log = log
         self._enforced = options.mode is BusAuth.ENFORCE
         self._limits = SenderLimits()
@@ -169,10 +175,18 @@ class IngestService:
         """Publish the frame to JetStream and return the reply for its sender."""
         subject = subjects.room_messages(frame.room, frame.user)
         headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
+        last_sequence = self._marker.last_sequence
         try:
-            return (await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)).data
+            reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
         except (nats.errors.Error, OSError) as error:
             return unavailable(f"JetStream did not acknowledge the frame ({error}): try again").encode()
+        ack = json.loads(reply.data)
+        if "error" in ack:
+            return reply.data
+        number = self._marker.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
+        if number is None:
+            return unavailable("the message store is recovering from data loss: try again").encode()
+        return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
 
     async def _reply(self, subject: str, body: bytes) -> None:
         if subject:

@@ -2,11 +2,13 @@
 
 nats-server treats a damaged store as a shorter one: it skips what it cannot read, gives the sequence numbers of lost
 messages to new ones, and reports no problem. So at each start its numbers are compared with those in this file. A loss
-must never stop the bus: it is reported until an operator has restored a backup or removed the file.
+must never stop the bus: it is reported until an operator has restored a backup or removed the file. On a single node
+it also adds a jump to the frame numbering, so that saved positions stay valid.
 """
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -17,10 +19,15 @@ from unibus.bus.links import Links
 from unibus.bus.messages import stream
 from unibus.errors import BusUnavailable
 from unibus.files import replace
+from unibus.model.numbering import NO_JUMPS
 from unibus.services.ports import StreamState
 
 MARK = "messages-mark"
 """The file's name in the data directory."""
+_LOST = "acknowledged messages are lost"
+_TRUNCATED = "the message store was truncated while in use"
+MIN_SAVE_INTERVAL = 0.25
+"""Seconds between updates of the file while frames are being stored."""
 
 
 class Mark(BaseModel):
@@ -34,14 +41,17 @@ class Mark(BaseModel):
 
 
 def after(mark: Mark, held: StreamState) -> Mark:
-    """The mark for a stream that now has `held`. Every sequence number used since `mark` must have added a message."""
-    lost = mark.lost
-    added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
+    """The mark for a stream that now has `held`."""
+    return Mark(last=held.last, messages=held.messages, lost=_describe_loss(mark, held) or mark.lost)
+
+
+def _describe_loss(mark: Mark, held: StreamState) -> str | None:
     if held.last < mark.last:
-        lost = f"acknowledged messages are lost: the store ends at {held.last}, and {mark.last} was stored before"
-    elif mark.messages is not None and held.messages < (expected := mark.messages + added):
-        lost = f"acknowledged messages are lost: the store has {held.messages}, and had {expected} before"
-    return Mark(last=held.last, messages=held.messages, lost=lost)
+        return f"{_LOST}: the store ends at {held.last}, and {mark.last} was stored before"
+    added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
+    if mark.messages is not None and held.messages < mark.messages + added:
+        return f"{_LOST}: the store has {held.messages}, and had {mark.messages + added} before"
+    return None
 
 
 def describe_unreadable(before: StreamState, current: StreamState, restored: StreamState) -> str | None:
@@ -67,6 +77,47 @@ class Marker:
         self._log = log
         self._mark = Mark()
         self._looking = asyncio.Lock()
+        self._numbering = NO_JUMPS
+        self._outdated = asyncio.Event()
+        self._truncated_at: int | None = None
+        """The last surviving sequence, if the running server has lost the end of the stream."""
+
+    @property
+    def last_sequence(self) -> int:
+        """A sequence that is known to have been used."""
+        return self._mark.last
+
+    def acknowledge(self, sequence: int, must_exceed: int) -> int | None:
+        """Record that JetStream has stored a frame.
+
+        Args:
+            sequence: From JetStream's acknowledgement.
+            must_exceed: `last_sequence` from before the frame was published, or 0 for a duplicate.
+
+        Returns:
+            The frame's number, or None if sequences are being reused and the sender has to retry.
+        """
+        self._outdated.set()
+        self._check_truncation(sequence - 1, must_exceed)
+        return self._numbering.number(sequence) if self._truncated_at is None else None
+
+    def _check_truncation(self, last: int, expected: int) -> None:
+        if last < expected and not self._shared and self._truncated_at is None:
+            self._truncated_at = last
+
+    async def follow(self, links: Links) -> None:
+        """Update the file soon after each acknowledgement, until cancelled.
+
+        Raises:
+            BusUnavailable: The stream was truncated. Restarting the server ends all consumers and runs `begin`.
+        """
+        while self._truncated_at is None:
+            await self._outdated.wait()
+            self._outdated.clear()
+            with contextlib.suppress(BusUnavailable):  # the regular health check deals with a silent server
+                await self.note(links)
+            await asyncio.sleep(MIN_SAVE_INTERVAL)
+        raise BusUnavailable(_TRUNCATED)
 
     @property
     def loss(self) -> str | None:
@@ -80,7 +131,17 @@ class Marker:
         async with self._looking:
             self._mark = await asyncio.to_thread(_read, self._path)
             before = self._mark.model_copy(update={"messages": None}) if self._shared else self._mark
-            await self._keep(after(before, await stream.state(links)))
+            held = await stream.state(links)
+            self._numbering, mark = held.numbering, after(before, held)
+            survived, new_loss = held.last, _describe_loss(before, held)
+            if self._truncated_at is not None:
+                survived, new_loss = min(survived, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
+                mark = mark.model_copy(update={"lost": new_loss})
+            if new_loss and not self._shared:  # in a cluster, other replicas may still have the frames
+                self._numbering = held.numbering.with_jump(survived, time.time(), before.last)
+                await stream.set_numbering(links, self._numbering)
+            self._truncated_at = None
+            await self._keep(mark)
         if self.loss is not None:
             self._log.error("messages are lost", reason=self.loss)
 
@@ -88,6 +149,10 @@ class Marker:
         """Record what the stream holds now. A loss is forgotten if the file was removed. Raises BusUnavailable."""
         async with self._looking:
             held = await stream.state(links)
+            self._numbering = held.numbering
+            self._check_truncation(held.last, self._mark.last)
+            if self._truncated_at is not None:
+                raise BusUnavailable(_TRUNCATED)
             lost = self._mark.lost if self._path.exists() else None
             before = Mark(lost=lost) if self._shared else self._mark.model_copy(update={"lost": lost})
             await self._keep(after(before, held))

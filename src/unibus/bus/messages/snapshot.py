@@ -66,7 +66,7 @@ async def load(links: Links, path: Path, state: StreamState, max_payload: int, r
     StorageUnavailable when there is too little room for them, and BusUnavailable.
     """
     request = {
-        "config": stream.wanted(max_payload, replicas),
+        "config": stream.with_numbering(stream.wanted(max_payload, replicas), state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
     }
     begun = await links.js.request(f"STREAM.RESTORE.{STREAM}", request)

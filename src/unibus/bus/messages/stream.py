@@ -1,16 +1,20 @@
 """The JetStream stream that stores the frames of all rooms. Must never delete anything."""
 
+import json
 from collections.abc import Mapping
+from typing import Any
 
 from nats.js.api import StreamInfo
 
 from unibus.bus.links import Links
 from unibus.errors import BusUnavailable
+from unibus.model.numbering import Numbering
 from unibus.model.subjects import STORED, STREAM
 from unibus.services.ports import StreamState
 
 IDS_KEPT = 600
 """Seconds during which a message with the id of another one is a duplicate."""
+_JUMPS_KEY = "unibus-jumps"
 _SECOND = 1_000_000_000
 _MOST_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""
@@ -69,7 +73,26 @@ async def ensure(links: Links, max_payload: int, replicas: int = 1, *, bounded: 
     if bounded:
         settings["max_bytes"] = found.get("max_bytes", -1)
     if differs(found, settings):
-        await links.js.update_stream(settings)
+        await links.js.update_stream({**settings, "metadata": found.get("metadata")})
+
+
+def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str, object]:
+    """Add `numbering` to a stream configuration, as metadata, so that it stays with the frames that it describes."""
+    jumps = {_JUMPS_KEY: json.dumps(numbering.to_json())} if numbering.jumps else {}
+    return {**config, "metadata": {**config.get("metadata", {}), **jumps}}
+
+
+async def set_numbering(links: Links, numbering: Numbering) -> None:
+    """Store `numbering` in the stream's configuration. Raises BusUnavailable."""
+    info = await links.js.request(f"STREAM.INFO.{STREAM}")
+    await links.js.update_stream(with_numbering(info["config"], numbering))
+
+
+def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
+    try:
+        return Numbering.from_json(json.loads((metadata or {}).get(_JUMPS_KEY, "[]")))
+    except ValueError as error:
+        raise BusUnavailable(f"the metadata {_JUMPS_KEY} of stream {STREAM} is invalid: restore a backup") from error
 
 
 async def state(links: Links) -> StreamState:
@@ -88,14 +111,25 @@ async def state(links: Links) -> StreamState:
 def state_of(info: StreamInfo) -> StreamState:
     """Extract the stream's size and sequence range. An empty stream's first sequence, 0 or 1, becomes 1."""
     held = info.state
-    return StreamState(messages=held.messages, bytes=held.bytes, first=max(1, held.first_seq), last=held.last_seq)
+    return StreamState(
+        messages=held.messages,
+        bytes=held.bytes,
+        first=max(1, held.first_seq),
+        last=held.last_seq,
+        numbering=_read_numbering(info.config.metadata),
+    )
 
 
 def read_state(answer: Mapping[str, object] | None) -> StreamState:
     """What a stream holds by a STREAM.INFO answer. Raises BusUnavailable."""
     match answer:
-        case {"state": {"messages": int(m), "bytes": int(b), "first_seq": int(first), "last_seq": int(last)}}:
+        case {
+            "state": {"messages": int(m), "bytes": int(b), "first_seq": int(first), "last_seq": int(last)},
+            "config": dict(config),
+        }:
             # A stream that never held a message begins at 0 or at 1, as it likes.
-            return StreamState(messages=m, bytes=b, first=max(1, first), last=last)
+            return StreamState(
+                messages=m, bytes=b, first=max(1, first), last=last, numbering=_read_numbering(config.get("metadata"))
+            )
         case _:
             raise BusUnavailable("nats-server's description of the stream is not understood")

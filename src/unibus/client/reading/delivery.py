@@ -10,6 +10,8 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from unibus.model.numbering import NO_JUMPS, Numbering
+
 HEARTBEAT = 2.0  # seconds between heartbeats, as the daemon sets up the consumer
 SILENCE = 2.5 * HEARTBEAT
 _ACK = re.compile(r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.[0-9]+\.([0-9]{1,20})")
@@ -54,7 +56,8 @@ Step = Frame | Reply | Reopen | Idle | None
 class DeliveryState:
     """What a delivery has shown so far. `last` is the number of the last frame that was passed on."""
 
-    def __init__(self, after: int) -> None:
+    def __init__(self, after: int, numbering: Numbering = NO_JUMPS) -> None:
+        self.numbering = numbering
         self.last = after
         self._consumed = 0
 
@@ -64,7 +67,7 @@ class DeliveryState:
         if found is None:
             return self._status(reply, headers) if headers and headers.get("Status") else None
         # What is stored is a frame whatever its headers say: they are its publisher's.
-        sequence, consumed = int(found[1]), int(found[2])
+        sequence, consumed = self.numbering.number(int(found[1])), int(found[2])
         if consumed != self._consumed + 1:
             return Reopen()
         self._consumed = consumed
@@ -81,7 +84,7 @@ class DeliveryState:
             return Reopen()
         if subject := reply or headers.get("Nats-Consumer-Stalled", ""):
             return Reply(subject) if subject.startswith("$JS.FC.") else None
-        return Idle(upto or 0) if delivered == self._consumed else None
+        return Idle(self.numbering.end(upto or 0)) if delivered == self._consumed else None
 
 
 def _number(text: str) -> int | None:

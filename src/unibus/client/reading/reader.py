@@ -19,7 +19,7 @@ from nats.errors import Error as NatsError
 from unibus.client.backoff import PASSING, delays
 from unibus.client.connection import Connection, came, read_answer
 from unibus.client.context import ClientContext
-from unibus.client.messages import Message, Position, Refusal, from_unix_ms, messages_of_frame
+from unibus.client.messages import START, Message, Position, Refusal, from_unix_ms, messages_of_frame
 from unibus.client.reading.delivery import SILENCE, DeliveryState, Frame, Idle, Reopen, Reply
 from unibus.client.reading.inbox import Inbox
 from unibus.client.reading.judge import Judge
@@ -40,6 +40,7 @@ from unibus.errors import (
     UnibusError,
     Untrusted,
 )
+from unibus.model.numbering import Numbering
 from unibus.model.problem import from_refusal
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
@@ -79,6 +80,7 @@ class Reader:
         self._inbox = Inbox(SILENCE)
         self._token: str | None = None  # of the newest delivery
         self._came = 0.0  # when the frame that is handled now was read
+        self._last_jump = 0
         self._denials = 0  # since a delivery began, or the room's log had news
         self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
@@ -122,6 +124,7 @@ class Reader:
                 async with AsyncExitStack() as until:
                     state = await self._deliver(connection, after, self._inbox, until)
                     after, behind, self._denials = state.last, 0, 0
+                    self._report_jumps(state, resumed=begun or self._since not in (None, START))
                     if not begun:
                         self._judge.begin(after)
                         begun = True
@@ -144,6 +147,17 @@ class Reader:
             except (NatsError, OSError, TimeoutError, BusUnavailable, StorageUnavailable):
                 self._link.unanswered(connection)
                 await asyncio.sleep(next(pauses))
+
+    def _report_jumps(self, state: DeliveryState, *, resumed: bool) -> None:
+        """Tell a reader that continues from a position, once, about each data loss that it will read past."""
+        for _, number in state.numbering.jumps:
+            if resumed and number > max(state.last, self._last_jump):
+                error = FrameMissing(
+                    "the bus was restored from a backup or lost data, so some messages may be gone; "
+                    "all messages sent since then are delivered"
+                )
+                self._report(Refusal(self._room, number + 1, None, error))
+            self._last_jump = max(self._last_jump, number)
 
     async def _find_newest(self, connection: Connection) -> None:
         """Find out where a reading ends that does not follow. Raises as `_deliver`.
@@ -193,12 +207,12 @@ class Reader:
         request = dump_json({"room": self._room, "token": token, "after": after, "instead": left})
         self._token = token
         asking = connection.request(control(self._context.user, "deliver"), request, OPEN_SECONDS)
-        start = read_opened(await inbox.unless_silent(asking))
+        start, numbering = read_opened(await inbox.unless_silent(asking))
         if after is not None and start != after:
             raise FrameMissing(
                 f"the bus ends at frame {start}, before {after}: frames are missing, or the position is of another bus"
             )
-        return DeliveryState(start)
+        return DeliveryState(start, numbering)
 
     async def _take(self, connection: Connection, state: DeliveryState) -> AsyncGenerator[Frame | Idle, None]:
         inbox = self._inbox
@@ -303,8 +317,8 @@ async def _when_gone(connection: Connection, inbox: Inbox) -> None:
     inbox.put(None)
 
 
-def read_opened(answer: bytes) -> int:
-    """The sequence after which a delivery begins, from the daemon's answer to the request for it.
+def read_opened(answer: bytes) -> tuple[int, Numbering]:
+    """Parse the response to a delivery request: the frame number after which it begins, and the stream's numbering.
 
     Raises what the daemon refuses it for, and Untrusted for an answer that is none.
     """
@@ -313,7 +327,7 @@ def read_opened(answer: bytes) -> int:
     except InvalidInput:
         found = None
     match found:
-        case {"after": int(start)} if type(start) is int and 0 <= start < 2**64:  # true is an int too
-            return start
-        case _:
-            raise from_refusal(found) or Untrusted("the daemon answered a request for a delivery with something else")
+        case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # true is an int too
+            with contextlib.suppress(ValueError):
+                return start, Numbering.from_json(rest.get("jumps", []))
+    raise from_refusal(found) or Untrusted("the daemon answered a request for a delivery with something else")

@@ -5,7 +5,18 @@ process (POSIX locks belong to the process). Imports nothing of the project, bec
 """
 
 import os
+import shlex
 from pathlib import Path
+
+
+def shell_quote(word: str | Path) -> str:
+    """Quote a path or another argument as printable text that a shell reads back as the same bytes."""
+    text = str(word)
+    if text.isprintable():
+        return shlex.quote(text)
+    data = os.fsencode(text)
+    escaped = "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b"'\\!" else f"\\{byte:03o}" for byte in data)
+    return f"$'{escaped}'"
 
 
 def write_new(path: Path, content: bytes, *, mode: int = 0o600, synced: bool = False) -> None:

@@ -1,12 +1,14 @@
 """What others wrote never controls the terminal, nor the shell into which somebody copies it; and how numbers read."""
 
 import json
-import shlex
+import os
+import subprocess
 from datetime import UTC
 
 import pytest
 
-from unibus.cli.output import columns, emit, moment, printable, span, text_or_base64, word
+from unibus.cli.output import columns, emit, moment, printable, span, text_or_base64
+from unibus.files import shell_quote
 
 HOSTILE = [
     ("a\x1b[2Jb", "a\\x1b[2Jb"),
@@ -35,8 +37,10 @@ def test_all_else_stays_as_it_is(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_a_word_to_type_is_one_word_whatever_is_in_it() -> None:
-    for text in ("a b", "$(reboot)", "a;b", "it's", "`x`", "a\nb"):
-        assert shlex.split(word(text)) == [printable(text)]
+    for text in ("a b", "$(reboot)", "a;b", "it's", "`x`", "a\nb", "\udcff1'\\n$(id)\u202e"):
+        quoted = shell_quote(text)
+        assert printable(quoted) == quoted
+        assert subprocess.check_output(["/bin/bash", "-c", f"printf '<%s>' {quoted}"]) == os.fsencode(f"<{text}>")
 
 
 def test_columns_are_aligned_also_under_wide_characters_and_accents() -> None:

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import random as chance
+import re
 import time
 from collections.abc import Callable, Collection, Mapping, Set
 from pathlib import Path
@@ -187,7 +188,9 @@ class BusPlane:
 
     def _shown(self, words: str | None) -> str | None:
         """`words`, without paths of this machine: anybody may ask for the status."""
-        return words.replace(str(self._options.data_dir), "the data directory") if words else None
+        # Only as a path prefix: the directory may be called "bus" or ".".
+        prefix = rf"(?<![\w.]){re.escape(str(self._options.data_dir))}(?=/)"
+        return re.sub(prefix, "the data directory", words) if words else None
 
     @property
     def closed(self) -> bool:
@@ -249,7 +252,7 @@ class BusPlane:
         current = await stream.state(links)
         await self._marker.note(links)
         restored = await trial_restore(path, state, self._options.binary)
-        return self._marker.loss or describe_unreadable(state, current, restored)
+        return self._shown(self._marker.loss) or describe_unreadable(state, current, restored)
 
     async def holds(self, state: StreamState) -> bool:
         """See `services.ports.MessagesPlace`."""

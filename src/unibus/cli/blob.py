@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import Shared, pass_shared
-from unibus.cli.output import examples, note, printable, word
+from unibus.cli.output import examples, note, printable
 from unibus.cli.progress import stages
 from unibus.errors import InvalidInput, NotFound
+from unibus.files import shell_quote
 from unibus.model.blobs import check_blob_name
 from unibus.model.sizes import show_size
 
@@ -142,7 +143,7 @@ async def _find(room: "Room", text: str) -> "Blob":
     if _is_id(text):
         return await room.blob(text)
     found = [blob for blob in await room.blobs(on_rejected=_refused) if blob.name == text]
-    listed = f"see unibus blob list {word(room.name)}"
+    listed = f"see unibus blob list {shell_quote(room.name)}"
     if len(found) == 1:
         return found[0]
     if found:

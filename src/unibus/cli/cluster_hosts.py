@@ -3,7 +3,6 @@
 Every step that changes a host is shown with the word HUMAN and its command, before it is run or instead.
 """
 
-import shlex
 import time
 from contextlib import nullcontext
 from pathlib import Path
@@ -15,6 +14,7 @@ from unibus.cli.cluster_make import pass_base, warn
 from unibus.cli.context import Shared, pass_shared
 from unibus.cli.output import examples, note, printable
 from unibus.errors import Forbidden, Unreachable
+from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     from unibus.cluster.health import NodeHealth
@@ -168,7 +168,7 @@ def _show(shared: Shared, cluster: "Cluster", action: "Start | Restart", ssh: "S
 
 def _tell(shared: Shared, node: "ClusterNode", what: str, command: list[str]) -> None:
     value = {"node": node.name, "step": what, "command": command}
-    shared.tell(value, f"HUMAN  {node.name}: {printable(what)}", f"       {printable(shlex.join(command))}")
+    shared.tell(value, f"HUMAN  {node.name}: {printable(what)}", f"       {' '.join(map(shell_quote, command))}")
 
 
 def _health(base: Path, cluster: "Cluster") -> "dict[str, NodeHealth]":

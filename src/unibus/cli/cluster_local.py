@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import Shared, pass_shared, run
-from unibus.cli.output import examples, note, printable, say, word
+from unibus.cli.output import examples, note, printable, say
 from unibus.cli.progress import stages
 from unibus.errors import StartRefused
+from unibus.files import shell_quote
 from unibus.tasks import end_tasks
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ async def _serve(shared: Shared, made: "LocalNodes") -> None:
         done, left = await asyncio.wait(left, return_when=asyncio.FIRST_COMPLETED)
         for end in done:
             name = ends[end]
-            again = f"(. {word(str(made.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
+            again = f"(. {shell_quote(str(made.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
             note(f"{name} has ended with status {end.result()}; to start it again: {again}")
 
 
@@ -114,7 +115,7 @@ def _tell(shared: Shared, made: "LocalNodes") -> None:
     say("")
     say("in another terminal:")
     # An identity of its own: one that is on another bus already would be refused.
-    identity = word(str(made.base / "you.nk"))
-    say(f"  export UNIBUS_URL={made.url} UNIBUS_CA={word(str(ca))} UNIBUS_IDENTITY={identity}")
+    identity = shell_quote(str(made.base / "you.nk"))
+    say(f"  export UNIBUS_URL={made.url} UNIBUS_CA={shell_quote(ca)} UNIBUS_IDENTITY={identity}")
     if token is not None:
-        say(f"  unibus init YOUR-HANDLE --token-file {word(str(token))}")
+        say(f"  unibus init YOUR-HANDLE --token-file {shell_quote(token)}")

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from unibus.cli.output import columns, emit, note, say, word
+from unibus.cli.output import columns, emit, note, say
 from unibus.cli.start import loading
 from unibus.errors import LogRolledBack
+from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     import ssl
@@ -72,8 +73,8 @@ class Shared:
         """What to type next for the daemon at `url`, with the identity and the certificates of this command."""
         own = None if self.identity_path == identity_file() else self.identity_path
         files = {"identity": own, "state": self.state, "ca": self.ca, "client-cert": self.client_cert}
-        options = (f"--{name} {word(str(path))} " for name, path in files.items() if path is not None)
-        return f"unibus --url {word(url)} {''.join(options)}{words}"
+        options = (f"--{name} {shell_quote(path)} " for name, path in files.items() if path is not None)
+        return f"unibus --url {shell_quote(url)} {''.join(options)}{words}"
 
     @property
     def state_path(self) -> Path:

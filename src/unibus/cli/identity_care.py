@@ -8,8 +8,9 @@ from pathlib import Path
 import click
 
 from unibus.cli.context import Shared, pass_shared, run
-from unibus.cli.output import examples, word
+from unibus.cli.output import examples
 from unibus.errors import InvalidInput, KeyCustody, reason_of
+from unibus.files import shell_quote
 
 _passphrase_file = click.option(
     "--passphrase-file",
@@ -114,5 +115,5 @@ def _first_line(path: Path) -> str:
     except OSError as error:
         raise KeyCustody(f"cannot read the passphrase in {path}: {reason_of(error)}") from error
     if stat.S_ISREG(mode) and mode & 0o077:
-        raise KeyCustody(f"others can read the passphrase in {path}: close it with chmod 600 {word(str(path))}")
+        raise KeyCustody(f"others can read the passphrase in {path}: close it with chmod 600 {shell_quote(path)}")
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")

@@ -7,7 +7,6 @@ nothing else. Text from others must never control the terminal.
 import base64
 import json
 import re
-import shlex
 import sys
 import unicodedata
 from collections.abc import Iterable, Sequence
@@ -15,6 +14,8 @@ from datetime import datetime
 
 import click
 from click.core import ParameterSource
+
+from unibus.files import shell_quote
 
 # JSON itself escapes the C0 controls only. DEL, the C1 controls and format characters are left to `emit`.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
@@ -48,11 +49,6 @@ def printable(text: str) -> str:
     return "".join(c if c == " " or unicodedata.category(c)[0] not in "CZ" else ascii(c)[1:-1] for c in text)
 
 
-def word(text: str) -> str:
-    """`text` as one word of a command that people are told to type: a shell takes nothing in it for more than that."""
-    return shlex.quote(printable(text))
-
-
 def as_typed(text: str) -> str:
     """`text`, with each `unibus COMMAND` in it as it has to be typed now: with the options that this command was given.
 
@@ -63,7 +59,7 @@ def as_typed(text: str) -> str:
         return text
     root = context.find_root()
     given = "".join(
-        f"--{name.replace('_', '-')} {word(str(value))} "
+        f"--{name.replace('_', '-')} {shell_quote(str(value))} "
         for name, value in root.params.items()
         if root.get_parameter_source(name) is ParameterSource.COMMANDLINE and value is not True
     )

@@ -6,8 +6,9 @@ from pathlib import Path
 import click
 
 from unibus.cli.context import Shared, nats_server_option, pass_shared, run
-from unibus.cli.output import examples, moment, word
+from unibus.cli.output import examples, moment
 from unibus.cli.progress import stages
+from unibus.files import shell_quote
 
 
 @click.command(
@@ -55,5 +56,5 @@ def command(shared: Shared, file: Path, data_dir: Path, nats_server: Path | None
         f"  frames   {found.messages}",
         f"  blobs    {found.blobs}",
         "compare bus and maker with what you know, then start it. it takes requests a minute from now:",
-        f"  unibus-membershipd --data-dir {word(str(data_dir))}",
+        f"  unibus-membershipd --data-dir {shell_quote(data_dir)}",
     )

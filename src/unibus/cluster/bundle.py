@@ -5,6 +5,7 @@ The file `SHA256SUMS` lists everything in the bundle; its own digest is the bund
 before they use any. Must never change anything outside its own directory.
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -106,7 +107,7 @@ def _fingerprint(checkout: Path) -> str:
     files = [checkout / name for name in ("pyproject.toml", "requirements.lock", "README.md", "LICENSE")]
     for path in [*files, *sorted((checkout / "src").rglob("*"))]:
         if path.is_file() and "__pycache__" not in path.parts:
-            whole.update(f"{path.relative_to(checkout)}\0{_digest(path)}\n".encode())
+            whole.update(os.fsencode(f"{path.relative_to(checkout)}\0{_digest(path)}\n"))
     return whole.hexdigest()
 
 

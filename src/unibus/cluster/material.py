@@ -3,6 +3,7 @@
 Must never show a secret, nor write anything while `nodes.env` is invalid.
 """
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -64,8 +65,8 @@ def new_settings(base: Path, texts: Mapping[str, str], *, new_secret: bool, rand
     if new_secret or read(base / layout.PASS, secret=True) is None:
         files[layout.PASS] = NewFile(settings.new_secret(random), secret=True)
     for node, text in texts.items():
-        if read(base / layout.settings(node)) != text.encode():
-            files[layout.settings(node)] = NewFile(text.encode(), secret=False)
+        if read(base / layout.settings(node)) != os.fsencode(text):
+            files[layout.settings(node)] = NewFile(os.fsencode(text), secret=False)
     return files
 
 

@@ -52,7 +52,9 @@ class Ssh:
         there = f"{node.user}@{bracketed(node.public)}:{node.path}/{target}/"
         as_root = [f"--rsync-path={shlex.join([*_root(node), 'rsync'])}"] if _root(node) else []
         how = ["--recursive", "--checksum", "--delete", "--mkpath", _MODES, *as_root, "-e", shlex.join(self.words())]
-        return ["rsync", *how, f"{source}/", there]
+        # rsync would take a relative path with a colon for a host, and one with a leading dash for an option.
+        local = source.absolute() if ":" in str(source) or str(source).startswith("-") else source
+        return ["rsync", *how, f"{local}/", there]
 
 
 def run(command: list[str], given: str) -> str:

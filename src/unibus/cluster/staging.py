@@ -8,7 +8,6 @@ is not.
 import contextlib
 import fcntl
 import os
-import shlex
 import shutil
 import stat
 from collections.abc import Iterator, Mapping
@@ -16,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from unibus.errors import KeyCustody
-from unibus.files import sync, sync_tree, write_new
+from unibus.files import shell_quote, sync, sync_tree, write_new
 
 _STAGED, _READY, _LOCK = ".staged", ".ready", ".lock"
 SENDING = "sending-"
@@ -41,7 +40,7 @@ def holding(base: Path, secrets: Path) -> Iterator[None]:
     secrets.mkdir(mode=0o700, parents=True, exist_ok=True)
     facts = secrets.lstat()
     if not stat.S_ISDIR(facts.st_mode) or facts.st_uid != os.geteuid() or facts.st_mode & 0o077:
-        raise KeyCustody(f"{secrets} has to be a directory of yours alone: chmod 700 {shlex.quote(str(secrets))}")
+        raise KeyCustody(f"{secrets} has to be a directory of yours alone: chmod 700 {shell_quote(secrets)}")
     lock = os.open(secrets / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -100,5 +99,5 @@ def read(path: Path, *, secret: bool = False) -> bytes | None:
     with os.fdopen(handle, "rb") as file:
         facts = os.fstat(handle)
         if secret and (not stat.S_ISREG(facts.st_mode) or facts.st_mode & 0o077 or facts.st_uid != os.geteuid()):
-            raise KeyCustody(f"{path} has to be a file that only you can read: chmod 600 {shlex.quote(str(path))}")
+            raise KeyCustody(f"{path} has to be a file that only you can read: chmod 600 {shell_quote(path)}")
         return file.read(LARGEST)

@@ -8,7 +8,6 @@ import contextlib
 import json
 import os
 import secrets
-import shlex
 import stat
 from collections.abc import Callable
 from pathlib import Path
@@ -19,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from unibus.bus.keys import BusKeys
 from unibus.crypto.nkeys import SigningKey, decode_seed, encode_seed
 from unibus.errors import InvalidInput, KeyCustody, reason_of
-from unibus.files import sync, write_new
+from unibus.files import shell_quote, sync, write_new
 
 NAME = "bus-keys"
 _LARGEST = 4096
@@ -76,7 +75,7 @@ def _read(path: Path) -> bytes:
         if not stat.S_ISREG(facts.st_mode) or facts.st_uid != os.geteuid():
             raise KeyCustody(f"{path} is not a file of yours: run as its owner, or make it yours with chown")
         if facts.st_mode & _OTHERS:
-            raise KeyCustody(f"{path} can be read by others: chmod 600 {shlex.quote(str(path))}")
+            raise KeyCustody(f"{path} can be read by others: chmod 600 {shell_quote(path)}")
         return file.read(_LARGEST)
 
 

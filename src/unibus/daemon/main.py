@@ -3,7 +3,6 @@
 import asyncio
 import os
 import resource
-import shlex
 import shutil
 import signal
 import sys
@@ -22,6 +21,7 @@ from unibus.daemon.logs import configure
 from unibus.daemon.node import Node, open_node
 from unibus.daemon.notify import Manager
 from unibus.errors import UnibusError
+from unibus.files import shell_quote
 from unibus.model.addresses import host_port, reached_at
 from unibus.model.health import (
     BrokerStatus,
@@ -153,7 +153,7 @@ def greeting(options: Options, http_port: int, nats_port: int, *, founded: bool,
         f"unibus {__version__}",
         f"  http  {host_port(options.http_host, http_port)}",
         f"  nats  {host_port(options.nats_host, nats_port)}  bus-auth {options.bus_auth}",
-        f"  data  {options.data_dir.absolute()}",
+        f"  data  {shell_quote(options.data_dir.absolute())}",
     ]
     if not founded:
         scheme = "http" if options.tls is None else "https"
@@ -173,7 +173,7 @@ def greeting(options: Options, http_port: int, nats_port: int, *, founded: bool,
         lines += [
             "",
             *told,
-            f"  {shlex.join(command)}",
+            f"  {' '.join(map(shell_quote, command))}",
         ]
     return lines
 

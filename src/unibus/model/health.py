@@ -5,12 +5,15 @@ pessimistic: an omitted field never makes a node look healthy or secure. Fields 
 daemon's health evaluation and are not serialized.
 """
 
-from typing import Literal
+from typing import Annotated, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
 AuthMode = Literal["off", "warn", "enforce", "unknown"]
+
+Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslashreplace").decode())]
+"""Text that may name a path. Bytes that are not UTF-8 are escaped, because JSON cannot hold them."""
 
 
 class _HealthModel(BaseModel):
@@ -84,7 +87,7 @@ class BrokerStatus(_HealthModel):
     kind: str = Field(default="unknown", description="`embedded` or `external`.")
     up: bool = False
     ready: bool = False
-    reason: str | None = Field(default=None, description="Why the broker is not ready.")
+    reason: Reason | None = Field(default=None, description="Why the broker is not ready.")
     auth: AuthMode = "unknown"
     operator: bool = Field(default=False, description="An operator key is configured.")
     restarts: int = 0
@@ -125,7 +128,7 @@ class Health(_HealthModel):
     """A node's health and security posture."""
 
     status: Literal["ok", "degraded"]
-    reasons: list[str] = Field(default=[], description="Why the node is degraded.")
+    reasons: list[Reason] = Field(default=[], description="Why the node is degraded.")
     node: str = ""
     version: str = "unknown"
     uptime_seconds: float = 0.0

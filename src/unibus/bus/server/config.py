@@ -5,7 +5,10 @@ as public nkeys only. The only secret is the password of a cluster's routes.
 """
 
 import json
-from collections.abc import Sequence
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from unibus.bus.cluster import node_local, operators_subject
 from unibus.bus.keys import BusKeys
@@ -112,6 +115,23 @@ def _operators(users: Sequence[str], subject: str) -> dict[str, object]:
     }
 
 
+def dump_config(settings: Mapping[str, object]) -> str:
+    r"""Serialize settings, which may contain paths, for nats-server.
+
+    Its parser reads JSON except for the escapes \u, \b and \f. It has \xHH instead, which can express any byte.
+    """
+
+    def path_text(path: Path) -> str:
+        return os.fsencode(path).decode("utf-8", "surrogateescape")
+
+    def escape(string: re.Match[str]) -> str:
+        data = json.loads(string[0]).encode("utf-8", "surrogateescape")
+        text = "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'"\\' else f"\\x{byte:02x}" for byte in data)
+        return f'"{text}"'
+
+    return re.sub(r'"(?:[^"\\]|\\.)*"', escape, json.dumps(settings, indent=1, default=path_text))
+
+
 def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_store: int) -> str:
     """The configuration of our own server. `max_store` is how many bytes it may store."""
     listeners: dict[str, object] = {}
@@ -124,7 +144,7 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
         guard = {"no_tls": True} if options.tls is None else {"tls": options.tls.settings()}
         place = {"host": options.ws_host, "port": ws_port}
         listeners["websocket"] = {**place, "handshake_timeout": UPGRADE_WITHIN, **guard}
-    return json.dumps(
+    return dump_config(
         {
             **listeners,
             "server_name": options.node,
@@ -140,7 +160,7 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
             "max_pending": MAX_PENDING,
             "write_deadline": WRITE_DEADLINE,
             "jetstream": {
-                "store_dir": str(options.store_dir),
+                "store_dir": options.store_dir,
                 "sync_interval": "always",
                 "max_file_store": max_store,
                 "max_buffered_msgs": MAX_WAITING,
@@ -148,6 +168,4 @@ def render(options: BusOptions, keys: BusKeys, port: int, ws_port: int, max_stor
             },
             **access(keys, options.cluster_node, options.operators),
         },
-        indent=1,
-        ensure_ascii=False,
     )

@@ -5,7 +5,6 @@ nobody else has.
 """
 
 import asyncio
-import json
 import logging
 import os
 import shutil
@@ -22,6 +21,7 @@ from unibus.bus.messages import snapshot
 from unibus.bus.options import BusOptions
 from unibus.bus.server import binary
 from unibus.bus.server.child import Child
+from unibus.bus.server.config import dump_config
 from unibus.bus.server.listeners import reserve_port
 from unibus.errors import BackupInvalid, BusUnavailable
 from unibus.files import write_new
@@ -102,14 +102,14 @@ async def trial_restore(path: Path, state: StreamState, program: Path | None) ->
 
 
 def _render(options: BusOptions, keys: BusKeys, port: int) -> str:
-    return json.dumps(
+    return dump_config(
         {
             "server_name": options.node,
             "host": "127.0.0.1",
             "port": port,
             "logtime": False,
             "max_payload": options.max_payload,
-            "jetstream": {"store_dir": str(options.store_dir)},
+            "jetstream": {"store_dir": options.store_dir},
             "system_account": "SYS",
             "accounts": {
                 "SYS": {"users": [{"nkey": keys.system.public}]},

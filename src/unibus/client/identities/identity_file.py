@@ -7,13 +7,12 @@ can read.
 import errno
 import os
 import secrets
-import shlex
 import stat
 from pathlib import Path
 
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInput, KeyCustody, reason_of
-from unibus.files import write_new
+from unibus.files import shell_quote, write_new
 
 
 def load_identity(path: Path | str) -> Identity:
@@ -25,7 +24,7 @@ def load_identity(path: Path | str) -> Identity:
             if not stat.S_ISREG(status.st_mode):
                 raise KeyCustody(f"{path} is not a file")
             if status.st_mode & 0o077:
-                closed = f"close it with chmod 600 {shlex.quote(str(path))}"
+                closed = f"close it with chmod 600 {shell_quote(path)}"
                 raise KeyCustody(f"others can read the identity {path}: {closed}")
             text = file.read(256).decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:

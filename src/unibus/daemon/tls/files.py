@@ -5,11 +5,11 @@ Secret files that others can read are refused. Must never put a file's contents 
 
 import ctypes
 import os
-import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
 from unibus.errors import StartRefused, reason_of
+from unibus.files import shell_quote
 
 OTHERS = 0o077
 LARGEST = 1 << 20
@@ -55,7 +55,7 @@ def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
         with path.open("rb") as file:
             found = os.fstat(file.fileno())
             if private and found.st_mode & OTHERS:
-                raise StartRefused(f"{flag} {path} can be read by others: chmod 600 {shlex.quote(str(path))}")
+                raise StartRefused(f"{flag} {path} can be read by others: chmod 600 {shell_quote(path)}")
             if private and found.st_uid not in {0, os.geteuid()}:
                 raise StartRefused(f"{flag} {path} belongs to another user, who can change it: chown it")
             return file.read(LARGEST)

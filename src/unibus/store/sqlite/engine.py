@@ -21,7 +21,7 @@ from unibus.model.health import (
 from unibus.store.port import NO_TEXT, PAGE_BYTES, Append, Counts, Entry
 from unibus.store.sqlite.commit import FORGOTTEN, STATEMENTS
 from unibus.store.sqlite.errors import CLOSED, Condition, primary_code, unavailable
-from unibus.store.sqlite.files import make_private, tighten
+from unibus.store.sqlite.files import make_private, sqlite_path, tighten
 from unibus.store.sqlite.plan import Adds, Claim, Forget, Probe
 from unibus.store.sqlite.schema import STEPS, Step, prepare
 from unibus.store.sqlite.snapshot import write_snapshot
@@ -91,6 +91,7 @@ class SqliteStore:
         StorageUnavailable when the disk fails.
         """
         try:
+            path = sqlite_path(path)
             make_private(path)
             async with AsyncExitStack() as owned:
                 reading, counting = [

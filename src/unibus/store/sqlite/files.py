@@ -14,6 +14,11 @@ from unibus.files import sync
 COMPANIONS = ("-wal", "-shm", "-journal")
 
 
+def sqlite_path(path: Path) -> Path:
+    """Return `path` in a form that SQLite cannot mistake for a URI, as it may a relative one that starts with file:."""
+    return path.absolute() if str(path).startswith("file:") else path
+
+
 def make_private(path: Path) -> None:
     """Create `path` (0600, empty) and its directory (0700) where they are missing, whatever the umask.
 

@@ -4,6 +4,7 @@ A copy has no claims. Before any row is read, the file's schema must be exactly 
 views in it could run code of somebody else.
 """
 
+import os
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -13,7 +14,7 @@ from typing import Any
 import aiosqlite
 
 from unibus.errors import BackupInvalid
-from unibus.store.sqlite.files import make_private
+from unibus.store.sqlite.files import make_private, sqlite_path
 from unibus.store.sqlite.schema import APPLICATION_ID, STEPS, Step, prepare
 
 KEPT = ("logs", "entries", "attachments", "marks")
@@ -27,12 +28,12 @@ async def write_snapshot(source: Path, target: Path) -> None:
     The copy is not synced to disk. Raises sqlite3.Error, OSError.
     """
     make_private(target)
-    async with aiosqlite.connect(target, isolation_level=None) as copy:
+    async with aiosqlite.connect(sqlite_path(target), isolation_level=None) as copy:
         # Nobody else reads it before it is whole, and nobody needs it after a crash.
         await copy.execute_fetchall("PRAGMA journal_mode = OFF")
         await copy.execute_fetchall("PRAGMA synchronous = OFF")
         await prepare(copy, target)
-        await copy.execute_fetchall("ATTACH ? AS source", (str(source),))
+        await copy.execute_fetchall("ATTACH ? AS source", (os.fsencode(sqlite_path(source)),))
         await copy.execute_fetchall("BEGIN")
         for table in KEPT:
             await copy.execute_fetchall(f"INSERT INTO main.{table} SELECT * FROM source.{table}")  # noqa: S608 - names of this module

@@ -6,7 +6,7 @@ import re
 import stat
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -179,7 +179,9 @@ async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple
                 pytest.fail("she was let in without noticing")
 
 
-async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tmp_path: Path) -> None:
+async def test_nothing_that_was_spent_is_good_again(
+    node_stack: AsyncExitStack, node: tuple[Node, Place], tmp_path: Path
+) -> None:
     running, place = node
     token = place.token
     await place.found("bob")
@@ -203,7 +205,7 @@ async def test_nothing_that_was_spent_is_good_again(node: tuple[Node, Place], tm
                 return "taken" if response.status == 200 else str(found["type"]).rpartition(":")[2]
 
         assert [await outcome(headers) for headers in (slow, right, fast)] == ["taken"] * 3
-        await running.__aexit__(None, None, None)
+        await node_stack.aclose()
         await restored(tmp_path / "backup", tmp_path / "soon", ago=0)
         async with open_node(replace(options(tmp_path / "soon"), http_port=port)) as soon:
             replayed = [await outcome(headers) for headers in (slow, right, fast, signed(time.time(), 4))]

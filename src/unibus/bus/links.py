@@ -115,12 +115,6 @@ class Links:
         """The JetStream client of the system account, for cluster administration."""
         return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
 
-    async def jetstream(
-        self, call: str, body: object = None, within: float = JETSTREAM_TIMEOUT
-    ) -> dict[str, object] | None:
-        """Call `js.request_or_none`. New code uses `js` directly."""
-        return await self.js.with_timeout(within).request_or_none(call, body)
-
     async def whoami(self, client: Client) -> dict[str, object]:
         """What the server says about this connection: its account and server. Raises BusUnavailable."""
         return await self._ask(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)

@@ -6,7 +6,6 @@ checked; the first that does not hold ends the demo with exit code 1. What it st
 
 import asyncio
 import contextlib
-import os
 import sys
 import tempfile
 import time
@@ -86,9 +85,16 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
     from unibus.bus.server import launch
 
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", launch.__file__, str(os.getpid())),  # ends it with us, however we end
-        *(sys.executable, "-m", "unibus.daemon", "--data-dir", str(data_dir)),
-        *("--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0"),
+        *launch.command_prefix(),
+        sys.executable,
+        "-m",
+        "unibus.daemon",
+        "--data-dir",
+        str(data_dir),
+        "--http-bind",
+        "127.0.0.1:0",
+        "--nats-bind",
+        "127.0.0.1:0",
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )

@@ -55,8 +55,10 @@ class LocalNodes:
         """Start a node; it serves when it is well."""
         with self.log_of(node).open("ab") as log:
             self.running[node.name] = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-I", "-S", launch.__file__, str(os.getpid())),
-                *(sys.executable, "-m", "unibus.daemon"),
+                *launch.command_prefix(),
+                sys.executable,
+                "-m",
+                "unibus.daemon",
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

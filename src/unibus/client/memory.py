@@ -156,7 +156,13 @@ class Memory:
         with _locked(self._path, self._patience):
             self.recall()
             state = _State(
-                *(self.bus, self.heads, self._seen, self._names, self.revocation, self._settled, self._rooms),
+                self.bus,
+                self.heads,
+                self._seen,
+                self._names,
+                self.revocation,
+                self._settled,
+                self._rooms,
                 self.contradictions,
             )
             self._content = _write(self._path, state)

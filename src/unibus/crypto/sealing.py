@@ -37,7 +37,11 @@ _PRIME = 2**255 - 19
 # Of order 1, 2, 4 and 8, on the curve or its twist, and the two of them that can be written twice.
 _SMALL_ORDER = frozenset(
     {
-        *(0, 1, _PRIME - 1, _PRIME, _PRIME + 1),
+        0,
+        1,
+        _PRIME - 1,
+        _PRIME,
+        _PRIME + 1,
         325606250916557431795983626356110631294008115727848805560023387167927233504,
         39382357235489614581723060781553021112529911719440698176882885853963445705823,
     }

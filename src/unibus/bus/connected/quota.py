@@ -16,7 +16,7 @@ from unibus.bus.connected.members import Members
 from unibus.bus.connected.pace import LOOK_EVERY
 from unibus.bus.links import Links
 from unibus.bus.messages.senders import Senders
-from unibus.bus.messages.stream import read_state
+from unibus.bus.messages.stream import state_of
 from unibus.errors import NotAUser, QuotaExceeded, UnibusError
 from unibus.model.subjects import STREAM
 from unibus.services.ports import BusPolicy
@@ -86,13 +86,12 @@ class Quota:
             await asyncio.sleep(LOOK_EVERY)
 
     async def _look(self) -> None:
-        info = await self._links.jetstream(f"STREAM.INFO.{STREAM}")
-        state = read_state(info)
-        match info:
-            case {"config": {"max_bytes": int(most)}} if most > 0:
-                pass
-            case _:
-                most = self._most
+        info = await self._links.js.stream_info(STREAM)
+        if info is None:
+            return
+        state = state_of(info)
+        max_bytes = info.config.max_bytes or -1
+        most = max_bytes if max_bytes > 0 else self._most
         if most <= 0:
             return  # an external server without a limit
         left = most - state.bytes

@@ -9,9 +9,10 @@ a message, nor change another setting.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
+from nats.js.api import StreamConfig
 from pydantic import BaseModel
 from structlog.typing import FilteringBoundLogger
 
@@ -105,18 +106,15 @@ class Reserve:
             await asyncio.sleep(EVERY)
 
     async def _look(self) -> None:
-        info = await self._links.jetstream(f"STREAM.INFO.{STREAM}")
-        match info:
-            case {"config": dict(config), "state": {"bytes": int(held)}, **more}:
-                most = int(config.get("max_bytes", -1))
-            case _:
-                return
-        cluster = more.get("cluster")
+        info = await self._links.js.stream_info(STREAM)
+        if info is None:
+            return
+        most = info.config.max_bytes or -1
         try:
-            if not isinstance(cluster, dict) or cluster.get("leader") == self._name:  # else another node says
-                most = await self._give(config, most)
+            if info.cluster is None or info.cluster.leader == self._name:  # else another node says
+                most = await self._give(info.config, most)
         finally:  # what it holds counts also while it takes no change
-            self._note(most, held)
+            self._note(most, info.state.bytes)
 
     def _note(self, most: int, held: int) -> None:
         before, self.closed = self.closed, most > 0 and is_taken(most - held, before=self.closed)
@@ -125,10 +123,10 @@ class Reserve:
                 "messages have taken their room" if self.closed else "messages have room", left=most - held
             )
 
-    async def _give(self, config: Mapping[str, object], most: int) -> int:
+    async def _give(self, config: StreamConfig, most: int) -> int:
         """Update the stream's limit, if it is not `most` any more; the new limit."""
         servers, asked = await self._stored()
-        replicas = int(str(config.get("num_replicas", 1)))
+        replicas = config.num_replicas or 1
         wanted = most_bytes(share(servers, replicas), most, sure=is_sure(len(servers), asked, replicas))
         if wanted != most:
             await self._set(wanted)
@@ -136,12 +134,10 @@ class Reserve:
 
     async def _set(self, most: int) -> None:
         """Change the limit. An update names all settings, so the current ones are read again just before."""
-        match await self._links.jetstream(f"STREAM.INFO.{STREAM}"):
-            case {"config": dict(config)}:
-                changed = {**config, "max_bytes": most}
-                await self._links.jetstream(f"STREAM.UPDATE.{STREAM}", changed)
-            case _:
-                raise BusUnavailable("nats-server's description of the stream is not understood")
+        config = await self._links.js.stream_config(STREAM)
+        if config is None:
+            raise BusUnavailable(f"stream {STREAM} does not exist")
+        await self._links.js.update_stream({**config, "max_bytes": most})
 
     async def _stored(self) -> tuple[list[Stored], int]:
         """What our server stores, then what each other server that answers does, and how many were asked."""

@@ -121,7 +121,7 @@ def state_of(info: StreamInfo) -> StreamState:
 
 
 def read_state(answer: Mapping[str, object] | None) -> StreamState:
-    """What a stream holds by a STREAM.INFO answer. Raises BusUnavailable."""
+    """What a stream holds according to a STREAM.SNAPSHOT response. Raises BusUnavailable."""
     match answer:
         case {
             "state": {"messages": int(m), "bytes": int(b), "first_seq": int(first), "last_seq": int(last)},

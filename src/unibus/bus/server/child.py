@@ -9,7 +9,6 @@ import contextlib
 import os
 import re
 import signal
-import sys
 from collections.abc import Collection
 from pathlib import Path
 
@@ -59,9 +58,10 @@ class Child:
         """
         try:
             process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                *("-I", "-S", launch.__file__, str(os.getpid())),
-                *(binary, "-c", config),
+                *launch.command_prefix(),
+                binary,
+                "-c",
+                config,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.DEVNULL,
                 stderr=asyncio.subprocess.PIPE,

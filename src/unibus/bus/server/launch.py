@@ -11,6 +11,11 @@ import sys
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
+def command_prefix() -> list[str]:
+    """Return the arguments to put before a command so that it is killed when this process exits."""
+    return [sys.executable, "-I", "-S", __file__, str(os.getpid())]
+
+
 def main(arguments: list[str]) -> None:
     """Replace this process by the program in `arguments[1:]`; exit if `arguments[0]` is no longer the parent."""
     import ctypes  # here: the daemon, which only wants to know where this file is, is smaller without

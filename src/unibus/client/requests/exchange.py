@@ -155,7 +155,10 @@ class Exchange:
             session, sent = self.opened(), dict(headers or {})
             if bus is not None:
                 sent |= sign(
-                    *(self._key, method, str(url), body),
+                    self._key,
+                    method,
+                    str(url),
+                    body,
                     bus=bus,
                     created=int(self._clock()),
                     nonce=b64u(secrets.token_bytes(16)),

@@ -45,7 +45,10 @@ class AuditApi:
         """The operation."""
         return [
             Operation(
-                *("GET", "/v1/audit", self.audit, Asker.USER),
+                "GET",
+                "/v1/audit",
+                self.audit,
+                Asker.USER,
                 [Answer(200, "entries", AuditPage)],
                 parameters=(AFTER_ENTRY, LIMIT, WAIT),
                 problems=(Forbidden,),

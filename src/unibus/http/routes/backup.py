@@ -44,7 +44,10 @@ class BackupApi:
         """The operations."""
         return [
             Operation(
-                *("GET", "/v1/backup", self.backup, Asker.USER),
+                "GET",
+                "/v1/backup",
+                self.backup,
+                Asker.USER,
                 [Answer(200, "the backup, still without the signature of who fetches it", "application/x-tar")],
                 parameters=(ALLOW_MESSAGE_LOSS,),
                 problems=(Forbidden, NotFound, LimitReached, StorageUnavailable, BusUnavailable, DataDamaged),

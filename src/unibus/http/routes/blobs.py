@@ -82,14 +82,20 @@ class BlobApi:
         ranged = {"Content-Range": "which bytes these are"}
         return [
             Operation(
-                *("GET", "/v1/rooms/{room}/blobs", self.page, Asker.USER),
+                "GET",
+                "/v1/rooms/{room}/blobs",
+                self.page,
+                Asker.USER,
                 [Answer(200, "blobs", BlobsPage)],
                 parameters=(ROOM, AFTER_BLOB, LIMIT),
                 problems=gone,
                 tagged=True,
             ),
             Operation(
-                *("GET", blob, self.read, Asker.USER),
+                "GET",
+                blob,
+                self.read,
+                Asker.USER,
                 [
                     Answer(200, "all of it", octets, {"ETag": "the blob's id", "Accept-Ranges": "`bytes`"}),
                     Answer(206, "the bytes that were asked for", octets, ranged),
@@ -101,20 +107,26 @@ class BlobApi:
                 head=True,
                 moves_blobs=True,
             ),
-            Operation(*("DELETE", blob, self.delete, Asker.USER), [_GONE], parameters=place, problems=storing),
+            Operation("DELETE", blob, self.delete, Asker.USER, [_GONE], parameters=place, problems=storing),
             Operation(
-                *("GET", f"{blob}/info", self.info, Asker.USER), [view], parameters=place, problems=gone, tagged=True
+                "GET", f"{blob}/info", self.info, Asker.USER, [view], parameters=place, problems=gone, tagged=True
             ),
-            Operation(*("GET", upload, self.upload, Asker.USER), [offset], parameters=going, problems=storing),
+            Operation("GET", upload, self.upload, Asker.USER, [offset], parameters=going, problems=storing),
             Operation(
-                *("PUT", upload, self.begin, Asker.USER),
+                "PUT",
+                upload,
+                self.begin,
+                Asker.USER,
                 [offset],
                 takes=BlobBegin,
                 parameters=going,
                 problems=(*storing, QuotaExceeded, UploadConflict),
             ),
             Operation(
-                *("PATCH", upload, self.receive, Asker.USER),
+                "PATCH",
+                upload,
+                self.receive,
+                Asker.USER,
                 [offset],
                 takes=octets,
                 parameters=(*going, OFFSET, THROUGH),
@@ -122,14 +134,17 @@ class BlobApi:
                 moves_blobs=True,
             ),
             Operation(
-                *("POST", upload, self.complete, Asker.USER),
+                "POST",
+                upload,
+                self.complete,
+                Asker.USER,
                 [Answer(201, "the blob is stored", BlobView)],
                 takes=BlobComplete,
                 parameters=going,
                 problems=(*storing, HeadConflict, UploadConflict, DigestMismatch),
                 moves_blobs=True,
             ),
-            Operation(*("DELETE", upload, self.abandon, Asker.USER), [_GONE], parameters=going, problems=storing),
+            Operation("DELETE", upload, self.abandon, Asker.USER, [_GONE], parameters=going, problems=storing),
         ]
 
     async def page(self, request: web.Request) -> web.Response:

@@ -24,13 +24,19 @@ class ClusterApi:
         problems = (Forbidden, RuleBroken, BusUnavailable, StorageUnavailable)
         return [
             Operation(
-                *("POST", "/v1/cluster/replicas", self.replicas, Asker.USER),
+                "POST",
+                "/v1/cluster/replicas",
+                self.replicas,
+                Asker.USER,
                 [Answer(200, "everything is kept on so many nodes, or is being copied there", Replicas)],
                 takes=Replicas,
                 problems=problems,
             ),
             Operation(
-                *("POST", "/v1/cluster/remove", self.remove_node, Asker.USER),
+                "POST",
+                "/v1/cluster/remove",
+                self.remove_node,
+                Asker.USER,
                 [Answer(200, "the node is given up", NodeName)],
                 takes=NodeName,
                 problems=(*problems, NotFound),

@@ -59,26 +59,33 @@ class MovingApi:
         blob, octets = "/v1/move/rooms/{room}/blobs/{blob}", "application/octet-stream"
         blobs = (*refusals, NotFound, UploadConflict)
         return [
-            Operation(*("GET", "/v1/move", self.move, Asker.FOUNDER), [view], problems=refusals),
+            Operation("GET", "/v1/move", self.move, Asker.FOUNDER, [view], problems=refusals),
             Operation(
-                *("PUT", "/v1/move/manifest", self.move_manifest, Asker.FOUNDER),
+                "PUT",
+                "/v1/move/manifest",
+                self.move_manifest,
+                Asker.FOUNDER,
                 [view],
                 takes=octets,
                 problems=refusals,
                 moves_blobs=True,
             ),
             Operation(
-                *("PUT", "/v1/move/records", self.move_records, Asker.FOUNDER),
+                "PUT",
+                "/v1/move/records",
+                self.move_records,
+                Asker.FOUNDER,
                 [view],
                 takes=octets,
                 problems=refusals,
                 moves_blobs=True,
             ),
+            Operation("GET", blob, self.moved_blob, Asker.FOUNDER, [offset], parameters=(ROOM, BLOB), problems=blobs),
             Operation(
-                *("GET", blob, self.moved_blob, Asker.FOUNDER), [offset], parameters=(ROOM, BLOB), problems=blobs
-            ),
-            Operation(
-                *("PUT", blob, self.move_blob, Asker.FOUNDER),
+                "PUT",
+                blob,
+                self.move_blob,
+                Asker.FOUNDER,
                 [offset],
                 takes=octets,
                 parameters=(ROOM, BLOB, OFFSET),
@@ -86,15 +93,16 @@ class MovingApi:
                 moves_blobs=True,
             ),
             Operation(
-                *("PUT", "/v1/move/messages", self.move_messages, Asker.FOUNDER),
+                "PUT",
+                "/v1/move/messages",
+                self.move_messages,
+                Asker.FOUNDER,
                 [view],
                 takes=octets,
                 problems=refusals,
                 moves_blobs=True,
             ),
-            Operation(
-                *("POST", "/v1/move", self.finish_move, Asker.FOUNDER), [view], problems=refusals, moves_blobs=True
-            ),
+            Operation("POST", "/v1/move", self.finish_move, Asker.FOUNDER, [view], problems=refusals, moves_blobs=True),
         ]
 
     async def move(self, request: web.Request) -> web.Response:

@@ -20,7 +20,10 @@ class PurgeApi:
         """The operation."""
         return [
             Operation(
-                *("DELETE", "/v1/rooms/{room}/content", self.purge, Asker.USER),
+                "DELETE",
+                "/v1/rooms/{room}/content",
+                self.purge,
+                Asker.USER,
                 [Answer(204, "nothing of it is kept any more")],
                 parameters=(ROOM,),
                 problems=(Forbidden, NotFound, StorageUnavailable, BusUnavailable),

@@ -111,7 +111,7 @@ async def test_what_comes_in_pieces_is_put_together(size: int) -> None:
 @pytest.mark.parametrize(
     ("odd", "comes"),
     [
-        (b"MSG a 1 \xff\xfe 1\r\nx\r\n", False),
+        (b"MSG a 1 \xff\xfe 1\r\nx\r\n", True),
         (b"MSG a 1 a\x0bb 1\r\nx\r\n", True),
         (b"MSG a 1 5\x0c7 1\r\nx\r\n", True),
         (b"HMSG a 1 16 17\r\nNATS/1.0 \xff\xff\xff\r\n\r\nx\r\n", True),

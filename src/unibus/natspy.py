@@ -186,6 +186,8 @@ class Client(Nats):
         await super()._process_pong()
 
     async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
+        if not reply.isascii():  # nats-py would drop the message, and so hide it from the ingest service's rate limits
+            reply = reply.decode(errors="replace").encode()
         try:
             await super()._process_msg(sid, subject, reply, data, headers)
         except Exception as error:  # noqa: BLE001 - whatever it is, the next message has nothing to do with it

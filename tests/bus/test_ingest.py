@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -14,10 +15,13 @@ from tests.bus.external_stage import external_stage
 from tests.bus.raw_headers import ODD, STOPS, raw_member, rows
 from tests.bus.stage import OTHER_ROOM, ROOM, WAIT, Connection, Stage, can_connect
 from tests.bus.test_floods import answered, kick
+from tests.bus.test_limits import log_in
 from tests.bus.watched import watched
 from unibus.bus.ingest.admission import FLOOD_BURST, HEADER_BYTES
+from unibus.bus.ingest.connections import MAX_CONNECTIONS
 from unibus.bus.ingest.fair_queue import USER_PENDING
 from unibus.bus.options import BusAuth
+from unibus.bus.server.config import MAX_PENDING
 from unibus.errors import StorageUnavailable
 from unibus.model import subjects
 
@@ -173,8 +177,7 @@ async def test_unauthenticated_client_cannot_store_under_a_wildcard(start_stage:
         assert (await sender.publish())["seq"] == 1
 
 
-@pytest.mark.parametrize("reply", [b">", b"\xff"])
-async def test_flood_of_invalid_frames_disconnects_the_sender(stage: Stage, reply: bytes) -> None:
+async def flood_until_banned(stage: Stage, reply: bytes) -> None:
     mallory = stage.member(ROOM)
     async with raw_member(stage.plane.client_port, mallory) as raw:
         raw.write(b"PUB %b %b 0\r\n\r\n" % (mallory.sender().encode(), reply) * 2 * FLOOD_BURST)
@@ -182,10 +185,42 @@ async def test_flood_of_invalid_frames_disconnects_the_sender(stage: Stage, repl
     assert not await can_connect(stage, mallory)
 
 
+@pytest.mark.parametrize("reply", [b">", b"\xff"])
+async def test_flood_of_invalid_frames_disconnects_the_sender(stage: Stage, reply: bytes) -> None:
+    await flood_until_banned(stage, reply)
+
+
 async def test_service_reconnects_without_restarting_the_server(tmp_path: Path) -> None:
     async with watched(tmp_path) as bus, bus.inside(bus.keys.system) as system:
+        alice = bus.stage.member(ROOM)
+        assert await can_connect(bus.stage, alice)
         await kick(system, "BUS")
-        async with bus.stage.connect(bus.stage.member(ROOM)) as sender:
+        async with bus.stage.connect(alice) as sender:
             await answered(sender)
             assert (await sender.publish())["seq"] == 1
         assert system.is_connected
+
+
+async def test_flood_does_not_displace_other_users_frames(stage: Stage) -> None:
+    """The sockets block, so the daemon reads nothing until the flood has overflowed nats-server's buffer."""
+    mallory, bob = stage.member(ROOM), stage.member(OTHER_ROOM)
+    flood = b"PUB %b > 1000000\r\n%b\r\n" % (mallory.sender().encode(), bytes(1_000_000)) * (MAX_PENDING // 900_000)
+    frame = b"PUB %b 5\r\nhello\r\n" % bob.sender(OTHER_ROOM).encode()
+    streams = [await log_in(stage.plane.client_port, member) for member in (mallory, bob)]
+    for (_, writer), data in zip(streams, (flood, frame), strict=True):
+        with writer.get_extra_info("socket").dup() as raw:
+            writer.transport.abort()
+            raw.settimeout(WAIT)
+            raw.sendall(data + b"PING\r\n")
+            while (received := raw.recv(4096)) and b"PONG" not in received:
+                pass
+    async with stage.connect(bob) as reader:
+        assert await (await reader.read(OTHER_ROOM)).bodies(1) == [b"hello"]
+
+
+async def test_banning_a_user_keeps_a_shared_connection_open(stage: Stage) -> None:
+    async with AsyncExitStack() as stack:
+        senders = [await stack.enter_async_context(stage.connect(stage.member(ROOM))) for _ in range(MAX_CONNECTIONS)]
+        await flood_until_banned(stage, b">")
+        for sequence, sender in enumerate(senders, 1):
+            assert (await sender.publish())["seq"] == sequence

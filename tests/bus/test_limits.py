@@ -210,7 +210,7 @@ async def test_more_connections_than_the_node_takes_are_refused(tmp_path: Path) 
         stage = Stage(plane, policy, log)
         alice = stage.member(ROOM)
         async with AsyncExitStack() as stack:
-            for _ in range(4):  # the daemon has four
+            for _ in range(3):  # the daemon has four, and one for each user
                 await stack.enter_async_context(stage.connect(alice))
             with pytest.raises((ConnectionError, asyncio.IncompleteReadError, ValueError)):
                 await log_in(plane.client_port, alice)

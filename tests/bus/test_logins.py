@@ -73,7 +73,14 @@ async def answering(
         # In the account where callouts are asked only the server may ask; the test, in its place, asks in another.
         logins = LoginLog((log or Logbook()).logger, decided, monotonic)
         authorizer = LoginAuthorizer(
-            BusOptions(data_dir), policy, Registry(), Pace(), logins, lambda _user: False, monotonic
+            BusOptions(data_dir),
+            policy,
+            Registry(),
+            Pace(),
+            logins,
+            lambda _user: False,
+            lambda _user: asyncio.sleep(0),
+            monotonic,
         )
         callout = Callout(CalloutCodec(bus.keys, SERVER.public, clock=lambda: NOW), authorizer, logins, monotonic)
         await callout.start(client)

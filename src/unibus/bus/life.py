@@ -14,7 +14,6 @@ import nats.errors
 from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
-from unibus import natspy
 from unibus.bus.cluster import Seat
 from unibus.bus.connected.announcements import announcements
 from unibus.bus.connected.members import Members
@@ -22,10 +21,11 @@ from unibus.bus.connected.pace import watch_pace
 from unibus.bus.connected.quota import Quota
 from unibus.bus.connected.staleness import watch_staleness
 from unibus.bus.delivering.deliveries import Deliveries
+from unibus.bus.ingest.connections import IngestConnections
 from unibus.bus.ingest.flow_control import forward_flow_control
 from unibus.bus.ingest.service import IngestService
 from unibus.bus.keys import BusKeys
-from unibus.bus.links import Links, dial_core, dial_ingest
+from unibus.bus.links import Links, dial_core
 from unibus.bus.login.authorizer import LoginAuthorizer
 from unibus.bus.login.callout import Callout, CalloutCodec
 from unibus.bus.login.login_log import LoginLog
@@ -93,7 +93,7 @@ class Life:
         self._server = around.server
         self._closing = contextlib.AsyncExitStack()
         self._links: Links | None = None
-        self._ingest_connection: Client | None = None
+        self._ingest_connections: IngestConnections | None = None
         self.deliveries: Deliveries | None = None
         self._members: Members | None = None
         self._retention: Retention | None = None
@@ -171,8 +171,8 @@ class Life:
         await self._unless_over(self._server.renew())
         self._reached = await self._server.reach()
         links.expect(self._reached.tls)
-        if self._ingest_connection is not None:
-            self._ingest_connection.options["tls"] = self._reached.tls
+        if self._ingest_connections is not None:
+            self._ingest_connections.set_tls(self._reached.tls)
         if self.cluster is not None:  # nobody but a peer is shown a route's certificate
             await self._unless_over(self._taken_in(links, before.loaded))
         self.posture = await read_posture(links, self._name)
@@ -235,9 +235,10 @@ class Life:
         self.deliveries = Deliveries(links, around.policy, options.mode, around.log, seat, around.undelivered)
         server, monotonic = self.posture.server, around.monotonic
         members = Members(links, server, self.deliveries, monotonic, self._lose_control, around.cut_off, around.log)
-        self._ingest_connection = connection = await dial_ingest(reached.address, around.keys, around.log, reached.tls)
-        self._closing.push_async_callback(natspy.close, connection)
-        await members.watch(connection)
+        self._ingest_connections = connections = IngestConnections(reached, around.keys, around.log)
+        self._closing.push_async_callback(connections.close)
+        connection = await connections.connect()
+        await members.watch(around.keys.ingest.public)
         self._links, self._members = links, members
         self._retention = Retention(links, around.marker.dropping)
         self._closing.push_async_callback(self.deliveries.close)
@@ -266,6 +267,7 @@ class Life:
             self._run(self.quota.run(), "quota")
             self._run(watch_staleness(members, around.current, monotonic, around.log), "standing")
         ingest = IngestService(
+            connections,
             connection,
             links.core,
             options,
@@ -281,15 +283,24 @@ class Life:
         await ingest.start()
         if around.peers is not None:
             self._closing.push_async_callback(await around.peers.listen(links))
-        await self._start_callout(links, server, members, self.deliveries)
+        await self._start_callout(links, server, members, self.deliveries, ingest)
         self._run(self._keep_checking(links), "nats-server check")
 
-    async def _start_callout(self, links: Links, server: str, members: Members, deliveries: Deliveries) -> None:
+    async def _start_callout(
+        self, links: Links, server: str, members: Members, deliveries: Deliveries, ingest: IngestService
+    ) -> None:
         around = self._around
         options, monotonic = around.options, around.monotonic
         logins = LoginLog(around.log, around.decided, monotonic)
         authorizer = LoginAuthorizer(
-            options, around.policy, members.registry, members.pace, logins, deliveries.lingers, monotonic
+            options,
+            around.policy,
+            members.registry,
+            members.pace,
+            logins,
+            deliveries.lingers,
+            ingest.prepare,
+            monotonic,
         )
         codec = CalloutCodec(around.keys, server, self._server.lease, around.clock, around.random)
         callout = Callout(codec, authorizer, logins, monotonic)

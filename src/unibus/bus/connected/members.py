@@ -10,7 +10,6 @@ import json
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from nats.aio.client import Client
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
@@ -50,9 +49,9 @@ class Members:
         self.registry = Registry()
         self.pace = Pace()
 
-    async def watch(self, ingest: Client) -> None:
-        """Subscribe to connect and disconnect events. `ingest` is the daemon's own connection among the members."""
-        await self._links.system.subscribe(f"$SYS.ACCOUNT.{MEMBERS}.*", cb=partial(self._came_or_went, ingest))
+    async def watch(self, ingest_login: str) -> None:
+        """Subscribe to connect and disconnect events. `ingest_login` is the daemon's own nkey in their account."""
+        await self._links.system.subscribe(f"$SYS.ACCOUNT.{MEMBERS}.*", cb=partial(self._came_or_went, ingest_login))
         await self._links.system.flush()
 
     async def cut(self, user: str, room: str | None) -> None:
@@ -70,14 +69,11 @@ class Members:
 
         Raises BusUnavailable.
         """
-        self._log.warning("a member asks too much of the bus and is kept out for a while", user=user)
-        self._cut_off(user, RateLimited("sent too much, or had too much kept for it, and is kept out for a while"))
+        if not self.pace.kept_out(user, self._monotonic()):
+            self._log.warning("a member asks too much of the bus and is kept out for a while", user=user)
+            self._cut_off(user, RateLimited("sent too much, or had too much kept for it, and is kept out for a while"))
         self.pace.keep_out(user, self._monotonic())
         await self._links.kick(self._server, self.registry.revoke(user))
-
-    def is_banned(self, user: str) -> bool:
-        """Return whether `user` was disconnected for flooding and may not return yet."""
-        return self.pace.kept_out(user, self._monotonic())
 
     async def send_away(self) -> int:
         """End all connections; how many of them had not been ended before. Raises BusUnavailable."""
@@ -93,17 +89,19 @@ class Members:
                     self._left.clear()
                     await self._left.wait()
 
-    async def _came_or_went(self, ingest: Client, message: Msg) -> None:
+    async def _came_or_went(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
         if event["server"]["id"] != self._server:
             return  # another node's connection, which has a number of its own
         cid = int(event["client"]["id"])
+        if event["client"].get("user") == ingest_login and self.registry.known(cid) is None:
+            return
         if message.subject.endswith(".DISCONNECT"):
             sent = Received(event["sent"]["msgs"], event["sent"]["bytes"])
             self.pace.gone(cid, self.registry.user_of(cid), sent, self._monotonic())
             self.registry.gone(cid)
             self._left.set()
-        elif message.subject.endswith(".CONNECT") and cid != ingest.client_id and not self.registry.came_up(cid):
+        elif message.subject.endswith(".CONNECT") and not self.registry.came_up(cid):
             try:
                 await self._links.kick(self._server, [cid])
             except BusUnavailable as error:

@@ -11,7 +11,7 @@ from unibus.bus.cluster import node_local
 from unibus.model.subjects import FLOW_CONTROL, STREAM
 
 WINDOW_SECONDS = 0.5
-WINDOW_MESSAGES = 2_000
+WINDOW_MESSAGES = 1_000
 _OVERLAP_SECONDS = 0.05
 _SUBJECT = re.compile(rf"(\$JS\.FC\.{STREAM}\.[\w-]{{1,64}}\.[\w-]{{1,64}})(?:\.|\Z)", re.ASCII)
 
@@ -20,8 +20,8 @@ async def forward_flow_control(members: Client, core: Client, node: str | None) 
     """Forward the well-formed responses that are published on `node`, until cancelled.
 
     A response does not name its sender, so the ingest service cannot tell whom to disconnect for a flood. Each
-    subscription therefore has a message limit, and nats-server discards the excess instead of queueing it ahead of
-    frames. Consumers ignore duplicate responses and ask again for lost ones in their next heartbeat.
+    subscription therefore has a message limit, and nats-server discards the excess instead of making the daemon
+    read it. Consumers ignore duplicate responses and ask again for lost ones in their next heartbeat.
     """
 
     async def forward(message: Msg) -> None:

@@ -22,6 +22,7 @@ from unibus.bus.connected.quota import Quota
 from unibus.bus.delivering.deliveries import Deliveries
 from unibus.bus.ingest import admission
 from unibus.bus.ingest.admission import Rejection, SenderLimits, unavailable
+from unibus.bus.ingest.connections import IngestConnections
 from unibus.bus.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
 from unibus.bus.messages.loss import Marker
 from unibus.bus.options import BusAuth, BusOptions
@@ -33,6 +34,8 @@ from unibus.services.ports import BusPolicy
 
 QUEUE_TIMEOUT = 5.0
 """Seconds after which a frame that has not been sent to JetStream is rejected."""
+IDLE_TIMEOUT = 30.0
+"""Seconds for which a user's subscriptions are kept after their last login, at least."""
 ACK_TIMEOUT = 2.0
 """Seconds to wait for JetStream. Short, because frames lost in a leader election stay in flight until then."""
 
@@ -41,7 +44,8 @@ class IngestService:
     """The ingest service for one run of nats-server.
 
     Args:
-        connection: The daemon's connection in the members' account.
+        connections: The daemon's connections in the members' account.
+        replies: One of them, on which replies are published.
         core: Its connection in the JetStream account.
         options: The authorization mode, the size limit and the node's name.
         policy: Decides who may write into a room.
@@ -54,7 +58,8 @@ class IngestService:
 
     def __init__(
         self,
-        connection: Client,
+        connections: IngestConnections,
+        replies: Client,
         core: Client,
         options: BusOptions,
         policy: BusPolicy,
@@ -64,7 +69,9 @@ class IngestService:
         marker: Marker,
         log: FilteringBoundLogger,
     ) -> None:
-        self._connection = connection
+        self._connections = connections
+        self._replies = replies
+        self._idle: set[str] = set()
         self._core = core
         self._options = options
         self._policy = policy
@@ -81,17 +88,40 @@ class IngestService:
         self._closed = False
 
     async def start(self) -> None:
-        """Subscribe to the frames and control requests of this node."""
-        node = self._options.cluster_node
-        control = subjects.control("*", subjects.DELIVER)
-        await self._connection.subscribe(node_local(subjects.STORED, node), cb=self._on_frame)
-        await self._connection.subscribe(node_local(control, node), cb=self._on_control)
-        await self._connection.flush()
+        """Start the service. Without authentication, senders cannot be told apart and share one subscription."""
+        if self._enforced:
+            self._workers.run(self._release_idle_users())
+        else:
+            await self._subscribe("*")
+
+    async def prepare(self, user: str) -> None:
+        """Make sure that the messages of `user`, who is logging in, will be received.
+
+        Raises:
+            BusUnavailable: nats-server does not accept another connection.
+        """
+        if self._enforced:
+            self._idle.discard(user)
+            await self._subscribe(user)
 
     async def close(self) -> None:
         """Abandon the pending frames; their senders retry."""
         self._closed = True
         await self._workers.close()
+
+    async def _subscribe(self, user: str) -> None:
+        node = self._options.cluster_node
+        frames = node_local(subjects.room_messages("*", user), node)
+        control = node_local(subjects.control(user, subjects.DELIVER), node)
+        await self._connections.subscribe(user, {frames: self._on_frame, control: self._on_control})
+
+    async def _release_idle_users(self) -> None:
+        users, registry = self._connections.users, self._members.registry
+        while True:
+            self._idle = {user for user in users if not registry.held_by(user)}
+            await asyncio.sleep(IDLE_TIMEOUT)
+            for user in self._idle.intersection(users):
+                self._connections.release(user)
 
     async def _on_frame(self, message: Msg) -> None:
         # nats-server's publish permissions have authenticated the user that the subject names.
@@ -118,16 +148,29 @@ class IngestService:
         await self._count_unstored(user, message)
 
     def _ignores(self, user: str) -> bool:
-        return self._closed or self._members.is_banned(user) or not admission.is_valid_token(user)
+        return self._closed or not (
+            user in self._connections.users if self._enforced else admission.is_valid_token(user)
+        )
 
     def _accepts_reply(self, user: str, reply: str) -> bool:
         return admission.is_valid_reply(reply, user if self._enforced else None)
 
     async def _count_unstored(self, user: str, message: Msg) -> None:
-        """Disconnect a user who floods: all members' frames arrive over one connection, behind theirs."""
-        if self._enforced and self._limits.count_unstored(user, len(message.data), time.monotonic()):
-            with contextlib.suppress(BusUnavailable):  # the traffic monitor tries again
-                await self._members.keep_out(user)
+        """Ban a user who floods: rejecting their messages costs CPU time that other users need.
+
+        A busy daemon may never reach the flood rate, so the number of unhandled messages counts as well.
+        """
+        if user in self._connections.users and (
+            self._limits.count_unstored(user, len(message.data), time.monotonic())
+            or self._connections.backlog(user) > admission.FLOOD_BURST
+        ):
+            self._connections.release(user)
+            self._workers.run(self._ban(user))
+        await asyncio.sleep(0)  # nats-py would handle this user's whole backlog before any other task runs
+
+    async def _ban(self, user: str) -> None:
+        with contextlib.suppress(BusUnavailable):  # the traffic monitor tries again
+            await self._members.keep_out(user)
 
     def _enqueue(self, frame: PendingFrame) -> Rejection | None:
         if rejection := admission.check_frame(frame.room, len(frame.data), self._options.max_payload):
@@ -191,4 +234,4 @@ class IngestService:
     async def _reply(self, subject: str, body: bytes) -> None:
         if subject:
             with contextlib.suppress(nats.errors.Error, OSError):  # a client retries when a reply is lost
-                await self._connection.publish(subject, body)
+                await self._replies.publish(subject, body)

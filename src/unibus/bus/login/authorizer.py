@@ -1,6 +1,6 @@
 """Authenticates NATS logins and decides their permissions. A revocation during the decision always wins."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from unibus.bus.connected.pace import Pace
 from unibus.bus.connected.registry import Connection, Registry
@@ -67,6 +67,7 @@ class LoginAuthorizer:
         pace: Holds the temporary bans.
         log: Where outcomes are reported.
         revoking: Returns whether a revocation for a user is still in progress.
+        prepare: Called with an admitted user before the login completes; raises to reject it.
         monotonic: A monotonic clock, in seconds.
     """
 
@@ -78,6 +79,7 @@ class LoginAuthorizer:
         pace: Pace,
         log: LoginLog,
         revoking: Callable[[str], bool],
+        prepare: Callable[[str], Awaitable[None]],
         monotonic: Callable[[], float],
     ) -> None:
         self._options = options
@@ -86,6 +88,7 @@ class LoginAuthorizer:
         self._authenticator = _Authenticator(pace)
         self._log = log
         self._revoking = revoking
+        self._prepare = prepare
         self._monotonic = monotonic
 
     def restore_login(self, attempt: Attempt) -> Attempt:
@@ -123,6 +126,7 @@ class LoginAuthorizer:
             raise LimitReached(f"one user may have {MAX_CONNECTIONS_PER_USER} connections: close some")
         try:
             grants = await self._policy.admit(user, rooms)
+            await self._prepare(user)
         except BaseException:
             if not connection.alive:  # an open connection stays registered until the server reports its end
                 self._registry.gone(attempt.cid)

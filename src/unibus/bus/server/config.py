@@ -72,7 +72,7 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
         exports.append({"service": operators_subject(node), "accounts": [OPERATORS]})
     return {
         # A slow subscriber misses messages from three quarters of `MAX_PENDING` on, instead of stalling publishers
-        # or being disconnected. That also protects the ingest service's connection from a flood.
+        # or being disconnected. That also protects the ingest service's connections from a flood.
         "no_fast_producer_stall": True,
         "system_account": "SYS",
         "accounts": {

@@ -6,12 +6,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from unibus.http.health import health
 
 from tests.cli.commands import UNIBUS, Person, Town
 from unibus.cli.local_nodes import local_nodes
 from unibus.cluster.local import LocalNode, authority, data_dir
 from unibus.cluster.ports import free_ports
+from unibus.http.routes.health import health
 from unibus.model.health import BrokerStatus, StoreStatus
 
 NAME = "file:josé 🚌'\"$HOME?a=b#%41%s\\u0041[*,\n\t\b\x01" + os.fsdecode(b"\xff\xc3")

@@ -17,7 +17,7 @@ from tests.support.people import Place, tail
 from unibus import Position, Refusal, Room
 from unibus.client.identities.identity_file import keep_identity
 from unibus.crypto.httpsig import WINDOW
-from unibus.daemon.node import Node
+from unibus.daemon.node import open_node
 from unibus.daemon.restore import restore
 from unibus.errors import BusUnavailable, DataDamaged, FrameMissing
 
@@ -31,8 +31,8 @@ class Server(AsyncExitStack):
         self.place = Place(f"http://127.0.0.1:{self.options.http_port}", data_dir)
 
     async def start(self) -> None:
-        node = await self.enter_async_context(Node(self.options))
-        await asyncio.sleep(max(0, node.books.floor + 1 - time.time()))
+        node = await self.enter_async_context(open_node(self.options))
+        await asyncio.sleep(max(0, node.state.books.floor + 1 - time.time()))
 
     async def restore(self, backup: Path) -> None:
         """Restore with a clock that is behind, which skips the minute in which requests are refused."""

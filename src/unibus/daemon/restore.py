@@ -109,7 +109,7 @@ def _extract_for_checks(
     path: Path, work: Path, progress: ProgressHandler, on_damage: DamageHandler
 ) -> tuple[str, Seal] | None:
     """Hash every member, and extract all but the blobs into `work`. Return the signature if it is valid."""
-    size = path.stat().st_size
+    size, signature = path.stat().st_size, None
     with path.open("rb") as file:
         archive = Archive(file, lambda done: progress("reading", done, size), on_damage)
         archive.extract_manifest(work / MANIFEST)
@@ -120,8 +120,8 @@ def _extract_for_checks(
             else:
                 archive.extract(part, work / part.name)
         with checking(on_damage, "archive"):
-            return archive.signature()
-    return None
+            signature = archive.signature()
+    return signature
 
 
 def _check_signer(verified: Verified, signer: str, seal: Seal) -> None:

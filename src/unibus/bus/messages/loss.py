@@ -26,6 +26,8 @@ MARK = "messages-mark"
 """The file's name in the data directory."""
 _LOST = "acknowledged messages are lost"
 _TRUNCATED = "the message store was truncated while in use"
+LATE_PURGE_SECONDS = 60.0
+"""How long a purge that timed out or was cancelled may still take effect."""
 MIN_SAVE_INTERVAL = 0.25
 """Seconds between updates of the file while frames are being stored."""
 
@@ -78,6 +80,7 @@ class Marker:
         self._mark = Mark()
         self._looking = asyncio.Lock()
         self._numbering = NO_JUMPS
+        self._uncounted_until = 0.0
         self._outdated = asyncio.Event()
         self._truncated_at: int | None = None
         """The last surviving sequence, if the running server has lost the end of the stream."""
@@ -162,9 +165,15 @@ class Marker:
         """Enter this to delete messages on purpose, so that they do not count as lost."""
         async with self._looking:
             await self._keep(self._mark.model_copy(update={"messages": None}))
-            yield
+            try:
+                yield
+            except BaseException:
+                self._uncounted_until = time.monotonic() + LATE_PURGE_SECONDS
+                raise
 
     async def _keep(self, mark: Mark) -> None:
+        if time.monotonic() < self._uncounted_until:
+            mark = mark.model_copy(update={"messages": None})
         if mark == self._mark and self._path.exists():
             return
         self._mark = mark

@@ -40,6 +40,7 @@ from unibus.bus.nodes.cluster_watch import ClusterWatch
 from unibus.bus.nodes.peers import Peers
 from unibus.bus.nodes.unique_name import ensure_unique_name
 from unibus.bus.options import BusAuth, BusOptions
+from unibus.bus.scrub.scrubber import Scrubber
 from unibus.bus.server.port import Reached, Server
 from unibus.bus.server.posture import Posture, read_posture
 from unibus.errors import BusUnavailable, StartRefused, UnibusError
@@ -105,6 +106,7 @@ class Life:
         self.cluster: ClusterWatch | None = None
         self.reserve: Reserve | None = None
         self.quota: Quota | None = None
+        self.scrubber: Scrubber | None = None
         self._checking = asyncio.Lock()  # JetStream does not answer while the server takes its configuration in again
         self.over: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
@@ -232,7 +234,13 @@ class Life:
             await stream.ensure(links, options.max_payload, bounded=bounded)
             await around.marker.begin(links)
             self._run(around.marker.follow(links), "high-water mark")
-        self.deliveries = Deliveries(links, around.policy, options.mode, around.log, seat, around.undelivered)
+        self.scrubber = Scrubber(
+            links, options, self._name, lambda: self.cluster.peers if self.cluster else (), around.log
+        )
+        self._run(self.scrubber.run(), "scrubber")
+        self.deliveries = Deliveries(
+            links, around.policy, options.mode, around.log, seat, around.undelivered, self.scrubber.check_readable
+        )
         server, monotonic = self.posture.server, around.monotonic
         members = Members(links, server, self.deliveries, monotonic, self._lose_control, around.cut_off, around.log)
         self._ingest_connections = connections = IngestConnections(reached, around.keys, around.log)

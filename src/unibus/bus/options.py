@@ -9,6 +9,9 @@ from unibus.bus.keys import BusKeys
 from unibus.bus.tls import BusTls
 from unibus.model.addresses import host_port
 
+SCRUB_INTERVAL = 6 * 3600
+"""Default seconds between two scrubs of a node's replicas."""
+
 
 class BusAuth(StrEnum):
     """Who may connect. `enforce`: members only. `warn`: everybody, but violations are logged. `off`: everybody."""
@@ -69,6 +72,7 @@ class BusOptions:
     max_store: int | None = None
     operators: tuple[str, ...] = ()
     records: bool = False
+    scrub_interval: float = SCRUB_INTERVAL
 
     @property
     def private(self) -> bool:

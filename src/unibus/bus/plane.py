@@ -29,7 +29,7 @@ from unibus.bus.server.backoff import Backoff
 from unibus.bus.server.embedded import Embedded
 from unibus.bus.server.port import Server
 from unibus.bus.server.temporary import trial_restore
-from unibus.errors import BusUnavailable, StartRefused, UnibusError
+from unibus.errors import BusUnavailable, RuleBroken, StartRefused, UnibusError
 from unibus.model.health import (
     BrokerStatus,
 )
@@ -154,6 +154,7 @@ class BusPlane:
         posture = life.posture if life is not None and not self._reason else None
         reason = self._reason or (life.hindrance if life is not None else "")
         configured = life is not None and life.configured
+        scrubber = life.scrubber if life is not None and posture is not None else None
         return BrokerStatus(
             kind=self._server.kind,
             up=posture is not None,
@@ -163,6 +164,7 @@ class BusPlane:
                 *([] if configured or posture is None else [OTHER_CONFIGURATION]),
                 *([refused] if reason and (refused := self._server.refused()) else []),
                 *([short] if (short := self._server.shortage()) else []),
+                *(scrubber.problems if scrubber and not reason else []),
                 *([TAKEN] if self.closed else []),
                 *([EXCEEDED] if life is not None and life.quota is not None and life.quota.exceeded else []),
             ],
@@ -182,6 +184,7 @@ class BusPlane:
             websocket=posture.websocket if posture else None,
             cluster=life.cluster.view if life is not None and life.cluster is not None else None,
             connections=life.connections if life else 0,
+            replicas=scrubber.replicas if scrubber else [],
             data_loss=self._shown(self._marker.loss),
             consumers=len(life.deliveries) if life and life.deliveries else 0,
         )
@@ -234,6 +237,9 @@ class BusPlane:
 
     async def give_up(self, node: str) -> None:
         """See `services.ports.ClusterPlace`."""
+        for replica in self.status().replicas:
+            if replica.damaged and replica.node != node:
+                raise RuleBroken(f"cannot remove {node}, which may hold the only intact copy, while {replica}")
         await scaling.give_up(self._alive().reachable(), node)
 
     async def drop(self, room: str) -> int:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from unibus.cluster.bundle import PYTHONS
-from unibus.cluster.health import NodeHealth, can_lose
+from unibus.cluster.health import NodeHealth, can_lose, damage_refusal
 from unibus.cluster.hosts import HostFacts
 from unibus.cluster.nodes import Cluster, ClusterNode
 from unibus.errors import Forbidden
@@ -115,6 +115,8 @@ def _guard(
     answering = sorted(name for name, one in health.items() if one.answers)
     if stopped:
         return f"the cluster is not stopped: {', '.join(answering)} answer" if answering else ""
+    if refusal := damage_refusal(health, ignore=node.name):
+        return refusal
     never_ran = all(one.name in remote and not remote[one.name].data for one in cluster.nodes)
     if (never_ran and not answering) or can_lose(cluster, [node.name], health):
         return ""

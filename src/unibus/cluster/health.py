@@ -19,6 +19,7 @@ from unibus.errors import InvalidInput
 from unibus.model.health import (
     Health,
 )
+from unibus.model.replicas import ReplicaStatus
 
 DEADLINE = 5.0
 """Seconds that a node has to answer."""
@@ -34,6 +35,7 @@ class NodeHealth:
     ok: bool = False
     quorum: bool = False
     reasons: tuple[str, ...] = ()
+    damaged: tuple[ReplicaStatus, ...] = ()
 
 
 def judge(status: int, body: bytes) -> NodeHealth:
@@ -47,6 +49,7 @@ def judge(status: int, body: bytes) -> NodeHealth:
         ok=status == 200 and health.status == "ok",
         quorum=health.store.engine == "kv" and bool(health.store.quorum),
         reasons=tuple(health.reasons),
+        damaged=tuple(replica for replica in health.broker.replicas if replica.damaged),
     )
 
 
@@ -73,6 +76,15 @@ def ask(cluster: Cluster, node: ClusterNode, authority: Path, deadline: float = 
         return NodeHealth(reasons=(f"{where} does not answer: {str(error) or type(error).__name__}",))
     finally:
         connection.close()
+
+
+def damage_refusal(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str:
+    """Explain why no node may be taken away, or return "" if no replica is damaged except on the node `ignore`."""
+    for node in health.values():
+        for replica in node.damaged:
+            if replica.node != ignore:
+                return f'{replica}; wait until it is rebuilt (see "Damaged replicas" in docs/cluster.md)'
+    return ""
 
 
 def can_lose(cluster: Cluster, names: Iterable[str], health: Mapping[str, NodeHealth]) -> bool:

@@ -8,7 +8,7 @@ Must never stop a running node while the others have no quorum, except for a new
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from unibus.cluster.health import NodeHealth, can_lose
+from unibus.cluster.health import NodeHealth, can_lose, damage_refusal
 from unibus.cluster.hosts import HostFacts
 from unibus.cluster.nodes import Cluster
 
@@ -99,6 +99,8 @@ def outline(
 def _restart(
     cluster: Cluster, left: list[str], health: Mapping[str, NodeHealth], done: Sequence[str], *, new_secret: bool
 ) -> Action:
+    if refusal := damage_refusal(health):
+        return Refuse(refusal)
     # An earlier roll may have stopped because of a node that is not well. A restart may be what it needs.
     ill = [] if done or new_secret else [node.name for node in cluster.nodes if not _well(node.name, health)]
     first = min(left, key=lambda name: name not in ill)

@@ -39,6 +39,7 @@ def bus_options(options: Options, certificates: NodeCertificates) -> BusOptions:
         connections=options.nats_limits.connections,
         max_store=options.nats_limits.store,
         operators=options.nats_operators,
+        scrub_interval=options.scrub_interval,
         records=options.store == "kv" and options.nats_url is None,
     )
 

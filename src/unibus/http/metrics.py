@@ -31,7 +31,13 @@ class _StateCollector(Collector):
 
     def collect(self) -> Iterable[Metric]:
         directory, broker = self._directory, self._broker_status()
+        damaged = GaugeMetricFamily(
+            "unibus_replica_damaged", "Whether a replica is damaged or being rebuilt.", labels=["node", "content"]
+        )
+        for replica in broker.replicas:
+            damaged.add_metric([replica.node, replica.content], replica.damaged)
         return [
+            damaged,
             GaugeMetricFamily("unibus_users", "Active users.", len(directory.users) - len(directory.revoked)),
             GaugeMetricFamily("unibus_directory_records", "Records in the directory.", directory.head.sequence),
             GaugeMetricFamily("unibus_broker_up", "Whether nats-server is ready.", broker.ready),

@@ -10,6 +10,8 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
+from unibus.model.replicas import ReplicaStatus
+
 AuthMode = Literal["off", "warn", "enforce", "unknown"]
 
 Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslashreplace").decode())]
@@ -103,6 +105,7 @@ class BrokerStatus(_HealthModel):
     websocket: str | None = None
     connections: int = 0
     consumers: int = 0
+    replicas: list[ReplicaStatus] = Field(default=[], description="Scrub results of every node that responds.")
     data_loss: str | None = Field(default=None, description="Describes lost messages, if a loss was detected.")
     tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
     cluster: SkipJsonSchema[ClusterStatus | None] = Field(default=None, exclude=True)

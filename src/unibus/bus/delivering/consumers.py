@@ -38,6 +38,7 @@ class Consumer(BaseModel):
 
     name: str
     config: Settings = Settings()
+    cluster: dict[str, object] = {}
 
 
 class _Page(BaseModel):

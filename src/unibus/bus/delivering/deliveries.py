@@ -20,6 +20,7 @@ from unibus.bus.delivering.consumers import consumer_names
 from unibus.bus.links import Links
 from unibus.bus.messages import stream
 from unibus.bus.options import BusAuth
+from unibus.bus.scrub.inspection import consumer_host
 from unibus.bus.server.posture import leading
 from unibus.bus.workers import Workers
 from unibus.crypto.encoding import dump_json
@@ -72,12 +73,14 @@ class Deliveries:
         log: FilteringBoundLogger,
         seat: Seat | None,
         undelivered: Undelivered,
+        check_replica: Callable[[str], Awaitable[None]],
     ) -> None:
         self._links = links
         self._policy = policy
         self._mode = mode
         self._log = log
         self._undelivered = undelivered
+        self._check_replica = check_replica
         self._book = delivery_book.Book()
         self._seat = seat
         self._ending: dict[str, _Ending] = {}
@@ -177,6 +180,8 @@ class Deliveries:
         )
         if made is None:
             raise BusUnavailable("the stream of frames is gone: restore the data directory")
+        if after < last:  # damage on disk cannot affect a reader who wants only new messages
+            await self._check_replica(consumer_host(made))
         # The room may have been withdrawn meanwhile: from the book, or in a policy that had not yet told.
         if delivery not in self._book:
             raise NotFound

@@ -41,7 +41,9 @@ async def read_chunks(
             pieces = list(following(found, position, stop))
             position += sum(map(len, pieces))
             if pieces:
-                sequence, deadline = found[-1].sequence + 1, loop.time() + WITHIN
+                # A damaged replica omits chunks. Resume at the gap, which another replica can fill.
+                sequence = max(chunk.sequence for chunk in found if offset_of(chunk.headers) < position) + 1
+                deadline = loop.time() + WITHIN
             elif loop.time() > deadline:
                 raise failed or StorageUnavailable("a part of a blob is on no server that answers: try again")
             else:

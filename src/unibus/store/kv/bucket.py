@@ -156,6 +156,11 @@ class RecordBucket:
         """The next messages after this sequence whose keys match, in order, from a server that may be behind."""
         return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + pattern}, most)
 
+    async def next_from_leader(self, sequence: int, pattern: str) -> Message | None:
+        """Return the leader's first message after `sequence` whose key matches, or None if there is none."""
+        with _storage_errors():
+            return await self._js.get_message(self._stream, subject=self._prefix + pattern, sequence=sequence + 1)
+
     async def latest(self, pattern: str) -> list[Message]:
         """The newest message of each key that matches, from the nearest server: it may be behind."""
         return await self._get({"multi_last": [self._prefix + pattern]})

@@ -112,10 +112,26 @@ class Follower:
             elif self._wanted <= self._progress.applied:
                 await self._wake.wait()
                 self._wake.clear()
-            elif messages := await self._bucket.after(self._progress.applied):
+            elif messages := await self._fetch():
                 await self._take_over(messages)
             else:
                 await asyncio.sleep(_LAG_PAUSE)
+
+    async def _fetch(self) -> list[Message]:
+        """Fetch the next messages from any replica. A damaged one omits some, so the leader checks each gap."""
+        previous = confirmed = self._progress.applied
+        messages = await self._bucket.after(previous)
+        record: Message | None = None
+        for index, message in enumerate(messages):
+            if message.sequence > previous + 1 and previous >= confirmed:
+                record = await self._bucket.next_from_leader(previous, "log.>")
+                if record is None:
+                    break
+                confirmed = record.sequence
+            if record is not None and previous < record.sequence < message.sequence:
+                return [*messages[:index], record]
+            previous = message.sequence
+        return messages
 
     def want(self, sequence: int) -> None:
         """Fetch everything up to `sequence`: its message seems to be lost."""

@@ -1,0 +1,1 @@
+"""Detects damaged JetStream replicas and rebuilds them from intact ones."""

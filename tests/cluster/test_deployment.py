@@ -15,6 +15,7 @@ from unibus.cluster.material import check_made, make_certs, make_settings
 from unibus.cluster.nodes import parse
 from unibus.cluster.remote import Ssh, commands, files, gathered, local, look, run
 from unibus.errors import Forbidden, InvalidInput, Unreachable
+from unibus.model.replicas import ReplicaStatus
 
 CLUSTER = example()
 SUMS = {"cluster.env": "a" * 64, UNIT_PATH: "b" * 64}
@@ -257,3 +258,9 @@ def test_every_piece_has_one_place_of_its_own() -> None:
         "tls/route.key",
         "tls/server.key",
     }
+
+
+def test_no_node_is_replaced_while_another_has_a_damaged_replica() -> None:
+    replica = ReplicaStatus(node="homer", content="blobs", state="rebuilding")
+    rebuilding = NodeHealth(answers=True, quorum=True, damaged=(replica,))
+    assert str(replica) in refused(everywhere(STALE), health(WELL, rebuilding, WELL))

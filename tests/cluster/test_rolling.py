@@ -9,6 +9,7 @@ from tests.cluster.example import NAMES, example
 from unibus.cluster.health import NodeHealth, can_lose
 from unibus.cluster.hosts import HostFacts
 from unibus.cluster.rolling import Action, Finished, Refuse, Restart, Start, Wait, next_action, outline
+from unibus.model.replicas import ReplicaStatus
 
 CLUSTER = example()
 WELL = NodeHealth(answers=True, ok=True, quorum=True)
@@ -135,3 +136,11 @@ def test_a_roll_ends(facts: tuple[HostFacts, ...], everyone: bool, new_secret: b
     installed = {name: replace(one, installed=100) for name, one in zip(NAMES, facts, strict=True)}
     steps = outline(CLUSTER, installed, everyone=everyone, new_secret=new_secret)
     assert len({step.node for step in steps}) == len(steps) <= 3
+
+
+def test_no_node_is_restarted_while_a_replica_is_damaged() -> None:
+    damaged = replace(ILL, damaged=(ReplicaStatus(node="homer", content="messages", state="damaged"),))
+    action = act((OLD, WELL), (OLD, damaged), (OLD, WELL))
+    assert isinstance(action, Refuse)
+    assert "the messages replica on homer is damaged" in action.reason
+    assert act((STOPPED, SILENT), (OLD, damaged), (OLD, WELL)) == Start("magnus")  # the rebuild needs it

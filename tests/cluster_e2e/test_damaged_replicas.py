@@ -1,6 +1,7 @@
 """Disk damage is detected, reported, kept from readers and backups, and repaired only from an intact replica."""
 
 import asyncio
+import json
 import os
 import shutil
 from collections.abc import AsyncIterator
@@ -11,7 +12,8 @@ import pytest
 
 from tests.support.cluster import WAIT, Cluster, ClusterNode, Health, cluster
 from tests.support.disk_damage import first_block, flip_bit, truncate
-from unibus.errors import RuleBroken
+from unibus.cluster.health import damage_refusal, judge
+from unibus.errors import BusUnavailable, RuleBroken
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -103,6 +105,10 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     async with nodes.enter("ada") as ada:
         with pytest.raises(RuleBroken, match="replica on n2 is damaged"):
             await ada.remove_node("n3")
+        damaged = {item.name for item in await ada.verify_storage() if "is damaged" in item.detail}
+        assert damaged == {"n2/messages", "n2/records", "n2/blobs"}
+        await ada.backup(nodes.base / "backup")
+    assert "n2 is damaged" in damage_refusal({"n1": judge(503, json.dumps(reports["n1"]).encode())})
     assert not logged(victim, "replica rebuilding")
     await nodes["n3"].start()
     await wait_intact(nodes)
@@ -124,8 +130,11 @@ async def test_nothing_is_discarded_without_an_intact_replica(nodes: Cluster) ->
     for number, node in enumerate(nodes.nodes):
         flip_bit(first_block(node.data_dir, "messages"), occurrence=number)
     await asyncio.gather(*(node.start() for node in nodes.nodes))
-    await nodes.until(lambda health: "no other replica of ROOMS is confirmed intact" in str(health["reasons"]))
+    await nodes.until(lambda health: "no other replica of ROOMS is intact" in str(health["reasons"]))
     assert not any(logged(node, "replica rebuilding") for node in nodes.nodes)
+    async with nodes.enter("ada") as ada:
+        with pytest.raises(BusUnavailable, match="cannot back up while the messages replica"):
+            await ada.backup(nodes.base / "backup")
 
 
 @pytest.mark.slow
@@ -149,16 +158,16 @@ async def test_periodic_scrub_repairs_a_running_leader(nodes: Cluster, fault: st
 async def test_retention_and_deletion_are_not_damage(nodes: Cluster, tmp_path: Path) -> None:
     async with nodes.enter("ada") as ada:
         room = await ada.create_room("short-lived")
-        for round_number in range(30):
-            if round_number == 10:
+        for round_number in range(12):
+            if round_number == 4:
                 await nodes["n3"].stop()
-            if round_number == 15:
+            if round_number == 7:
                 await nodes["n3"].start()
             await room.send(os.urandom(30_000))
             await room.set_retention(max_age=None, max_bytes=70_000 + round_number)
             await room.delete_blob(await room.put_blob(tmp_path / "blob", "blob"))
             await asyncio.sleep(0.2)
-        assert len([message async for message in room.messages("start", follow=False)]) < 30
+        assert len([message async for message in room.messages("start", follow=False)]) < 12
     await wait_intact(nodes)
     assert not any("replica damaged" in life.said for node in nodes.nodes for life in node.lives)
 

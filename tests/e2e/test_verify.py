@@ -1,5 +1,6 @@
 """Damage on a node's disk fails backups, degrades health, and is listed by verification."""
 
+import asyncio
 import os
 import shutil
 import sqlite3
@@ -128,3 +129,11 @@ async def test_a_corrupt_database_page_does_not_hide_other_damage(data_dir: Path
     damage_blobs(data_dir)
     async with running(data_dir) as (_, ada):
         assert sorted(damage.kind for damage in await ada.verify_storage()) == ["blob"] * 5 + ["database"]
+
+
+@pytest.mark.usefixtures("rooms")
+async def test_a_single_node_finds_a_flipped_bit_without_being_asked(data_dir: Path) -> None:
+    flip_message(data_dir)
+    async with running(data_dir) as (node, _), asyncio.timeout(30):
+        while "is damaged: it has lost at least 1 " not in await health_reasons(node):  # noqa: ASYNC110 - health is polled
+            await asyncio.sleep(0.05)

@@ -25,6 +25,7 @@ from unibus.bus.messages.reserve import TAKEN
 from unibus.bus.nodes import scaling
 from unibus.bus.nodes.peers import Peers
 from unibus.bus.options import BusOptions
+from unibus.bus.scrub.scrubber import Scrubber
 from unibus.bus.server.backoff import Backoff
 from unibus.bus.server.embedded import Embedded
 from unibus.bus.server.port import Server
@@ -34,6 +35,7 @@ from unibus.model.health import (
     BrokerStatus,
 )
 from unibus.model.records import Record
+from unibus.model.replicas import ReplicaStatus
 from unibus.services.ports import BusPolicy, Decided, Scaled, StreamState, Taken, Undelivered
 from unibus.tasks import end_tasks
 
@@ -252,6 +254,14 @@ class BusPlane:
         """See `services.ports.MessageCopies`."""
         return await snapshot.save(self._alive().reachable(), path)
 
+    async def verify_replicas(self) -> list[ReplicaStatus]:
+        """See `services.ports.VerifiableMessages`."""
+        return await self._scrubber().verify()
+
+    def verified_leaders(self, *, allow_message_loss: bool) -> contextlib.AbstractAsyncContextManager[None]:
+        """See `services.ports.VerifiableMessages`."""
+        return self._scrubber().verified_leaders(allow_message_loss=allow_message_loss)
+
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
         """See `services.ports.VerifiableMessages`."""
         links = self._alive().reachable()
@@ -272,6 +282,11 @@ class BusPlane:
         """Cut `user` off; none of its connections and deliveries is alive when this returns."""
         if self._life is not None:
             await self._life.cut(user)
+
+    def _scrubber(self) -> Scrubber:
+        if (scrubber := self._alive().scrubber) is None:
+            raise BusUnavailable("nats-server is not ready: try again")
+        return scrubber
 
     def _alive(self) -> Life:
         """The `Life` of the running server. Raises BusUnavailable without one."""

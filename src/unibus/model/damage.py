@@ -8,11 +8,11 @@ from pydantic import BaseModel, ConfigDict
 
 from unibus.errors import BackupInvalid
 
-DamageKind = Literal["archive", "database", "log", "blob", "messages"]
+DamageKind = Literal["archive", "database", "log", "blob", "messages", "replica"]
 
 
 class Damage(BaseModel):
-    """One damaged item. `name` is a log's name or a blob's `<room>/<id>`, and empty for the other kinds."""
+    """One damaged item. `name` is a log's name, a blob's `<room>/<id>`, a replica's `<node>/<content>`, or empty."""
 
     model_config = ConfigDict(frozen=True)
 

@@ -116,7 +116,8 @@ class Backups:
             UnibusError: As `reserve` and `scan`.
         """
         async with self.reserve(actor, "backup"):
-            scan = await self.scan(lambda *_: None)
+            async with self._messages.verified_leaders(allow_message_loss=allow_message_loss):
+                scan = await self.scan(lambda *_: None)
             blocking = [damage for damage in scan.damage if not (allow_message_loss and damage == scan.message_loss)]
             if blocking:
                 hint = "run `unibus verify` for the full list"
@@ -144,6 +145,18 @@ class Backups:
                 yield
             finally:
                 await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
+
+    async def find_damage(self, progress: ProgressHandler) -> list[Damage]:
+        """Check the cluster's replicas, then `scan` this node. Requires `reserve`, and raises as `scan`."""
+        progress("checking replicas", 0, None)
+        replicas = await self._messages.verify_replicas()
+        damage = [
+            Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
+            for replica in replicas
+        ]
+        if any(replica.damaged for replica in replicas):
+            return damage  # a scan could read the damaged replica and record a repairable loss as permanent
+        return damage + (await self.scan(progress)).damage
 
     async def scan(self, progress: ProgressHandler) -> Scan:
         """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.

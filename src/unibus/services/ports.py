@@ -1,6 +1,7 @@
 """The interfaces between the services and the bus. Neither side knows the other's implementation."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -8,6 +9,7 @@ from typing import Protocol
 from unibus.errors import UnibusError
 from unibus.model.numbering import NO_JUMPS, Numbering
 from unibus.model.records import Record
+from unibus.model.replicas import ReplicaStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +128,12 @@ class MessageCopies(Protocol):
 
 class VerifiableMessages(MessageCopies, Protocol):
     """A running stream whose snapshots can be tested."""
+
+    async def verify_replicas(self) -> list[ReplicaStatus]:
+        """Read every replica in the cluster, and return those that are not confirmed intact."""
+
+    def verified_leaders(self, *, allow_message_loss: bool) -> AbstractAsyncContextManager[None]:
+        """Guard a backup: raise BusUnavailable unless it reads from replicas that were just confirmed intact."""
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
         """Restore the snapshot at `path` into a temporary server, and compare the result with the running stream.

@@ -239,7 +239,7 @@ class Scrubber:
         # Raise the flag before reading the others' flags: two nodes may both back off, but never both proceed.
         self._own.evacuating = True
         try:
-            await self._check_peers_idle()
+            await self._check_can_rebuild()
             streams = await self._streams()
             await rebuild.evacuate(self._links, streams, self._server)
         except BusUnavailable as error:
@@ -253,8 +253,12 @@ class Scrubber:
         finally:
             self._own.evacuating = False
 
-    async def _check_peers_idle(self) -> None:
-        for server in {member for stream in await self._streams() for member in stream.members} - {self._server}:
+    async def _check_can_rebuild(self) -> None:
+        streams = await self._streams()
+        for stream in streams:
+            if not self._alternatives(stream, self._server):
+                raise BusUnavailable(f"no other replica of {stream.name} is intact")
+        for server in {member for stream in streams for member in stream.members} - {self._server}:
             report = await self._report_of(server)
             if report is None:
                 raise BusUnavailable(f"{server} does not respond")

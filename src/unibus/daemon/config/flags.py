@@ -15,6 +15,7 @@ from click.core import ParameterSource
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.fields import FieldInfo
 
+from unibus.bus.options import SCRUB_INTERVAL
 from unibus.errors import InvalidInput
 from unibus.http.limits import Limits
 from unibus.model.sizes import parse_size
@@ -115,6 +116,9 @@ class NodeFlags(_Section):
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
     ] = int(GRACE // SECONDS_PER_DAY)
+    scrub_interval: Annotated[
+        int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
+    ] = SCRUB_INTERVAL
     store: Annotated[str, Flag("Record store. A cluster needs kv.", click.Choice(["sqlite", "kv"]))] = "sqlite"
 
 

@@ -6,6 +6,7 @@ An option that has no effect with the others is refused, and never ignored.
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from unibus.bus.options import SCRUB_INTERVAL
 from unibus.daemon.config import broker, cluster
 from unibus.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.daemon.config.cluster import ClusterOptions
@@ -42,6 +43,7 @@ class Options:
     cluster: ClusterOptions | None = None
     public_url: str | None = None
     abandoned_seconds: float = GRACE
+    scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
 
 
@@ -105,6 +107,7 @@ def resolve(flags: Flags) -> Options:
         cluster=cluster_options,
         public_url=cluster.public_url(flags.public_url, clustered=clustered),
         abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
+        scrub_interval=flags.scrub_interval,
         nats_operators=broker.operators(flags.nats_operator),
     )
 

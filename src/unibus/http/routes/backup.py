@@ -94,12 +94,12 @@ class BackupApi:
 
         async with self._backups.reserve(caller.user, "verify"):
             await response.prepare(request)
-            scan = asyncio.create_task(self._backups.scan(progress))
+            scan = asyncio.create_task(self._backups.find_damage(progress))
             try:
                 while not scan.done():
                     await asyncio.wait([scan], timeout=PROGRESS_INTERVAL)
                     await send(latest)
-                results = [*(VerifyEvent(damage=damage) for damage in scan.result().damage), VerifyEvent(complete=True)]
+                results = [*(VerifyEvent(damage=damage) for damage in scan.result()), VerifyEvent(complete=True)]
             except UnibusError as error:
                 results = [VerifyEvent(error=error.message)]
             finally:

@@ -79,7 +79,7 @@ async def test_the_daemons_own_logins_need_their_signature(stage: Stage, tmp_pat
     """The configuration shows the public halves; whoever reads them has gained nothing."""
     config = (tmp_path / "run" / "nats-server.conf").read_text()
     logins = [word for word in config.replace('"', " ").split() if word.startswith("U") and len(word) == 56]
-    assert len(set(logins)) == 3
+    assert len(set(logins)) == 4
     mallory = stage.member(ROOM)
     for login in set(logins):
         told = await shake_hands(stage.plane.client_port, login_of(mallory, nkey=login))

@@ -82,7 +82,7 @@ async def cost(where: Place, carried: int, connections: int) -> Cost:
 
 def token_size(user: str, rooms: Sequence[str]) -> int:
     """How large the answer to the callout is that lets `user` in with `rooms`."""
-    attempt = callout_core.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "")
+    attempt = callout_core.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
     granted = permissions(Grants(user, tuple(rooms), tuple(rooms)))
     return len(callout_core.approval(attempt, granted, BusKeys.generate(os.urandom), int(time.time())))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import nats
-import nkeys
+import nkeys  # type: ignore[import-untyped]  # it ships no type hints
 import pytest
 
 from tests.builders import Story, identity

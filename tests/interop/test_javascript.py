@@ -150,7 +150,7 @@ async def test_it_names_frames_that_are_left_out_or_change_places(client: Client
         frames = [seal([f"m{number}".encode()]) for number in range(7)]
         for number in (0, 2, 1, 4, 3, 6, 2):
             await inject_frame(server, room.id, ada.user, frames[number])
-        told = await client.does("read", file=str(jay), room="ops", count=8)
+        told = await client.does("read", file=str(jay), room="ops", count=10)
         assert [one["text"] for one in told["messages"]] == ["m0", "m2", "m4", "m6"]
         assert told["refused"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
 

@@ -17,13 +17,13 @@ from tests.builders import Story
 from tests.bus.stage import ROOM, Logbook, Member, Stage, TablePolicy, can_connect, eventually, shake_hands
 from tests.support.directories import contents
 from tests.support.processes import freeze, nats_servers
-from unibus.bus.life import CHECK_EVERY, SILENT_FOR
 from unibus.bus.links import SERVER_TIMEOUT, Links
 from unibus.bus.nodes.peers import Peers
 from unibus.bus.options import BusOptions
 from unibus.bus.plane import BusPlane
 from unibus.bus.server import launch
 from unibus.bus.server.child import Child
+from unibus.bus.session.monitor import CHECK_EVERY, SILENT_FOR
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.errors import StartRefused
 from unibus.model.records import read_record
@@ -90,7 +90,7 @@ async def test_a_server_that_dies_while_it_starts_is_started_again(tmp_path: Pat
         os.kill(_server_pid(tmp_path), signal.SIGKILL)
         await log.heard("nats-server does not come back")
         await log.heard("nats-server is back", restarts=2)
-        assert not plane.failed.done()
+        assert not plane.supervisor.failed.done()
     finally:
         await plane.stop()
 
@@ -256,7 +256,7 @@ async def test_no_secret_leaves_the_daemons_memory(tmp_path: Path) -> None:
     finally:
         await plane.stop()
     keys = [secret for secret in secrets if len(secret) == 32]
-    assert len(keys) == 5
+    assert len(keys) == 6
     for key in keys:
         written = [encode_seed(kind, key) for kind in "UAX"] + [key.hex(), base64.b64encode(key).decode()]
         assert not [text for text in [key, *map(str.encode, written)] for data in seen if text in data]

@@ -211,7 +211,7 @@ async def test_a_second_node_of_a_name_gives_up_and_the_first_stays(tmp_path: Pa
         await second.start()
         try:
             with pytest.raises(StartRefused, match="a node called one already: choose another name with --node-name"):
-                await asyncio.wait_for(asyncio.shield(second.failed), WAIT)
+                await asyncio.wait_for(asyncio.shield(second.supervisor.failed), WAIT)
         finally:
             await second.stop()
         assert nats_servers(tmp_path / "impostor") == []

@@ -220,24 +220,20 @@ async def test_nothing_is_remembered_of_deliveries_that_were_ended(stage: Stage)
     """Or whoever asks for some, and leaves the room, again and again, fills the daemon's memory."""
     reader = stage.member()
     stage.policy.readers[reader.user] = {ROOM}
-    life = stage.plane._life  # noqa: SLF001 - what this bounds is not to be seen from outside
-    assert life is not None
-    deliveries = life.deliveries
+    session = stage.plane.supervisor.running()
+    deliveries = session.deliveries
     async with stage.connect(reader) as r:
         for _ in range(5):
             await r.read()
         await stage.plane.withdraw(reader.user, ROOM)
         await r.closed.wait()
-    assert deliveries is not None
     assert [name for name, kept in vars(deliveries).items() if isinstance(kept, set | dict) and kept] == []
 
 
 async def test_an_event_that_comes_as_the_server_ends_leaves_no_work(stage: Stage) -> None:
-    life = stage.plane._life  # noqa: SLF001 - nobody can time an event that well
-    assert life is not None
-    assert life.deliveries is not None
+    session = stage.plane.supervisor.running()
     async with stage.connect(stage.member(ROOM)) as a:
         reading = await a.read()
     await stage.plane.stop()
-    life.deliveries.gone(reading.token)
+    session.deliveries.gone(reading.token)
     await eventually(lambda: "deliveries to end" not in {task.get_name() for task in asyncio.all_tasks()})

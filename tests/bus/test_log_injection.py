@@ -73,7 +73,7 @@ async def test_forged_log_lines_have_no_effect(tmp_path: Path, listener: str) ->
         await asyncio.sleep(1.5 * POLL_INTERVAL)
 
         assert nats_servers(tmp_path) == [pid]
-        assert not plane.failed.done()
+        assert not plane.supervisor.failed.done()
         assert "forged" not in str(plane.status())
         os.kill(pid, signal.SIGKILL)
         assert "forged" not in str(await log.heard("nats-server is down"))

@@ -93,7 +93,7 @@ async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_d
         async with stage.connect(bob) as b:
             assert "seq" in await b.publish()
         async with stage.connect(mallory) as m:
-            assert await stage.plane.drop(ROOM) > 20 * MIB // MESSAGE  # by which there is still little room
+            assert await stage.plane.messages.drop(ROOM) > 20 * MIB // MESSAGE  # by which there is still little room
             await stage.log.heard("a member may store messages again", user=mallory.user)
             assert "seq" in await m.publish()
         assert stage.plane.status().reasons == []
@@ -109,7 +109,7 @@ async def test_what_was_deleted_is_held_against_nobody(tmp_path: Path) -> None:
             await connection.publish(OTHER_ROOM)
             await store(stage, bob, ROOM, STORE // 2 + MIB)
             await stage.log.heard("cut off", user=bob.user)
-            await stage.plane.drop(ROOM)
+            await stage.plane.messages.drop(ROOM)
             await stage.log.heard("a member may store messages again", user=bob.user)
             await store(stage, mallory, OTHER_ROOM, STORE // 2 + MIB)
             await stage.log.heard("cut off", user=mallory.user)

@@ -168,7 +168,7 @@ async def test_members_fill_the_bus_and_there_is_room_for_records(tmp_path: Path
             await jetstream.delete_stream("KV_records")
         finally:
             await core.close()
-        assert await plane.drop(ROOM) == sent
+        assert await plane.messages.drop(ROOM) == sent
         await eventually(lambda: not plane.closed)
         async with stage.connect(stage.member(ROOM)) as member:
             assert (await member.publish())["seq"] == sent + 1

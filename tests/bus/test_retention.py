@@ -97,7 +97,7 @@ async def test_a_room_is_kept_to_its_size_again_and_again_and_whoever_dropped_in
             await connection.publish(ROOM, b"%d" % number * 1000)
             await stage.plane.retain(ROOM, None, 3500)
         assert await (await connection.read(ROOM)).bodies(3) == [b"3" * 1000, b"4" * 1000, b"5" * 1000]
-        assert await stage.plane.drop(ROOM) == 3
+        assert await stage.plane.messages.drop(ROOM) == 3
         for number in range(6, 10):
             await connection.publish(ROOM, b"%d" % number * 1000)
             await stage.plane.retain(ROOM, None, 3500)
@@ -130,7 +130,7 @@ async def test_headers_that_a_sender_wrote_hinder_nothing_and_change_no_size(sta
             await connection.publish(ROOM, os.urandom(1000))
             await stage.plane.retain(ROOM, None, 3500)
             await stage.plane.retain(ROOM, None, 2500)
-            assert await stage.plane.drop(ROOM) == 2, block
+            assert await stage.plane.messages.drop(ROOM) == 2, block
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ async def test_no_member_has_a_room_keep_more_than_its_size(stage: Stage, block:
             await raw.publish(block, os.urandom(8) + body)
         await connection.publish(ROOM, b"acknowledged, and so all before it are stored")
     await stage.plane.retain(ROOM, None, 30_000)
-    assert await stage.plane.drop(ROOM) == kept
+    assert await stage.plane.messages.drop(ROOM) == kept
 
 
 async def test_a_room_of_many_frames_holds_nobody_up_and_is_counted_in_turns(tmp_path: Path) -> None:

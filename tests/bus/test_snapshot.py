@@ -58,12 +58,12 @@ async def large(stage: Stage) -> None:
 @pytest.mark.parametrize("shape", [nothing, purged, with_gaps, large])
 async def test_a_stream_comes_back_as_it_was(stage: Stage, tmp_path: Path, shape: Shape) -> None:
     await shape(stage)
-    state = await stage.plane.snapshot(tmp_path / "snapshot")
+    state = await stage.plane.messages.snapshot(tmp_path / "snapshot")
     await restored(tmp_path, state)
     plane = BusPlane(BusOptions(tmp_path / "again", port=0), TablePolicy(), Logbook().logger)
     await plane.start()
     try:
-        again = await plane.snapshot(tmp_path / "second")
+        again = await plane.messages.snapshot(tmp_path / "second")
     finally:
         await plane.stop()
     assert again == state
@@ -71,16 +71,16 @@ async def test_a_stream_comes_back_as_it_was(stage: Stage, tmp_path: Path, shape
 
 async def test_what_was_dropped_while_a_snapshot_was_taken_may_be_missing_in_it(stage: Stage, tmp_path: Path) -> None:
     await large(stage)
-    before = await stage.plane.snapshot(tmp_path / "earlier")
+    before = await stage.plane.messages.snapshot(tmp_path / "earlier")
     await stage.plane.retain(ROOM, None, 5_000_000)
-    state = await stage.plane.snapshot(tmp_path / "snapshot")
+    state = await stage.plane.messages.snapshot(tmp_path / "snapshot")
     assert await restored(tmp_path, before) == state
     assert 0 < state.messages < before.messages
 
 
 async def test_a_file_that_is_no_snapshot_is_refused(stage: Stage, tmp_path: Path) -> None:
     await large(stage)
-    state = await stage.plane.snapshot(tmp_path / "snapshot")
+    state = await stage.plane.messages.snapshot(tmp_path / "snapshot")
     altered = bytearray((tmp_path / "snapshot").read_bytes())
     altered[len(altered) // 2] ^= 1
     (tmp_path / "snapshot").write_bytes(altered)
@@ -90,7 +90,7 @@ async def test_a_file_that_is_no_snapshot_is_refused(stage: Stage, tmp_path: Pat
 
 async def test_a_disk_that_does_not_take_the_messages_is_no_fault_of_the_file(stage: Stage, tmp_path: Path) -> None:
     await large(stage)
-    state = await stage.plane.snapshot(tmp_path / "snapshot")
+    state = await stage.plane.messages.snapshot(tmp_path / "snapshot")
     usual = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (2**20, usual[1]))
     try:
@@ -103,7 +103,7 @@ async def test_a_disk_that_does_not_take_the_messages_is_no_fault_of_the_file(st
 async def test_a_bus_that_is_down_says_so(stage: Stage, tmp_path: Path) -> None:
     await stage.plane.stop()
     with pytest.raises(BusUnavailable):
-        await stage.plane.snapshot(tmp_path / "snapshot")
+        await stage.plane.messages.snapshot(tmp_path / "snapshot")
 
 
 async def test_a_connection_that_breaks_before_a_snapshot_begins_is_the_buss_trouble(tmp_path: Path) -> None:

@@ -40,4 +40,4 @@ async def test_dead_routes_left_by_a_power_failure_are_not_a_duplicate(tmp_path:
         stack.push_async_callback(rebooted.stop)
         stack.callback(os.kill, cluster.pid("one"), signal.SIGKILL)
         await asyncio.sleep(10 * POLL_INTERVAL)
-        assert not rebooted.failed.done()
+        assert not rebooted.supervisor.failed.done()

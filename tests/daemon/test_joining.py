@@ -30,7 +30,7 @@ async def say(server: Server, kv: KvStore, ahead: float) -> None:
 
 
 async def test_a_clock_is_judged_anew_at_each_new_word(tmp_path: Path) -> None:
-    joining = Joining(options(tmp_path), structlog.stdlib.get_logger("unibus"))
+    joining = Joining(options(tmp_path), structlog.get_logger("unibus"))
     with running(tmp_path / "servers", 1) as (server,):
         store = await KvStore.open(
             tmp_path / "replica",

@@ -27,7 +27,8 @@ from tests.support.internals import context_of
 from tests.support.nats_server import seeming_server
 from tests.support.people import WAIT, Place
 from tests.support.processes import nats_servers, no_nats_server
-from unibus.bus.life import DRAIN_WITHIN, STOP_GRACE
+from unibus.bus.session.scope import STOP_GRACE
+from unibus.bus.session.services import DRAIN_WITHIN
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import encode_seed
 

@@ -1,5 +1,6 @@
 """The settings of the bus, as plain values. Flags and environment variables are read by the daemon."""
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -97,3 +98,9 @@ class BusOptions:
     @property
     def store_dir(self) -> Path:
         return self.data_dir / "nats"
+
+    def redact_paths(self, text: str | None) -> str | None:
+        """Hide the data directory's path in `text`, which is shown to remote callers."""
+        # Only as a path prefix: the directory may be called "bus" or ".".
+        prefix = rf"(?<![\w.]){re.escape(str(self.data_dir))}(?=/)"
+        return re.sub(prefix, "the data directory", text) if text else None

@@ -90,7 +90,7 @@ async def _start(options: Options, stack: AsyncExitStack) -> Node:
     stack.push_async_callback(services.membership.close)
     tasks = BackgroundTasks()
     stack.push_async_callback(tasks.close)
-    tasks.watch(bus.failed, "broker")
+    tasks.watch(bus.supervisor.failed, "broker")
 
     http_port = await serve(services, stack)
     await certificates.look(options.http_host, http_port)
@@ -124,7 +124,14 @@ def _create_services(
 ) -> Parts:
     options = state.options
     abandoned = Abandoned(
-        state.books, state.gate, state.store, state.blobs, bus, state.audit, time.time, grace=options.abandoned_seconds
+        state.books,
+        state.gate,
+        state.store,
+        state.blobs,
+        bus.messages,
+        state.audit,
+        time.time,
+        grace=options.abandoned_seconds,
     )
     membership = Membership(
         state.books,
@@ -141,7 +148,7 @@ def _create_services(
         gate=state.gate,
         store=state.store,
         blobs=state.engine.blobs,
-        messages=bus,
+        messages=bus.messages,
         audit=state.audit,
         clock=time.time,
         node=options.node_name,
@@ -151,7 +158,7 @@ def _create_services(
         books=state.books,
         store=state.store,
         blobs=state.engine.blobs,
-        messages=bus,
+        messages=bus.messages,
         audit=state.audit,
         bootstrap=state.bootstrap_token,
         clock=time.time,
@@ -192,4 +199,4 @@ def _cluster_admin(state: NodeState, bus: BusPlane) -> Nodes:
         if kv is not None:
             await kv.forget_node(name)
 
-    return Nodes(state.gate, state.audit, bus if state.options.cluster is not None else None, known, forget)
+    return Nodes(state.gate, state.audit, bus.cluster if state.options.cluster is not None else None, known, forget)

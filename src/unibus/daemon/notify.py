@@ -9,8 +9,8 @@ import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from unibus.bus.life import READY_WITHIN, STOP_GRACE
 from unibus.bus.server.backoff import LONGEST
+from unibus.bus.session.scope import READY_WITHIN, STOP_GRACE
 from unibus.model.health import (
     BrokerStatus,
 )

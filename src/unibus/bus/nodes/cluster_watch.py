@@ -37,7 +37,7 @@ _ANSWER_WITHIN = 2.0
 class ClusterWatch:
     """`reason` is why the cluster cannot serve now, empty if it can; `view` is its part of `/healthz`.
 
-    `peers` are the names of the other servers that are up. `ended` is called with each delivery that was ended.
+    `peers` are the names of the other servers that are up.
     """
 
     def __init__(
@@ -47,14 +47,12 @@ class ClusterWatch:
         cluster: Cluster,
         marker: Marker,
         log: FilteringBoundLogger,
-        ended: Callable[[str], None],
     ) -> None:
         self._links = links
         self._marker = marker
         self._cluster = cluster
         self._options = options
         self._log = log
-        self._ended = ended
         self._made = self._marked = False
         self._swept: frozenset[str] = frozenset()
         self._sweeping: asyncio.Task[None] | None = None
@@ -62,8 +60,11 @@ class ClusterWatch:
         self.view: ClusterStatus | None = None
         self.peers: tuple[str, ...] = ()
 
-    async def look(self, posture: Posture) -> None:
-        """Check once, and do what is due. Raises BusUnavailable when our own server does not answer."""
+    async def look(self, posture: Posture, on_deleted: Callable[[str], None]) -> None:
+        """Check once, and do what is due. Raises BusUnavailable when our own server does not answer.
+
+        `on_deleted` is called with the name of each orphaned consumer that is deleted.
+        """
         routes = posture.routes
         if routes is None:
             raise BusUnavailable("nats-server is in no cluster, though it was told to be")
@@ -84,7 +85,7 @@ class ClusterWatch:
         self.peers = tuple(peer.name for peer in peers)
         alive = frozenset((posture.server, *(peer.server for peer in peers)))
         if not self.reason and alive != self._swept and (self._sweeping is None or self._sweeping.done()):
-            self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader), name="deliveries sweep")
+            self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader, on_deleted), name="deliveries sweep")
 
     async def close(self) -> None:
         """Stop ending deliveries."""
@@ -102,7 +103,7 @@ class ClusterWatch:
                 found[name] = read_copies(info)
         return found
 
-    async def _sweep(self, alive: frozenset[str], leader: str | None) -> None:
+    async def _sweep(self, alive: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]) -> None:
         """End deliveries of servers that are gone: once at the start, and whenever servers have come or gone."""
         try:
             ended = await end_orphans(self._links, alive)
@@ -113,7 +114,7 @@ class ClusterWatch:
             return
         self._swept = alive
         for token in ended:
-            self._ended(token)
+            on_deleted(token)
         if ended:
             self._log.info("deliveries without a daemon were ended", count=len(ended))
 

@@ -191,7 +191,7 @@ async def test_after_a_restore_the_server_must_not_have_what_came_after_the_back
             room = await ada.create_room("ops")
             await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
             await room.rename("work")
-            await room.send("after the backup")
+            lost = await room.send("after the backup")
     again = tmp_path / "again"
     await restored(tmp_path / "backup", again)
     await external.kill()
@@ -205,4 +205,4 @@ async def test_after_a_restore_the_server_must_not_have_what_came_after_the_back
             assert [message async for message in (await ada.room("ops")).messages("start", follow=False)] == []
         async with place.enter("ada", state) as ada:  # another process, that only sends
             with nullcontext() if emptied else pytest.raises(LogRolledBack, match="names records"):
-                await (await ada.room("ops")).send("we go on")
+                assert await (await ada.room("ops")).send("we go on") > lost

@@ -76,7 +76,12 @@ class BusPlane:
             self._server = ExternalServer(options, external, log, clock=clock, random=random)
         else:
             self._server = Embedded(options, keys, log)
-        self._marker = Marker(options.data_dir, log, shared=options.cluster is not None)
+        self._marker = Marker(
+            options.data_dir,
+            log,
+            shared=options.cluster is not None,
+            superseded=options.external is not None and options.store_dir.exists(),
+        )
         context = SessionContext(
             options=options,
             server=self._server,

@@ -73,7 +73,10 @@ def describe_unreadable(before: StreamState, current: StreamState, restored: Str
 class Marker:
     """Keeps the mark in one data directory, through all runs of its server."""
 
-    def __init__(self, data_dir: Path, log: FilteringBoundLogger, *, shared: bool = False) -> None:
+    def __init__(
+        self, data_dir: Path, log: FilteringBoundLogger, *, shared: bool = False, superseded: bool = False
+    ) -> None:
+        self._superseded = superseded  # an external server replaces messages in the data directory, as after a restore
         self._shared = shared  # other nodes of a cluster drop messages too, and do not tell
         self._path = data_dir / MARK
         self._log = log
@@ -140,7 +143,8 @@ class Marker:
             if self._truncated_at is not None:
                 survived, new_loss = min(survived, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
                 mark = mark.model_copy(update={"lost": new_loss})
-            if new_loss and not self._shared:  # in a cluster, other replicas may still have the frames
+            starts_over = self._superseded and held.numbering.end(held.last) == 0
+            if (new_loss or starts_over) and not self._shared:  # in a cluster, other replicas may have the frames
                 self._numbering = held.numbering.with_jump(survived, time.time(), before.last)
                 await stream.set_numbering(links, self._numbering)
             self._truncated_at = None

@@ -11,7 +11,7 @@ HOST_PACKAGES := tests/debian-packages-hosts.txt
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-slow test-large test-faults test-deploy chaos check format demo demo-cluster bench bench-plots lock clean
+.PHONY: help run test test-slow test-large test-faults test-deploy chaos check format demo demo-cluster bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -63,11 +63,11 @@ demo: $(STAMP) ## the story: three people, one encrypted room, one removal
 demo-cluster: $(STAMP) ## the story of three nodes, one of which is killed
 	@$(BIN)/unibus cluster demo
 
-bench: $(STAMP) ## measured ratios, each beside its reference in one run; minutes
-	@$(BIN)/python -m bench
+bench: $(STAMP) ## run all benchmarks and save the results
+	@$(BIN)/python -m bench --json docs/plots/results.json
 
-bench-plots: $(STAMP) ## docs/plots: how costs grow with rooms, members, records; minutes
-	@$(BIN)/python -m bench.plots docs/plots
+bench-report: $(STAMP) ## update docs/benchmarks.md from the saved results
+	@$(BIN)/python -m bench.report docs/plots/results.json docs/benchmarks.md
 
 lock: $(STAMP) ## write requirements.lock anew from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv

@@ -1,1 +1,1 @@
-"""The benchmark: what unibus does beside what it is measured against, in one run. `make bench` runs it."""
+"""Benchmarks that compare unibus with reference systems. See docs/benchmarks.md."""

@@ -1,15 +1,12 @@
-"""`python -m bench`: measure everything, print a table, leave nothing behind. Fails on errors only, never on speed."""
+"""Run the benchmarks. A run fails on errors, never on a missed target."""
 
 import asyncio
-import json
 import logging
 import signal
-import sys
 import tempfile
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from importlib import import_module
 from pathlib import Path
 
 import click
@@ -17,139 +14,66 @@ import nats.errors
 import structlog
 import uvloop
 
-from bench.cases import (
-    announcements,
-    appends,
-    blobs,
-    cluster,
-    connections,
-    control,
-    cuts,
-    failover,
-    fanout,
-    homeserver,
-    latency,
-    members,
-    publish,
-    receive,
-    returning,
-    scale,
-    senders,
-    start,
-)
-from bench.harness import Case, Row, in_turn, rows
-from bench.machine import describe
-from bench.plan import DEFAULT, QUICK, Plan
-from bench.render import document, machine_line, table
-from bench.stage import Stage, stage
-from bench.wire import Refused
+from bench.harness import measure_case, summarize
+from bench.plan import QUICK, Plan
+from bench.report import RowReport, format_table, save_row
+from bench.rows import ROWS, SLOW_ROWS
+from bench.support.machine import describe_machine
+from bench.support.processes import raise_open_file_limit
+from bench.testbed import start_testbed
 from unibus.errors import UnibusError
-
-Question = Callable[[Stage, Plan], AsyncGenerator[Case, None]]
-
-SHORT: Mapping[str, Question] = {
-    "publish": publish.cases,
-    "receive": receive.cases,
-    "latency": latency.cases,
-    "control": control.cases,
-    "appends": appends.cases,
-    "connections": connections.cases,
-    "blobs": blobs.cases,
-    "start": start.cases,
-}
-LONG: Mapping[str, Question] = {
-    "senders": senders.cases,
-    "cluster": cluster.cases,
-    "failover": failover.cases,
-    "fanout": fanout.cases,
-    "homeserver": homeserver.cases,
-    "cuts": cuts.cases,
-    "returning": returning.cases,
-    "announcements": announcements.cases,
-    "members": members.cases,
-    "scale": scale.cases,
-}
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--quick", is_flag=True, help="fewer and shorter rounds, and not what takes long: under two minutes")
-@click.option("--only", "names", multiple=True, type=click.Choice([*SHORT, *LONG]), help="this one; may be repeated")
-@click.option("--json", "target", type=click.Path(path_type=Path, dir_okay=False), help="write the results there too")
+@click.option("--rows", metavar="1,2,3", help="Rows to run. Default: all.")
+@click.option("--quick", is_flag=True, help="Use small workloads and skip slow rows.")
+@click.option("--json", "output", type=click.Path(path_type=Path, dir_okay=False), help="Merge results into this file.")
 @click.option(
     "--directory",
     type=click.Path(path_type=Path, file_okay=False, exists=True, resolve_path=True),
-    help="where the data goes meanwhile; on the disk that matters to you",
+    help="Directory for temporary data, on the disk to measure.",
 )
-def main(*, quick: bool, names: tuple[str, ...], target: Path | None, directory: Path | None) -> None:
-    """Measure unibus beside its references, in turn, in one run."""
+def main(*, rows: str | None, quick: bool, output: Path | None, directory: Path | None) -> None:
+    """Compare unibus with reference systems."""
+    numbers = _parse_rows(rows) if rows else [number for number in ROWS if not (quick and number in SLOW_ROWS)]
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
-    begin = time.monotonic()
-    asked = {name: {**SHORT, **LONG}[name] for name in names} or (SHORT if quick else {**SHORT, **LONG})
-    plan = QUICK if quick else DEFAULT
-    found, failure = Found(), ""
-    try:
-        with tempfile.TemporaryDirectory(prefix="unibus-bench-", dir=directory) as name:
-            uvloop.run(run_until_ended(Path(name), plan, list(asked.values()), found))
-    except asyncio.CancelledError:
-        failure = "ended before it was done"
-    except (UnibusError, Refused, OSError, nats.errors.Error) as error:
-        failure = str(error)
-    if found.results:
-        print(table(found.results))
-        print()
-        print(machine_line(found.machine))
-    if target is not None and found.results:
-        text = json.dumps(
-            document(found.results, found.machine, time.monotonic() - begin), indent=1, ensure_ascii=False
-        )
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    raise_open_file_limit()
+    failures = []
+    for number in numbers:
+        started = time.monotonic()
         try:
-            target.write_text(text + "\n")
-        except OSError as error:
-            failure = failure or str(error)
-    if failure:
-        sys.exit(f"bench: {failure}")
+            with tempfile.TemporaryDirectory(prefix="unibus-bench-", dir=directory) as name:
+                report = uvloop.run(_run_row(number, Path(name), quick=quick))
+            click.echo(format_table({number: report}))
+            click.echo(f"row {number} took {time.monotonic() - started:.0f} s\n")
+            if output:
+                save_row(output, number, report)
+        except (UnibusError, OSError, nats.errors.Error) as error:
+            failures.append(f"row {number} failed: {error}")
+    if failures:
+        raise click.ClickException("\n".join(failures))
 
 
-@dataclass
-class Found:
-    """What is known so far, which outlives a failure: facts of the machine, and results."""
-
-    machine: Mapping[str, object] = field(default_factory=dict)
-    results: list[Row] = field(default_factory=list)
+def _parse_rows(text: str) -> list[int]:
+    choice = click.Choice([str(number) for number in ROWS])
+    return [int(choice.convert(part.strip(), None, None)) for part in text.split(",")]
 
 
-async def run_until_ended(directory: Path, plan: Plan, questions: Sequence[Question], found: Found) -> None:
-    """As `run`, but SIGTERM or SIGINT end it early, everything it started with it. Raises CancelledError then."""
-    loop = asyncio.get_running_loop()
-    task = loop.create_task(run(directory, plan, questions, found))
-
-    def end() -> None:
-        # Messages on their way fail now, and nobody is left to hear of each.
-        loop.set_exception_handler(lambda *_: None)
-        task.cancel()
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, end)
+async def _run_row(number: int, directory: Path, *, quick: bool) -> RowReport:
+    plan, results = QUICK if quick else Plan(), []
+    machine = await describe_machine(directory)
     try:
-        await task
-    except nats.errors.Error:
-        if task.cancelling():  # nats-py makes an error of its own of a cancellation
-            raise asyncio.CancelledError from None
-        raise
-
-
-async def run(directory: Path, plan: Plan, questions: Sequence[Question], found: Found) -> None:
-    """Measure what is asked, with all data under `directory`, and add it to `found`.
-
-    Raises UnibusError, OSError and nats.errors.Error where something fails, and TimeoutError where it hangs.
-    """
-    found.machine = await describe(directory)
-    async with stage(directory) as built:
-        for question in questions:
-            async with aclosing(question(built, plan)) as cases:
-                async for case in cases:
-                    print(f"measuring {case.metrics[0].name} …", file=sys.stderr)
-                    found.results += rows(case, await in_turn(case, plan.rounds))
+        async with start_testbed(directory) as testbed:
+            for module in ROWS[number]:
+                async with aclosing(import_module(f"bench.rows.{module}").cases(testbed, plan)) as cases:
+                    async for case in cases:
+                        click.echo(f"measuring {case.metrics[0].name}", err=True)
+                        results += summarize(case, await measure_case(case, plan.rounds))
+    finally:
+        if (task := asyncio.current_task()) and task.cancelling():  # nats-py can swallow a cancellation
+            raise asyncio.CancelledError
+    return RowReport({**machine, "workload": "quick" if quick else "full"}, results)
 
 
 if __name__ == "__main__":

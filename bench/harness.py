@@ -1,8 +1,4 @@
-"""Measuring sides in turn: A B A B, so that whatever else the machine does meanwhile meets all of them.
-
-Ratios are taken within a round, between neighbours in time, and only then summarized. Never judges a speed: a slow
-machine is no error.
-"""
+"""Measure variants in alternating rounds. Ratios are computed per round, so background load affects both terms."""
 
 import asyncio
 import time
@@ -11,127 +7,110 @@ from dataclasses import dataclass
 from statistics import median
 from typing import TypeVar
 
-ROUND_SECONDS = 30.0  # for one side's one round, after which something hangs
+ROUND_TIMEOUT = 30.0
+MEGABYTE = 1e6
 
 Sample = tuple[float, ...]
-Given = TypeVar("Given")
-Made = TypeVar("Made")
+Item = TypeVar("Item")
+Output = TypeVar("Output")
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One number of a sample. `goal` is what unibus should reach whatever its references do, in words."""
+    """A measured quantity, with an optional absolute target such as `< 250`."""
 
     name: str
     unit: str
-    goal: str = ""
+    target: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Side:
-    """One way of doing it: what it promises who uses it, and one measured round, which gives a number a metric.
-
-    `goals` say what unibus, divided by this, should reach: one for each metric, or fewer.
-    """
+class Variant:
+    """A system under test. `measure` returns one value per metric; `targets` apply to unibus divided by it."""
 
     name: str
-    promises: str
     measure: Callable[[], Awaitable[Sample]]
-    goals: tuple[str, ...] = ()
+    targets: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A question: unibus, which is the first side, and what it is measured against, if there is anything like it.
-
-    What takes long may have its own number of `rounds`, with no other before them, and more `seconds` for a round.
-    """
+    """A comparison whose first variant is unibus. Setting `rounds` skips the warm-up. `timeout` is in seconds."""
 
     metrics: tuple[Metric, ...]
-    sides: tuple[Side, ...]
+    variants: tuple[Variant, ...]
     rounds: int | None = None
-    seconds: float = ROUND_SECONDS
+    timeout: float = ROUND_TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """Several measurements of one thing."""
-
     median: float
     low: float
     high: float
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
-    """One side's result in one metric. `ratio` is unibus divided by this side; None for unibus itself.
-
-    `goal` is what the ratio should reach, or the value where there is no ratio.
-    """
+class Result:
+    """One metric of one variant. `ratio` is unibus divided by this variant, or None for unibus itself."""
 
     metric: Metric
-    side: str
-    promises: str
+    variant: str
     value: Spread
     ratio: Spread | None
-    goal: str
+    target: str
 
 
 def spread(values: Sequence[float]) -> Spread:
-    """Median, smallest and largest of `values`."""
     return Spread(median(values), min(values), max(values))
 
 
-def rows(case: Case, samples: Sequence[Sequence[Sample]]) -> list[Row]:
-    """The results of `case`, of which `samples` has one sample a side in each round."""
-    made = []
+def summarize(case: Case, samples: Sequence[Sequence[Sample]]) -> list[Result]:
+    results = []
     for index, metric in enumerate(case.metrics):
-        for number, side in enumerate(case.sides):
-            values = spread([taken[number][index] for taken in samples])
-            ratio, goal = None, metric.goal
+        for number, variant in enumerate(case.variants):
+            values = spread([round_samples[number][index] for round_samples in samples])
+            ratio, target = None, metric.target
             if number:
-                ratio = spread([taken[0][index] / taken[number][index] for taken in samples])
-                goal = side.goals[index] if index < len(side.goals) else ""
-            made.append(Row(metric, side.name, side.promises, values, ratio, goal))
-    return made
+                ratio = spread([round_samples[0][index] / round_samples[number][index] for round_samples in samples])
+                target = variant.targets[index] if index < len(variant.targets) else ""
+            results.append(Result(metric, variant.name, values, ratio, target))
+    return results
 
 
-async def in_turn(case: Case, rounds: int) -> list[list[Sample]]:
-    """One sample a side in each of `rounds`, after one round that is thrown away. Raises TimeoutError, saying where.
-
-    A case with a number of its own has that many instead, and throws none away.
-    """
+async def measure_case(case: Case, rounds: int) -> list[list[Sample]]:
+    """Return one sample per round and variant, without the warm-up round."""
     samples = []
     for _ in range(rounds + 1 if case.rounds is None else case.rounds):
-        taken = []
-        for side in case.sides:
+        round_samples = []
+        for variant in case.variants:
             try:
-                async with asyncio.timeout(case.seconds):
-                    taken.append(await side.measure())
+                async with asyncio.timeout(case.timeout):
+                    round_samples.append(await variant.measure())
             except TimeoutError as error:
-                where = f"{case.metrics[0].name}, {side.name}"
-                raise TimeoutError(f"{where}: one round took more than {case.seconds:.0f} s") from error
-        samples.append(taken)
+                label = f"{case.metrics[0].name}, {variant.name}"
+                raise TimeoutError(f"{label}: one round took more than {case.timeout:.0f} s") from error
+        samples.append(round_samples)
     return samples[1:] if case.rounds is None else samples
 
 
-async def several(
-    these: Sequence[Given], do: Callable[[Given], Awaitable[Made]], at_once: int
-) -> tuple[float, list[Made]]:
-    """Do it for each of `these`, `at_once` under way; how many a second that was, and what came of each, in order."""
-    left = iter(range(len(these)))
-    made: dict[int, Made] = {}
+async def run_concurrently(
+    items: Sequence[Item], operation: Callable[[Item], Awaitable[Output]], concurrency: int
+) -> tuple[float, list[Output]]:
+    """Apply `operation` to each item. Return operations per second and the results in order."""
+    pending = iter(range(len(items)))
+    results: dict[int, Output] = {}
 
-    async def some() -> None:
-        for number in left:
-            made[number] = await do(these[number])
+    async def worker() -> None:
+        for number in pending:
+            results[number] = await operation(items[number])
 
-    begin = time.perf_counter()
-    await asyncio.gather(*(some() for _ in range(at_once)))
-    return len(these) / (time.perf_counter() - begin), [made[number] for number in range(len(these))]
+    started = time.perf_counter()
+    await asyncio.gather(*(worker() for _ in range(concurrency)))
+    return len(items) / (time.perf_counter() - started), [results[number] for number in range(len(items))]
 
 
-def percentile(values: Sequence[float], share: float) -> float:
-    """The value below which `share` (0 to 1) of `values` lie, by nearest rank."""
+def percentile(values: Sequence[float], fraction: float) -> float:
+    """Return the nearest-rank percentile for a `fraction` between 0 and 1."""
     ordered = sorted(values)
-    return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
+    return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))]

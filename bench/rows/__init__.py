@@ -1,0 +1,14 @@
+"""The benchmark rows. Each module in this package has an async generator `cases(testbed, plan)`."""
+
+ROWS = {
+    1: ["publish"],
+    2: ["latency"],
+    3: ["senders"],
+    10: ["receive", "fanout"],
+    11: ["blobs"],
+    12: ["failover"],
+    13: ["revocation"],
+    14: ["startup"],
+    15: ["control", "connections"],
+}
+SLOW_ROWS = {12}  # --quick runs these only if --rows names them

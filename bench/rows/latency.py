@@ -1,0 +1,74 @@
+"""Time from sending one message to receiving it."""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable
+
+from nats.aio.msg import Msg
+from nats.js.api import DeliverPolicy
+
+from bench.harness import Case, Metric, Sample, Variant, percentile
+from bench.plan import Plan
+from bench.testbed import NatsReference, Testbed
+from unibus.tasks import end_tasks
+
+Arrivals = asyncio.Queue[float]
+
+
+async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
+    body = os.urandom(128)
+    count = plan.latency_messages
+    yield Case(
+        (Metric("send to receive, p50", "ms"), Metric("send to receive, p99", "ms")),
+        (
+            Variant("unibus", lambda: _unibus(testbed, body, count)),
+            Variant("nats-py, synced", lambda: _jetstream(testbed.synced, body, count), ("<= 2.7",)),
+        ),
+    )
+
+
+async def _measure_latency(publish: Callable[[], Awaitable[object]], arrivals: Arrivals, count: int) -> Sample:
+    seconds = []
+    for _ in range(count):
+        started = time.perf_counter()
+        await publish()
+        seconds.append(await arrivals.get() - started)
+    return percentile(seconds, 0.50) * 1000, percentile(seconds, 0.99) * 1000
+
+
+async def _unibus(testbed: Testbed, body: bytes, count: int) -> Sample:
+    room, receiver_room = await testbed.create_room("delivery")
+    arrivals: Arrivals = asyncio.Queue()
+    subscribed = asyncio.Event()
+
+    async def read() -> None:
+        async for message in receiver_room.messages("now"):
+            if message.data == body:
+                arrivals.put_nowait(time.perf_counter())
+            else:
+                subscribed.set()
+
+    reader = asyncio.create_task(read())
+    try:
+        while not subscribed.is_set():
+            await room.send(b"warm-up")
+        sample = await _measure_latency(lambda: room.send(body), arrivals, count)
+    finally:
+        await end_tasks(reader)
+    return sample
+
+
+async def _jetstream(plain: NatsReference, body: bytes, count: int) -> Sample:
+    arrivals: Arrivals = asyncio.Queue()
+
+    async def on_message(_: Msg) -> None:
+        arrivals.put_nowait(time.perf_counter())
+
+    subscription = await plain.receiver.jetstream().subscribe(
+        "plain.delivery", cb=on_message, ordered_consumer=True, deliver_policy=DeliverPolicy.NEW
+    )
+    publisher = plain.publisher.jetstream()
+    sample = await _measure_latency(lambda: publisher.publish("plain.delivery", body), arrivals, count)
+    await subscription.unsubscribe()
+    return sample

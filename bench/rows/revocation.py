@@ -1,0 +1,158 @@
+"""Time from revoking a permission to the disconnect, and time to remove a member from a large room."""
+
+import asyncio
+import secrets
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.harness import Case, Metric, Sample, Variant, percentile
+from bench.plan import Plan
+from bench.support.datasets import build_bus, build_room, prepare_bus, write_store
+from bench.support.processes import bus_id, daemon, make_directory, nats_port
+from bench.support.raw_nats import RawConnection, connect
+from bench.testbed import Testbed
+from unibus import connect as connect_client
+from unibus.client.bus import Bus
+from unibus.client.context import ClientContext
+from unibus.client.logs.changes import Change
+from unibus.client.room import Room
+from unibus.crypto.identity import Identity
+from unibus.model.bodies import RoomArchive, RoomSetRole, UserRevoke
+
+
+def context_of(bus: Bus) -> ClientContext:
+    return bus._context  # noqa: SLF001 - to time the request without the signing
+
+
+@dataclass(frozen=True, slots=True)
+class DisconnectDelay:
+    """Seconds until the disconnect. `from_response` is negative if the disconnect came first."""
+
+    from_request: float
+    from_response: float
+
+
+BuildChange = Callable[[Bus, Identity, str], Awaitable[Change]]
+
+
+async def _revoke(bus: Bus, victim: Identity, _room: str) -> Change:
+    return context_of(bus).writer.signer().in_directory(bus.directory, UserRevoke(user=victim.user))
+
+
+async def _remove(bus: Bus, victim: Identity, room: str) -> Change:
+    state = context_of(bus).replica.rooms[room]
+    return (
+        context_of(bus)
+        .writer.signer()
+        .remove(state, bus.directory, await context_of(bus).keyring.current(state), victim.user)
+    )
+
+
+async def _demote(bus: Bus, victim: Identity, room: str) -> Change:
+    return (
+        context_of(bus)
+        .writer.signer()
+        .in_room(context_of(bus).replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader"))
+    )
+
+
+async def _archive(bus: Bus, _victim: Identity, room: str) -> Change:
+    return context_of(bus).writer.signer().in_room(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
+
+
+REVOCATIONS: Mapping[str, BuildChange] = {
+    "removed": _remove,
+    "demoted": _demote,
+    "archived": _archive,
+    "revoked": _revoke,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class BusyBus:
+    bus: Bus
+    nats_port: int
+    victims: list[tuple[Identity, str]]
+
+
+@asynccontextmanager
+async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[BusyBus]:
+    owner = Identity.from_secret(secrets.token_bytes(32))
+    users = [Identity.from_secret(secrets.token_bytes(32)) for _ in range(others + victims)]
+    named = [(f"user-{number}", user) for number, user in enumerate(users)]
+    rooms = await prepare_bus(directory / "unibus", owner, named, victims)
+    async with daemon(directory) as (url, _):
+        port, id_ = await nats_port(url), await bus_id(url)
+        connections: list[RawConnection] = []
+        try:
+            for first in range(victims, len(users), 50):
+                batch = users[first : first + 50]
+                connections += await asyncio.gather(*(connect(port, user.nats_login(id_), []) for user in batch))
+            async with connect_client(url, owner) as bus:
+                yield BusyBus(bus, port, list(zip(users[:victims], rooms, strict=True)))
+        finally:
+            for connection in connections:
+                connection.close()
+
+
+async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_change: BuildChange) -> DisconnectDelay:
+    bus = busy.bus
+    await (await bus.room(room)).add(victim.user)
+    connection = await connect(busy.nats_port, victim.nats_login(busy.bus.id), [room])
+    try:
+        change = await build_change(bus, victim, room)
+        closing = asyncio.create_task(connection.wait_closed())
+        requested = time.perf_counter()
+        await context_of(bus).api.append(change.log, change.record, change.sealed)
+        responded = time.perf_counter()
+        async with asyncio.timeout(5.0):
+            closed = await closing
+    finally:
+        connection.close()
+    await context_of(bus).replica.sync_directory()
+    return DisconnectDelay(closed - requested, closed - responded)
+
+
+async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
+    directory = make_directory(testbed.directory / "delays")
+    async with busy_bus(directory, plan.users, plan.revocations * len(REVOCATIONS)) as busy:
+        victims = iter(busy.victims)
+
+        async def measure() -> Sample:
+            delays = [
+                await measure_disconnect(busy, *next(victims), build_change)
+                for build_change in REVOCATIONS.values()
+                for _ in range(plan.revocations)
+            ]
+            seconds = [delay.from_request for delay in delays]
+            return percentile(seconds, 0.5) * 1000, percentile(seconds, 0.99) * 1000
+
+        yield Case(
+            (Metric("revocation, p50", "ms"), Metric("revocation, p99", "ms", "< 100")),
+            (Variant("unibus", measure),),
+            rounds=1,
+            timeout=120,
+        )
+
+    async with large_room(testbed.directory / "large-room", plan.members, plan.members) as (room, users):
+
+        async def remove_member() -> Sample:
+            started = time.perf_counter()
+            await room.remove(users.pop().user)
+            return (time.perf_counter() - started,)
+
+        yield Case((Metric(f"removal from {plan.members:,} members", "s", "< 1"),), (Variant("unibus", remove_member),))
+
+
+@asynccontextmanager
+async def large_room(directory: Path, users: int, members: int) -> AsyncIterator[tuple[Room, list[Identity]]]:
+    """Yield the owner's view of a room with `members` members, and all other users of the bus."""
+    owner, *others = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(users))
+    bus = build_bus(owner, [(f"user-{number}", user) for number, user in enumerate(others)])
+    room = build_room(bus, bus.signer, "large", members=others[: members - 1])
+    await write_store(make_directory(directory) / "unibus", [*bus.changes, *room.changes()])
+    async with daemon(directory) as (url, _), connect_client(url, owner) as client:
+        yield await client.room(room.id), others

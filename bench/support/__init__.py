@@ -1,0 +1,1 @@
+"""Servers, load generators and data sets used by the benchmarks."""

@@ -1,0 +1,71 @@
+"""Local three-node clusters of unibus and of plain nats-server."""
+
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from bench.support.processes import Server, run_nats, wait_healthy
+from unibus.cli.local_nodes import LocalNodes, local_nodes
+from unibus.cluster.ports import free_nodes, free_ports
+
+NODES = 3
+
+
+@asynccontextmanager
+async def unibus_cluster(base: Path) -> AsyncIterator[LocalNodes]:
+    nodes = free_nodes(NODES)
+    async with local_nodes(base, nodes) as cluster:
+        for node in nodes:
+            await cluster.start(node)
+        await cluster.well()
+        yield cluster
+
+
+class PlainCluster:
+    def __init__(self, base: Path) -> None:
+        self._base = base
+        self._routes = {f"n{number}": port for number, port in enumerate(free_ports(NODES), 1)}
+        self._stacks = {name: AsyncExitStack() for name in self._routes}
+        self.servers: dict[str, Server] = {}
+
+    async def start(self) -> None:
+        for name in self._routes.keys() - self.servers.keys():
+            self.servers[name] = await self._stacks[name].enter_async_context(self._server(name))
+        for server in self.servers.values():
+            await wait_healthy(f"http://127.0.0.1:{server.monitor}/healthz")
+
+    async def kill(self, name: str) -> None:
+        os.kill(self.servers.pop(name).pid, signal.SIGKILL)
+        await self._stacks[name].aclose()
+
+    async def stop(self) -> None:
+        for stack in self._stacks.values():
+            await stack.aclose()
+
+    @asynccontextmanager
+    async def _server(self, name: str) -> AsyncIterator[Server]:
+        directory = self._base / name
+        settings = {
+            "server_name": name,
+            "jetstream": {"store_dir": str(directory), "sync_interval": "always"},
+            "cluster": {
+                "name": "plain",
+                "host": "127.0.0.1",
+                "port": self._routes[name],
+                "routes": [f"nats://127.0.0.1:{port}" for port in self._routes.values()],
+            },
+        }
+        async with run_nats(directory, settings) as server:
+            yield server
+
+
+@asynccontextmanager
+async def plain_cluster(base: Path) -> AsyncIterator[PlainCluster]:
+    cluster = PlainCluster(base)
+    try:
+        await cluster.start()
+        yield cluster
+    finally:
+        await cluster.stop()

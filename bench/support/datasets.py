@@ -1,0 +1,110 @@
+"""Write validly signed users and rooms directly into a data directory, without fsync."""
+
+import asyncio
+import os
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, islice
+from pathlib import Path
+
+from unibus.client.logs.changes import Change, Signer
+from unibus.crypto.encoding import b64u
+from unibus.crypto.heads import Head, digest
+from unibus.crypto.identity import Identity
+from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
+from unibus.daemon.data_dir import BLOBS, STORE
+from unibus.model.bodies import RoomAdd, RoomRename, UserAdmit
+from unibus.model.directory import Directory
+from unibus.model.records import DIRECTORY, read_record, room_log, write_record
+from unibus.services.gate import member_mark
+from unibus.store.blobs.files import FileBlobs
+from unibus.store.port import Append
+from unibus.store.sqlite.engine import SqliteStore
+
+CONCURRENCY = 500
+
+
+@dataclass(frozen=True, slots=True)
+class BusData:
+    signer: Signer
+    directory: Directory
+    changes: Sequence[Append]
+
+
+def build_bus(owner: Identity, users: Sequence[tuple[str, Identity]]) -> BusData:
+    signer, directory = Signer(owner, int(time.time()), os.urandom), Directory()
+    changes = [_apply(signer.found("owner"), directory)]
+    for handle, user in users:
+        admission = UserAdmit(handle=handle, role="member", card=user.card())
+        changes.append(_apply(signer.in_directory(directory, admission), directory))
+    return BusData(signer, directory, changes)
+
+
+def build_room(
+    bus: BusData, signer: Signer, name: str, records: int = 1, members: Sequence[Identity] = ()
+) -> "RoomData":
+    """Build a room, padding its log with renames up to `records` records."""
+    room, change = signer.create_room(bus.directory, name, "shared")
+    assert change.epoch is not None
+    return RoomData(bus, signer, room, change, change.epoch[1], members, records)
+
+
+@dataclass(frozen=True, slots=True)
+class RoomData:
+    bus: BusData
+    signer: Signer
+    id: str
+    created: Change
+    key: bytes
+    members: Sequence[Identity]
+    records: int
+
+    def changes(self) -> Iterator[Append]:
+        log = room_log(self.id)
+        head = Head(1, digest(self.created.record))
+        owned = {member_mark(self.signer.identity.user, self.id): b"owner"}
+        yield Append(log, 1, self.created.record, self.created.sealed, owned)
+        ref = EpochRef(self.bus.directory.bus or "", self.id, 1)
+        for member in self.members:
+            user = member.user
+            sealed = {user: seal_to(self.key, ref, user, member.sealing.public)}
+            raw = self._record(head, RoomAdd(user=user, role="member", sealed=b64u(sealed_digest(sealed))))
+            head = Head(head.sequence + 1, digest(raw))
+            yield Append(log, head.sequence, raw, sealed, {member_mark(user, self.id): b"member"})
+        while head.sequence < self.records:
+            raw = self._record(head, RoomRename(name=f"name {head.sequence}"))
+            head = Head(head.sequence + 1, digest(raw))
+            yield Append(log, head.sequence, raw)
+
+    def _record(self, head: Head, body: RoomAdd | RoomRename) -> bytes:
+        directory = self.bus.directory
+        key = self.signer.identity.signing
+        log, at = room_log(self.id), self.signer.at
+        return write_record(key, directory.bus, log, head, body, at=at, directory=directory.head)
+
+
+async def write_store(data: Path, changes: Iterable[Append]) -> None:
+    await FileBlobs.open(data / BLOBS)
+    store = await SqliteStore.open(data / STORE, synchronous="OFF")
+    try:
+        pending = iter(changes)
+        while batch := list(islice(pending, CONCURRENCY)):
+            await asyncio.gather(*(store.append(change) for change in batch))
+    finally:
+        await store.close()
+
+
+async def prepare_bus(data: Path, owner: Identity, users: Sequence[tuple[str, Identity]], rooms: int) -> list[str]:
+    """Write a bus with `users` and `rooms` rooms of the owner's, and return the room ids."""
+    bus = build_bus(owner, users)
+    room_data = [build_room(bus, bus.signer, f"room {number}") for number in range(rooms)]
+    await write_store(data, chain(bus.changes, *(room.changes() for room in room_data)))
+    return [room.id for room in room_data]
+
+
+def _apply(change: Change, directory: Directory) -> Append:
+    record = read_record(change.record)
+    directory.check(record)
+    directory.apply(record)
+    return Append(DIRECTORY, record.sequence, record.raw)

@@ -1,0 +1,65 @@
+"""A daemon whose owner is in many rooms, and the size of their NATS logins."""
+
+import os
+import secrets
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.support.datasets import prepare_bus
+from bench.support.processes import bus_id, daemon, nats_port
+from bench.support.raw_nats import LoginError, connect
+
+from unibus.bus.keys import BusKeys
+from unibus.bus.login import callout_core
+from unibus.bus.login.permissions import permissions
+from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
+from unibus.services.ports import Grants
+
+
+@dataclass(frozen=True, slots=True)
+class LoginSize:
+    connect: int
+    token: int
+
+
+@dataclass(frozen=True, slots=True)
+class ManyRooms:
+    url: str
+    nats_port: int
+    owner: Identity
+    rooms: Sequence[str]
+    login: NatsLogin
+
+
+@asynccontextmanager
+async def many_rooms(directory: Path, rooms: int) -> AsyncIterator[ManyRooms]:
+    owner = Identity.from_secret(secrets.token_bytes(32))
+    room_ids = await prepare_bus(directory / "unibus", owner, [], rooms)
+    async with daemon(directory) as (url, _):
+        yield ManyRooms(url, await nats_port(url), owner, room_ids, owner.nats_login(await bus_id(url)))
+
+
+async def measure_login(setup: ManyRooms, room_count: int) -> LoginSize:
+    rooms = setup.rooms[:room_count]
+    connection = await connect(setup.nats_port, setup.login, rooms)
+    connection.close()
+    return LoginSize(connection.connect_bytes, token_size(setup.owner.user, rooms))
+
+
+def token_size(user: str, rooms: Sequence[str]) -> int:
+    attempt = callout_core.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
+    granted = permissions(Grants(user, tuple(rooms), tuple(rooms)))
+    return len(callout_core.approval(attempt, granted, BusKeys.generate(os.urandom), int(time.time())))
+
+
+async def login_error(setup: ManyRooms, rooms: Sequence[str] | None) -> str:
+    try:
+        connection = await connect(setup.nats_port, setup.login, rooms)
+    except LoginError as refused:
+        return str(refused)
+    connection.close()
+    return ""

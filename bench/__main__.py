@@ -50,9 +50,10 @@ def main(*, rows: str | None, quick: bool, output: Path | None, directory: Path 
             if output:
                 save_row(output, number, report)
         except (UnibusError, OSError, nats.errors.Error) as error:
-            failures.append(f"row {number} failed: {error}")
+            click.echo(f"row {number} failed: {error}", err=True)
+            failures.append(str(number))
     if failures:
-        raise click.ClickException("\n".join(failures))
+        raise click.ClickException("failed rows: " + ", ".join(failures))
 
 
 def _parse_rows(text: str) -> list[int]:

@@ -27,7 +27,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
             (
                 Metric("blob upload", "MB/s"),
                 Metric("blob download", "MB/s"),
-                Metric("blob server peak_memory_bytes memory", "MB", "constant"),
+                Metric("blob server peak memory", "MB", "constant"),
             ),
             (
                 Variant("unibus", lambda: _unibus(testbed, room, receiver_room, source, target)),

@@ -105,6 +105,7 @@ async def _create_bucket(cluster: PlainCluster) -> None:
 
 
 async def _jetstream(cluster: PlainCluster, numbers: Iterator[int]) -> Sample:
+    """Write through a follower, so that the reference does not have to reconnect."""
     await cluster.start()
     leader = await _bucket_leader(cluster)
     client = await nats.connect(next(server.url for name, server in cluster.servers.items() if name != leader))

@@ -51,6 +51,7 @@ async def _unibus(testbed: Testbed, body: bytes, count: int) -> Sample:
 
     reader = asyncio.create_task(read())
     try:
+        # The first message to arrive proves that the consumer exists.
         while not subscribed.is_set():
             await room.send(b"warm-up")
         sample = await _measure_latency(lambda: room.send(body), arrivals, count)

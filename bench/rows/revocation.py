@@ -117,7 +117,7 @@ async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_c
 
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
-    directory = make_directory(testbed.directory / "delays")
+    directory = make_directory(testbed.directory / "revocation")
     async with busy_bus(directory, plan.users, plan.revocations * len(REVOCATIONS)) as busy:
         victims = iter(busy.victims)
 

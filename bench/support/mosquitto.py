@@ -42,7 +42,7 @@ async def server(directory: Path, executable: str, plugin: Path) -> AsyncIterato
         "allow_anonymous false",
         f"plugin {plugin}",
         f"plugin_opt_config_file {security}",
-        "max_queued_messages 0",
+        "max_queued_messages 0",  # any limit drops messages for slow receivers
         "user root",
     )
     config.write_text("\n".join([*lines, ""]))

@@ -26,7 +26,7 @@ from unibus.bus.server.listeners import reserve_port
 from unibus.errors import StartRefused
 
 STREAM, SUBJECTS = "PLAIN", "plain.>"
-POLL_INTERVAL = 0.005
+POLL_INTERVAL = 0.005  # seconds
 START_TIMEOUT = 20.0
 STOP_TIMEOUT = 10.0
 
@@ -74,7 +74,7 @@ async def _read_marker(output: asyncio.StreamReader, marker: str) -> str | None:
 
 
 def _last_line(file: Path) -> str:
-    lines = file.read_text(log_file="replace").split("\n")
+    lines = file.read_text(errors="replace").split("\n")
     return next((line for line in reversed(lines) if line), "no error output")
 
 

@@ -19,7 +19,6 @@ class LoginError(ConnectionError):
 class RawConnection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
-    login_seconds: float
     connect_bytes: int
 
     async def wait_closed(self) -> float:
@@ -37,7 +36,6 @@ class RawConnection:
 
 
 async def connect(port: int, login: NatsLogin, rooms: Sequence[str] | None) -> RawConnection:
-    started = time.perf_counter()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         nonce = await _read_nonce(reader)
@@ -46,7 +44,7 @@ async def connect(port: int, login: NatsLogin, rooms: Sequence[str] | None) -> R
         options |= {"nkey": login.key.public, "sig": signature, "auth_token": login.token(rooms)}
         line = b"CONNECT " + json.dumps(options).encode() + b"\r\n"
         writer.write(line + b"PING\r\nSUB " + events(login.user).encode() + b" 1\r\n")
-        while (reply := await reader.readline()).startswith(b"INFO"):
+        while (reply := await reader.readline()).startswith((b"INFO", b"PING")):
             pass
     except BaseException:
         writer.transport.abort()
@@ -54,7 +52,7 @@ async def connect(port: int, login: NatsLogin, rooms: Sequence[str] | None) -> R
     if reply != b"PONG\r\n":
         writer.transport.abort()
         raise LoginError(reply.decode().strip() or "the connection was closed")
-    return RawConnection(reader, writer, time.perf_counter() - started, len(line))
+    return RawConnection(reader, writer, len(line))
 
 
 async def _read_nonce(reader: asyncio.StreamReader) -> str:

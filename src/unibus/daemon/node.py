@@ -1,4 +1,4 @@
-"""A complete node: the only place where store, services, bus and HTTP are connected. The end-to-end tests run it too.
+"""Assembles a node from its state, broker, services and HTTP server. The end-to-end tests run it too.
 
 The inner parts are started first and stopped last, so that no part is used before it is ready.
 """

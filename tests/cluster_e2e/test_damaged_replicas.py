@@ -144,9 +144,8 @@ async def test_periodic_scrub_repairs_a_running_leader(nodes: Cluster, fault: st
     await wait_intact(nodes)
     victim = await nodes.leader("messages")
     block = first_block(victim.data_dir, "messages")
-    if fault == "truncated":
-        truncate(block)
-    else:
+    truncate(block)  # deletion alone does no harm until nats-server closes the file
+    if fault == "deleted":
         shutil.rmtree(block.parent)
     await nodes.until(lambda _: bool(logged(victim, "replica damaged")), [victim], within=2 * WAIT)
     await wait_intact(nodes)

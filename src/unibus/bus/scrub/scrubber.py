@@ -7,6 +7,7 @@ persisted: after a restart a replica is unverified until it has been read again.
 import asyncio
 import contextlib
 import random
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 
 import nats.errors
@@ -68,6 +69,7 @@ class Scrubber:
         self._log = log
         self._own = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
+        self._scrub_errors: dict[str, str] = {}
         self._rebuild_error = ""
         self._unfinished_since: float | None = None
         self._wake = asyncio.Event()
@@ -84,6 +86,8 @@ class Scrubber:
         messages = self._own.replicas.get(STREAM)
         if self._cluster is not None and messages is not None and messages.state == "unverified":
             problems.append(str(messages))
+        if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
+            problems += [f"cannot scrub the {CONTENTS[name]}: {error}" for name, error in self._scrub_errors.items()]
         return [*problems, self._rebuild_error] if self._rebuild_error else problems
 
     async def run(self) -> None:
@@ -160,7 +164,7 @@ class Scrubber:
         return _status(stream.name, server, "damaged", _describe_loss(lost))
 
     async def _scrub_periodically(self) -> None:
-        now = asyncio.get_running_loop().time
+        now = time.monotonic
         pending, next_scrub = set[str](), now()
         while True:
             if self._wake.is_set() or now() >= next_scrub:
@@ -180,6 +184,7 @@ class Scrubber:
 
     async def _scrub(self, name: str) -> bool:
         """Update the status of one local replica. Return False if it needs another attempt soon."""
+        self._scrub_errors.pop(name, None)
         try:
             stream = await describe(self._links, name, self._server)
             if stream is not None and self._server in stream.members:
@@ -190,6 +195,7 @@ class Scrubber:
                     await rebuild.rejoin(self._links, stream, self._cluster.name)
                 return False
         except BusUnavailable as error:
+            self._scrub_errors[name] = error.message
             if self._state(name) == "unverified":
                 self._set(name, "unverified", error.message)
             return False

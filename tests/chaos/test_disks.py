@@ -22,6 +22,7 @@ async def test_a_damaged_replica_is_rebuilt(stage: Stage, content: str, fault: s
     node = await stage.cluster.leader(content)
 
     async def damage() -> None:
+        await stage.cluster.until(lambda _: first_block(node.data_dir, content).stat().st_size > 4096, [node])
         await node.stop()
         await asyncio.to_thread(FAULTS[fault], first_block(node.data_dir, content))
 

@@ -7,11 +7,12 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 PACKAGES := tests/debian-packages.txt
 HOST_PACKAGES := tests/debian-packages-hosts.txt
-# Containers often forbid Python to keep what it compiles: each daemon that a test starts would compile all of unibus anew.
+NOT_LONG := not slow and not large and not deploy and not chaos and not faults
+# Containers often disable the bytecode cache, which would make every daemon that a test starts recompile unibus.
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-slow test-large test-faults test-deploy chaos check format demo demo-cluster bench bench-report lock clean
+.PHONY: help run test test-system test-slow test-large test-faults test-deploy chaos check format demo demo-cluster bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -23,29 +24,32 @@ $(STAMP): requirements.lock pyproject.toml
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --editable .
 	@touch $@
 
-run: $(STAMP) ## the daemon in the foreground, on the embedded defaults
+run: $(STAMP) ## run the daemon in the foreground with default settings
 	@exec $(BIN)/unibus-membershipd
 
-test: $(STAMP) ## all tests that take less than minutes
-	@tests/install-packages $(PACKAGES)
-	$(BIN)/python -m pytest -n 4 --dist worksteal
+test: $(STAMP) ## unit and integration tests; needs only Python and make
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m "not system and $(NOT_LONG)"
 
-test-slow: $(STAMP) ## what shorter tests show too, once more and longer; minutes
+test-system: $(STAMP) ## clusters, other clients and system tools; needs root and Debian packages
+	@tests/install-packages $(PACKAGES)
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m "system and $(NOT_LONG)"
+
+test-slow: $(STAMP) ## longer versions of other tests; several minutes
 	@tests/install-packages $(PACKAGES)
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m slow
 
-test-large: $(STAMP) ## 2 GiB through a daemon held to 200 MB; a minute, 4 GiB of disk
+test-large: $(STAMP) ## transfer 2 GiB through a daemon limited to 200 MB; needs 4 GiB of disk
 	$(BIN)/python -m pytest -m large
 
-test-faults: $(STAMP) ## nats-server ended and hindered again and again under load; minutes
+test-faults: $(STAMP) ## kill and pause nats-server repeatedly under load; several minutes
 	$(BIN)/python -m pytest -m faults
 
-test-deploy: $(STAMP) ## installs on real user managers and hosts of the tests' own; needs root; minutes
+test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root; several minutes
 	@tests/install-packages $(HOST_PACKAGES)
 	$(BIN)/python -m pytest -m deploy
 
-chaos: $(STAMP) ## a cluster broken in every way, in namespaces of its own; needs root; a quarter of an hour
-	@tests/chaos/run
+chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 20 minutes
+	@tests/system/chaos/run
 
 check: $(STAMP) ## types, lint, format and layers
 	$(BIN)/ruff check .
@@ -53,14 +57,14 @@ check: $(STAMP) ## types, lint, format and layers
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-format: $(STAMP) ## rewrite what the formatter and the linter can mend
+format: $(STAMP) ## apply the formatter and automatic lint fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-demo: $(STAMP) ## the story: three people, one encrypted room, one removal
+demo: $(STAMP) ## demo: three users, an encrypted room and a removal
 	@$(BIN)/unibus demo
 
-demo-cluster: $(STAMP) ## the story of three nodes, one of which is killed
+demo-cluster: $(STAMP) ## demo: three nodes, one of which is killed
 	@$(BIN)/unibus cluster demo
 
 bench: $(STAMP) ## run all benchmarks and save the results
@@ -69,7 +73,7 @@ bench: $(STAMP) ## run all benchmarks and save the results
 bench-report: $(STAMP) ## update docs/benchmarks.md from the saved results
 	@$(BIN)/python -m bench.report docs/plots/results.json docs/benchmarks.md
 
-lock: $(STAMP) ## write requirements.lock anew from pyproject.toml
+lock: $(STAMP) ## regenerate requirements.lock from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/uv pip compile --quiet --generate-hashes --no-header --all-extras --output-file requirements.lock pyproject.toml
 

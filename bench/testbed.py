@@ -9,11 +9,11 @@ from pathlib import Path
 from nats.aio.client import Client as Nats
 
 from bench.support.processes import HttpReference, Server, daemon, nats_client, plain_nats, run_http_reference
-from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import create_bus
+from unibus.client.client import Client, connect
+from unibus.client.identities.bootstrap import create_bus
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
-from unibus.daemon.data_dir import TOKEN
+from unibus.server.data_dir import TOKEN
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,8 +30,8 @@ class Testbed:
     directory: Path
     url: str
     data: Path
-    sender: Bus
-    receiver: Bus
+    sender: Client
+    receiver: Client
     plain: NatsReference
     synced: NatsReference
     http_reference: HttpReference

@@ -14,17 +14,10 @@ from bench.harness import Case, Metric, Sample, Variant, run_concurrently
 from bench.plan import Plan
 from bench.support import raw_nats, swarm
 from bench.support.datasets import prepare_bus
-from bench.support.processes import (
-    bus_id,
-    daemon,
-    daemon_pid,
-    make_directory,
-    run_nats,
-    run_process,
-)
+from bench.support.processes import bus_id, daemon, daemon_pid, make_directory, run_nats, run_process
 from bench.testbed import Testbed
-from unibus.cluster.ports import free_ports
 from unibus.crypto.nats_login import NatsLogin
+from unibus.deploy.ports import free_ports
 
 CONCURRENCY = 32
 RunServer = Callable[[], AbstractAsyncContextManager[int]]  # yields the process id

@@ -11,8 +11,8 @@ from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.http_load import encode_request, fetch_nonce, request_rate
 from bench.testbed import Testbed
-from unibus.client.bus import Bus
-from unibus.client.logs.changes import Signer
+from unibus.client._logs.changes import Signer
+from unibus.client.client import Client
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
 from unibus.model.wire import AppendRequest
@@ -77,7 +77,7 @@ async def _append(testbed: Testbed, count: int) -> Sample:
     return (await request_rate(url.port, requests, CONCURRENCY),)
 
 
-def _create_room_request(bus: Bus, number: int) -> tuple[str, bytes]:
+def _create_room_request(bus: Client, number: int) -> tuple[str, bytes]:
     signer = Signer(bus.identity, int(time.time()), os.urandom)
     room, change = signer.create_room(bus.directory, f"room {number}", "shared")
     sealed = {user: b64u(key) for user, key in change.sealed.items()}
@@ -86,7 +86,7 @@ def _create_room_request(bus: Bus, number: int) -> tuple[str, bytes]:
     ).model_dump_json().encode()
 
 
-def _sign_post(bus: Bus, target: URL, body: bytes, node_nonce: str) -> bytes:
+def _sign_post(bus: Client, target: URL, body: bytes, node_nonce: str) -> bytes:
     nonce, now = b64u(os.urandom(16)), int(time.time())
     key = bus.identity.signing
     signed = sign(key, "POST", str(target), body, bus=bus.id, created=now, nonce=nonce, server_nonce=node_nonce)

@@ -18,13 +18,13 @@ from bench.plan import Plan
 from bench.support.clusters import NODES, PlainCluster, plain_cluster, unibus_cluster
 from bench.support.processes import make_directory, nats_client
 from bench.testbed import Testbed
-from unibus.cli.local_nodes import LocalNodes
-from unibus.client.bus import Bus, connect
-from unibus.client.identities.founding import create_bus
-from unibus.cluster.local import LocalNode, authority, data_dir
+from unibus.cli.cluster.local_nodes import LocalNodes
+from unibus.client.client import Client, connect
+from unibus.client.identities.bootstrap import create_bus
 from unibus.crypto.identity import Identity
-from unibus.daemon.data_dir import TOKEN
+from unibus.deploy.local import LocalNode, authority, data_dir
 from unibus.errors import UnibusError
+from unibus.server.data_dir import TOKEN
 
 CLIENT_TIMEOUT = 30.0
 ATTEMPT_TIMEOUT, RETRY_INTERVAL = 0.5, 0.1
@@ -55,7 +55,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 
 
 @asynccontextmanager
-async def _connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Bus]:
+async def _connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Client]:
     owner = Identity.from_secret(secrets.token_bytes(32))
     token = (data_dir(base, nodes.nodes[0]) / TOKEN).read_text().strip()
     await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
@@ -72,7 +72,7 @@ async def _time_until_success(attempt: Attempt) -> Sample:
     raise AssertionError
 
 
-async def _unibus(nodes: LocalNodes, bus: Bus, numbers: Iterator[int]) -> Sample:
+async def _unibus(nodes: LocalNodes, bus: Client, numbers: Iterator[int]) -> Sample:
     await nodes.well()
     leader = await _leader(nodes)
 

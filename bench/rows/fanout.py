@@ -15,7 +15,7 @@ from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support import mosquitto, synapse
 from bench.testbed import Testbed
-from unibus.client.bus import connect
+from unibus.client.client import connect
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
 from unibus.tasks import end_tasks

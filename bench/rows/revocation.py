@@ -15,15 +15,15 @@ from bench.support.processes import bus_id, daemon, make_directory, nats_port
 from bench.support.raw_nats import RawConnection, connect
 from bench.testbed import Testbed
 from unibus import connect as connect_client
-from unibus.client.bus import Bus
-from unibus.client.context import ClientContext
-from unibus.client.logs.changes import Change
+from unibus.client._context import ClientContext
+from unibus.client._logs.changes import Change
+from unibus.client.client import Client
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
 from unibus.model.bodies import RoomArchive, RoomSetRole, UserRevoke
 
 
-def context_of(bus: Bus) -> ClientContext:
+def context_of(bus: Client) -> ClientContext:
     return bus._context  # noqa: SLF001 - to time the request without the signing
 
 
@@ -35,14 +35,14 @@ class DisconnectDelay:
     from_response: float
 
 
-BuildChange = Callable[[Bus, Identity, str], Awaitable[Change]]
+BuildChange = Callable[[Client, Identity, str], Awaitable[Change]]
 
 
-async def _revoke(bus: Bus, victim: Identity, _room: str) -> Change:
+async def _revoke(bus: Client, victim: Identity, _room: str) -> Change:
     return context_of(bus).writer.signer().in_directory(bus.directory, UserRevoke(user=victim.user))
 
 
-async def _remove(bus: Bus, victim: Identity, room: str) -> Change:
+async def _remove(bus: Client, victim: Identity, room: str) -> Change:
     state = context_of(bus).replica.rooms[room]
     return (
         context_of(bus)
@@ -51,7 +51,7 @@ async def _remove(bus: Bus, victim: Identity, room: str) -> Change:
     )
 
 
-async def _demote(bus: Bus, victim: Identity, room: str) -> Change:
+async def _demote(bus: Client, victim: Identity, room: str) -> Change:
     return (
         context_of(bus)
         .writer.signer()
@@ -59,7 +59,7 @@ async def _demote(bus: Bus, victim: Identity, room: str) -> Change:
     )
 
 
-async def _archive(bus: Bus, _victim: Identity, room: str) -> Change:
+async def _archive(bus: Client, _victim: Identity, room: str) -> Change:
     return context_of(bus).writer.signer().in_room(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
 
 
@@ -73,7 +73,7 @@ REVOCATIONS: Mapping[str, BuildChange] = {
 
 @dataclass(frozen=True, slots=True)
 class BusyBus:
-    bus: Bus
+    bus: Client
     nats_port: int
     victims: list[tuple[Identity, str]]
 

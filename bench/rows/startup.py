@@ -9,14 +9,7 @@ from pathlib import Path
 from bench.harness import MEGABYTE, Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.datasets import prepare_bus
-from bench.support.processes import (
-    daemon,
-    daemon_pid,
-    make_directory,
-    nats_server_pid,
-    resident_bytes,
-    wait_healthy,
-)
+from bench.support.processes import daemon, daemon_pid, make_directory, nats_server_pid, resident_bytes, wait_healthy
 from bench.testbed import Testbed
 
 

@@ -7,8 +7,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from bench.support.processes import Server, run_nats, wait_healthy
-from unibus.cli.local_nodes import LocalNodes, local_nodes
-from unibus.cluster.ports import free_nodes, free_ports
+from unibus.cli.cluster.local_nodes import LocalNodes, local_nodes
+from unibus.deploy.ports import free_nodes, free_ports
 
 NODES = 3
 

@@ -8,19 +8,19 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
 
-from unibus.client.logs.changes import Change, Signer
+from unibus.client._logs.changes import Change, Signer
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
-from unibus.daemon.data_dir import BLOBS, STORE
 from unibus.model.bodies import RoomAdd, RoomRename, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
-from unibus.services.gate import member_mark
-from unibus.store.blobs.files import FileBlobs
-from unibus.store.port import Append
-from unibus.store.sqlite.engine import SqliteStore
+from unibus.server.data_dir import BLOBS, STORE
+from unibus.server.services.authorizer import member_mark
+from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.store.interface import Append
+from unibus.server.store.sqlite.engine import SqliteStore
 
 CONCURRENCY = 500
 

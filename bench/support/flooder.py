@@ -14,7 +14,7 @@ from nats.errors import Error as NatsError
 
 from bench.support.processes import nats_port
 from unibus import connect
-from unibus.client.connection import Connection, dial
+from unibus.client._nats.connection import Connection, dial
 from unibus.crypto.identity import Identity
 from unibus.model.subjects import room_messages
 

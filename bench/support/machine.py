@@ -7,7 +7,7 @@ from importlib.metadata import version
 from pathlib import Path
 from statistics import median
 
-from unibus.bus.server import binary
+from unibus.server.broker.process import binary
 
 SYNCS = 50
 

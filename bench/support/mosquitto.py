@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import cast
 
 from bench.support.processes import make_directory, run_process, wait_listening
-from unibus.cluster.ports import free_ports
+from unibus.deploy.ports import free_ports
 
 PLUGIN = "mosquitto_dynamic_security.so"
 USER, PASSWORD = "bench", "bench"

@@ -20,10 +20,10 @@ from nats.aio.client import Client
 from nats.js.api import StreamConfig
 
 from bench.support import http_reference
-from unibus.bus.server import binary, launch
-from unibus.bus.server.child import Child
-from unibus.bus.server.listeners import reserve_port
-from unibus.errors import StartRefused
+from unibus.errors import StartupError
+from unibus.server.broker.process import binary, launch
+from unibus.server.broker.process.listeners import reserve_port
+from unibus.server.broker.process.nats_process import NatsProcess
 
 STREAM, SUBJECTS = "PLAIN", "plain.>"
 POLL_INTERVAL = 0.005  # seconds
@@ -38,7 +38,7 @@ async def run_until_ready(arguments: Sequence[str], marker: str, log_file: Path)
         assert process.stdout is not None
         output = await _read_marker(process.stdout, marker)
         if output is None:
-            raise StartRefused(f"{log_file.stem} did not start: {_last_line(log_file)}")
+            raise StartupError(f"{log_file.stem} did not start: {_last_line(log_file)}")
         yield output
 
 
@@ -151,7 +151,7 @@ def nats_server_pid(data: Path) -> int:
             arguments = entry.read_bytes().split(b"\0")
             if config in arguments and b"-t" not in arguments:
                 return int(entry.parent.name)
-    raise StartRefused(f"no nats-server uses {data}")
+    raise StartupError(f"no nats-server uses {data}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +182,7 @@ async def run_nats(directory: Path, settings: Mapping[str, object], fixed_port: 
     with reserve_port("127.0.0.1", fixed_port) as port, reserve_port("127.0.0.1") as monitor:
         defaults = {"host": "127.0.0.1", "port": port, "http": f"127.0.0.1:{monitor}", "logtime": False}
         file.write_text(json.dumps({**defaults, **settings}))
-        child = await Child.start(binary.find(None), file, structlog.get_logger("bench"))
+        child = await NatsProcess.start(binary.find(None), file, structlog.get_logger("bench"))
         try:
             await child.wait_listening("127.0.0.1", port)
             yield Server(f"nats://127.0.0.1:{port}", port, monitor, child.pid)

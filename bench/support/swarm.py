@@ -18,8 +18,8 @@ from yarl import URL
 from bench.support.http_load import encode_request
 from bench.support.processes import raise_open_file_limit
 from bench.support.raw_nats import LoginError, RawConnection, connect
-from unibus.client.backoff import delays
-from unibus.client.connection import CONNECT_SECONDS
+from unibus.client._backoff import delays
+from unibus.client._nats.connection import CONNECT_SECONDS
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.identity import Identity

@@ -13,7 +13,7 @@ import aiohttp
 
 from bench.harness import run_concurrently
 from bench.support.processes import make_directory, run_process, wait_healthy
-from unibus.cluster.ports import free_ports
+from unibus.deploy.ports import free_ports
 from unibus.tasks import end_tasks
 
 SERVER = "bench"

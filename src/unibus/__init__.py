@@ -9,16 +9,16 @@ from importlib import import_module
 TYPE_CHECKING = False  # as type checkers know it: loading `typing` takes as long as Python's start
 if TYPE_CHECKING:
     from unibus import errors
-    from unibus.client.blobs.manifests import Blob
-    from unibus.client.bus import Bus, connect
-    from unibus.client.identities.founding import create_bus
+    from unibus.client._blobs.manifests import Blob
+    from unibus.client._sending.batching import PublishFuture
+    from unibus.client._signals.requests import Request
+    from unibus.client._signals.rules import EphemeralMessage
+    from unibus.client.client import Client, connect
+    from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import load_identity, new_identity
-    from unibus.client.identities.joining import join_bus
-    from unibus.client.messages import START, Message, Position, Refusal, parse_position
+    from unibus.client.identities.join import join_bus
+    from unibus.client.messages import START, Message, Position, RejectedFrame, parse_position
     from unibus.client.room import Room
-    from unibus.client.sending.batching import Sent
-    from unibus.client.signals.questions import Question
-    from unibus.client.signals.signal_rules import Signal
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
@@ -28,16 +28,16 @@ __version__ = "0.1.0"
 __all__ = [
     "START",
     "Blob",
-    "Bus",
+    "Client",
+    "EphemeralMessage",
     "Identity",
     "InviteToken",
     "Message",
     "Position",
-    "Question",
-    "Refusal",
+    "PublishFuture",
+    "RejectedFrame",
+    "Request",
     "Room",
-    "Sent",
-    "Signal",
     "UnibusError",
     "User",
     "__version__",
@@ -53,22 +53,22 @@ __all__ = [
 
 _HOMES = {
     "START": "unibus.client.messages",
-    "Blob": "unibus.client.blobs.manifests",
-    "Bus": "unibus.client.bus",
+    "Blob": "unibus.client._blobs.manifests",
+    "Client": "unibus.client.client",
     "Identity": "unibus.crypto.identity",
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",
     "Position": "unibus.client.messages",
-    "Question": "unibus.client.signals.questions",
-    "Refusal": "unibus.client.messages",
+    "Request": "unibus.client._signals.requests",
+    "RejectedFrame": "unibus.client.messages",
     "Room": "unibus.client.room",
-    "Sent": "unibus.client.sending.batching",
-    "Signal": "unibus.client.signals.signal_rules",
+    "PublishFuture": "unibus.client._sending.batching",
+    "EphemeralMessage": "unibus.client._signals.rules",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory_state",
-    "connect": "unibus.client.bus",
-    "create_bus": "unibus.client.identities.founding",
-    "join_bus": "unibus.client.identities.joining",
+    "connect": "unibus.client.client",
+    "create_bus": "unibus.client.identities.bootstrap",
+    "join_bus": "unibus.client.identities.join",
     "load_identity": "unibus.client.identities.identity_file",
     "new_identity": "unibus.client.identities.identity_file",
     "parse_position": "unibus.client.messages",

@@ -38,45 +38,45 @@ class UnibusError(Exception):
 # What was sent is not of the right form.
 
 
-class InvalidInput(UnibusError):
+class InvalidInputError(UnibusError):
     """A value is outside its grammar: a handle, a name, a key, a parameter."""
 
     code, status, title = "invalid-input", 400, "a value is not of the required form"
 
 
-class ListTooLong(InvalidInput):
+class ListTooLongError(InvalidInputError):
     """More entries were sent, or asked for in one answer, than a list takes."""
 
     code, status, title = "list-too-long", 400, "a list has more entries than are taken"
 
 
-class MalformedRecord(UnibusError):
+class MalformedRecordError(UnibusError):
     """Bytes that are not a record: not a JWS, wrong header, bad signature, unknown type, fields amiss."""
 
     code, status, title = "malformed-record", 400, "this is not a well-formed signed record"
 
 
-class NameInvalid(MalformedRecord):
+class NameInvalidError(MalformedRecordError):
     """A handle or a room's name that is too long, too short or outside its grammar."""
 
     code, status, title = "name-invalid", 400, "a handle or a room's name is not of the required form"
 
 
-class TooLarge(UnibusError):
+class TooLargeError(UnibusError):
     """Something is larger than its limit."""
 
     code, status, title = "too-large", 413, "this is larger than the limit"
 
 
-class TargetTooLong(UnibusError):
-    code, status, title = "target-too-long", 414, "the request's address is longer than the limit"
+class UriTooLongError(UnibusError):
+    code, status, title = "uri-too-long", 414, "the request's address is longer than the limit"
 
 
-class HeadersTooLarge(UnibusError):
+class HeadersTooLargeError(UnibusError):
     code, status, title = "headers-too-large", 431, "the request's headers are larger or more than the limit"
 
 
-class RequestTimeout(UnibusError):
+class RequestTimeoutError(UnibusError):
     """The sender took too long to send what it had announced."""
 
     code, status, title = "request-timeout", 408, "the request did not arrive in time"
@@ -85,104 +85,104 @@ class RequestTimeout(UnibusError):
 # Who is asking, and may they.
 
 
-class SignatureMissing(UnibusError):
+class SignatureMissingError(UnibusError):
     code, status, title = "signature-missing", 401, "this request must be signed"
 
 
-class SignatureInvalid(UnibusError):
+class SignatureInvalidError(UnibusError):
     code, status, title = "signature-invalid", 401, "the request's signature does not hold"
 
 
-class SignatureStale(UnibusError):
+class SignatureStaleError(UnibusError):
     """The signature's `created` is outside the window around the server's clock."""
 
     code, status, title = "signature-stale", 401, "the signature is too old or from the future"
 
 
-class NonceReplayed(UnibusError):
+class NonceReplayedError(UnibusError):
     code, status, title = "nonce-replayed", 401, "this signed request was already used"
 
 
-class NonceUnknown(UnibusError):
+class NonceUnknownError(UnibusError):
     """The request names a node's nonce that is not one of this node's newest. It may be signed again."""
 
     code, status, title = "nonce-unknown", 401, "the request names a nonce that this node does not know"
 
 
-class NotAUser(UnibusError):
+class UnknownUserError(UnibusError):
     """The signer is not in the directory, or no longer."""
 
-    code, status, title = "not-a-user", 403, "this identity is not an active user of the bus; ask an admin to add it"
+    code, status, title = "unknown-user", 403, "this identity is not an active user of the bus; ask an admin to add it"
 
 
-class WrongBus(UnibusError):
+class WrongBusError(UnibusError):
     """Something that belongs to another bus: a signature, a record, a newcomer's expectation."""
 
     code, status, title = "wrong-bus", 403, "this belongs to another bus"
 
 
-class Forbidden(UnibusError):
+class ForbiddenError(UnibusError):
     """The signer is known and may not do this."""
 
     code, status, title = "forbidden", 403, "this is not allowed"
 
 
-class BootstrapRefused(UnibusError):
-    code, status, title = "bootstrap-refused", 403, "the bootstrap token is wrong or was already used"
+class BootstrapTokenError(UnibusError):
+    code, status, title = "bootstrap-token-invalid", 403, "the bootstrap token is wrong or was already used"
 
 
 # The state does not allow it.
 
 
-class NotFound(UnibusError):
+class NotFoundError(UnibusError):
     code, status, title = "not-found", 404, "there is nothing here for you"
 
 
-class HeadConflict(UnibusError):
+class HeadConflictError(UnibusError):
     """The record does not extend the log's head. `extra` carries the head: `sequence` and `hash`."""
 
     code, status, title = "head-conflict", 409, "the log has moved on"
 
 
-class UploadConflict(UnibusError):
+class UploadConflictError(UnibusError):
     """A part of an upload that does not begin where the one before ended. `extra` carries the `offset` to go on at."""
 
     code, status, title = "upload-conflict", 409, "the upload does not go on here"
 
 
-class RuleBroken(UnibusError):
+class ConstraintError(UnibusError):
     """A well-formed record that the log's rules refuse, whoever signs it: a handle taken, a member twice."""
 
-    code, status, title = "rule-broken", 422, "the log's rules do not allow this record"
+    code, status, title = "constraint-violated", 422, "the log's rules do not allow this record"
 
 
-class InviteUnknown(UnibusError):
+class InviteUnknownError(UnibusError):
     code, status, title = "invite-unknown", 404, "this bus knows no such invite"
 
 
-class InviteUsed(UnibusError):
+class InviteUsedError(UnibusError):
     code, status, title = "invite-used", 409, "this invite was used already: ask for another"
 
 
-class InviteExpired(UnibusError):
+class InviteExpiredError(UnibusError):
     code, status, title = "invite-expired", 410, "this invite has expired: ask for another"
 
 
-class InviteWithdrawn(UnibusError):
-    code, status, title = "invite-withdrawn", 410, "this invite was withdrawn: ask for another"
+class InviteRevokedError(UnibusError):
+    code, status, title = "invite-revoked", 410, "this invite was withdrawn: ask for another"
 
 
-class LimitReached(UnibusError):
+class LimitReachedError(UnibusError):
     code, status, title = "limit-reached", 422, "a limit is reached"
 
 
-class QuotaExceeded(UnibusError):
+class QuotaExceededError(UnibusError):
     """No room is left for this in what the user, or the whole bus, may keep."""
 
     code, status, title = "quota-exceeded", 413, "no more may be stored"
 
 
-class DigestMismatch(UnibusError):
+class DigestMismatchError(UnibusError):
     """Bytes whose hash is not the one that they were announced under."""
 
     code, status, title = "digest-mismatch", 422, "the bytes do not have the announced digest"
@@ -191,47 +191,47 @@ class DigestMismatch(UnibusError):
 # The node cannot serve now.
 
 
-class StorageUnavailable(UnibusError):
+class StorageUnavailableError(UnibusError):
     """The store cannot read or write now: disk full, disk error, closed."""
 
     code, status, title = "storage-unavailable", 503, "the store cannot be read or written now"
 
 
-class NoQuorum(StorageUnavailable):
+class NoQuorumError(StorageUnavailableError):
     """No majority of the cluster's nodes can be reached, or they are just choosing a leader. Nothing was done."""
 
     code, status, title = "no-quorum", 503, "the cluster has no quorum now"
 
 
-class DataDamaged(UnibusError):
+class DataDamagedError(UnibusError):
     """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
 
     code, status, title = "data-damaged", 500, "stored data is damaged"
 
 
-class BusUnavailable(UnibusError):
+class BrokerUnavailableError(UnibusError):
     """nats-server does not answer now."""
 
-    code, status, title = "bus-unavailable", 503, "the message bus does not answer now"
+    code, status, title = "broker-unavailable", 503, "the message bus does not answer now"
 
 
-class AnswerTimeout(UnibusError):
+class ServerTimeoutError(UnibusError):
     """The node took too long to do what was asked. It may have been done: read before asking for something else."""
 
-    code, status, title = "answer-timeout", 504, "the node did not finish in time"
+    code, status, title = "server-timeout", 504, "the node did not finish in time"
 
 
-class ConnectionsExhausted(UnibusError):
-    code, status, title = "connections-exhausted", 503, "the node has as many connections as it takes"
+class TooManyConnectionsError(UnibusError):
+    code, status, title = "too-many-connections", 503, "the node has as many connections as it takes"
 
 
-class JustRestored(UnibusError):
+class RestoreCooldownError(UnibusError):
     """The bus was put back from a backup a moment ago. `extra` carries `retry_after`, in seconds."""
 
-    code, status, title = "just-restored", 503, "the bus was restored a moment ago and takes no requests yet"
+    code, status, title = "restore-cooldown", 503, "the bus was restored a moment ago and takes no requests yet"
 
 
-class RateLimited(UnibusError):
+class RateLimitedError(UnibusError):
     """More requests than an identity, or an address, may send. `extra` carries `retry_after`, in seconds."""
 
     code, status, title = "rate-limited", 429, "too many requests came at once"
@@ -240,140 +240,140 @@ class RateLimited(UnibusError):
 # Only on the client's side: the server, or somebody on it, is not to be trusted. Never sent over HTTP.
 
 
-class Untrusted(UnibusError):
+class VerificationError(UnibusError):
     """Base of everything that only a faulty or lying server or sender can cause."""
 
-    code, status, title = "untrusted", 500, "what the server sent does not hold"
+    code, status, title = "verification-failed", 500, "what the server sent does not hold"
 
 
-class CertificateRefused(Untrusted):
+class CertificateRejectedError(VerificationError):
     """The node's certificate is not one that the client trusts: another authority, another host, expired."""
 
-    code, status, title = "certificate-refused", 500, "the node's certificate is not to be trusted"
+    code, status, title = "certificate-rejected", 500, "the node's certificate is not to be trusted"
 
 
-class TlsDowngraded(Untrusted):
+class TlsDowngradedError(VerificationError):
     """A node that is reached over TLS wants the messages' plane without."""
 
     code, status, title = "tls-downgraded", 500, "the node asks for an unprotected connection to the bus"
 
 
-class LogRolledBack(Untrusted):
+class LogRolledBackError(VerificationError):
     code, status, title = "log-rolled-back", 500, "the server shows a log shorter than the one seen before"
 
 
-class RoomMissing(Untrusted):
+class RoomMissingError(VerificationError):
     """A room whose log was seen is not there: hidden, or lost by a restore. Who went from a room is shown its log."""
 
     code, status, title = "room-missing", 500, "the server does not show a room that was there before"
 
 
-class LogForked(Untrusted):
+class LogForkedError(VerificationError):
     code, status, title = "log-forked", 500, "the server shows a log that differs from the one seen before"
 
 
-class LogInvalid(Untrusted):
+class LogInvalidError(VerificationError):
     """A record in a log from the server does not verify or breaks the log's rules."""
 
     code, status, title = "log-invalid", 500, "the server shows a log that breaks its own rules"
 
 
-class SealedKeyMissing(Untrusted):
+class SealedKeyMissingError(VerificationError):
     code, status, title = "sealed-key-missing", 500, "the server withholds a room key sealed to this identity"
 
 
-class SealedKeyInvalid(Untrusted):
+class SealedKeyInvalidError(VerificationError):
     code, status, title = "sealed-key-invalid", 500, "a sealed room key does not open to the key in the record"
 
 
-class HistoryUnreadable(Untrusted):
+class HistoryUnreadableError(VerificationError):
     """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
 
     code, status, title = "history-unreadable", 500, "part of the room's shared history cannot be decrypted"
 
 
-class FrameInvalid(Untrusted):
+class FrameInvalidError(VerificationError):
     """A frame that is not what a member of the room can have sent: form, signature, sender, decryption."""
 
     code, status, title = "frame-invalid", 500, "a message frame does not verify"
 
 
-class EpochHidden(Untrusted):
+class EpochHiddenError(VerificationError):
     """A member speaks under a room key that the log does not have, as the server shows it: it may hide a removal."""
 
     code, status, title = "epoch-hidden", 500, "a member uses a room key that the server does not show"
 
 
-class FrameReplayed(Untrusted):
+class FrameReplayedError(VerificationError):
     code, status, title = "frame-replayed", 500, "a message frame was shown twice or moved"
 
 
-class FrameReordered(Untrusted):
+class FrameReorderedError(VerificationError):
     """A frame that comes after later ones of its session: stored or shown in another order than it was sent in."""
 
     code, status, title = "frame-reordered", 500, "a message frame is not in its place"
 
 
-class FrameMissing(Untrusted):
+class FrameMissingError(VerificationError):
     """Frames that were stored and are not shown: deleted or withheld. What comes after them is there all the same."""
 
     code, status, title = "frame-missing", 500, "message frames are missing"
 
 
-class OldEpoch(Untrusted):
+class OldEpochError(VerificationError):
     """A frame sealed under a key from before a removal, sent by somebody who knew of the removal."""
 
     code, status, title = "old-epoch", 500, "a message frame uses a room key from before a removal"
 
 
-class SignalStale(Untrusted):
+class SignalStaleError(VerificationError):
     """A signal from longer ago than it may travel: kept back and shown later, or sent by a clock that is wrong."""
 
     code, status, title = "signal-stale", 500, "a signal is too old or from the future"
 
 
-class BlobInvalid(Untrusted):
+class BlobInvalidError(VerificationError):
     """A blob or its manifest that is not what a member of the room can have stored: altered, cut, extended, swapped."""
 
     code, status, title = "blob-invalid", 500, "a blob does not verify"
 
 
-class BackupInvalid(UnibusError):
+class BackupInvalidError(UnibusError):
     """A backup that was altered, cut, mixed up or not signed by an admin of its bus. Never sent over HTTP."""
 
     code, status, title = "backup-invalid", 500, "this backup does not verify"
 
 
-class Unanswered(UnibusError):
+class ReplyTimeoutError(UnibusError):
     """A question to another member that was not answered within its deadline. Base of the reasons that are known."""
 
-    code, status, title = "unanswered", 504, "there was no answer in time"
+    code, status, title = "reply-timeout", 504, "there was no answer in time"
 
 
-class NobodyThere(Unanswered):
-    code, status, title = "nobody-there", 503, "who was asked is not listening now"
+class NoRespondersError(ReplyTimeoutError):
+    code, status, title = "no-responders", 503, "who was asked is not listening now"
 
 
-class Declined(Unanswered):
+class RequestDeclinedError(ReplyTimeoutError):
     code, status, title = "declined", 403, "who was asked does not answer this"
 
 
-class KeyCustody(UnibusError):
+class KeyStoreError(UnibusError):
     """An identity or secret file is missing, too widely readable, or not what it should be."""
 
-    code, status, title = "key-custody", 500, "a secret file is not safe to use"
+    code, status, title = "key-store", 500, "a secret file is not safe to use"
 
 
-class Unreachable(UnibusError):
+class UnreachableError(UnibusError):
     """No answer from the daemon."""
 
     code, status, title = "unreachable", 503, "the daemon does not answer"
 
 
-class StartRefused(UnibusError):
+class StartupError(UnibusError):
     """The daemon will not start like this. The message names what to change."""
 
-    code, status, title = "start-refused", 500, "the daemon cannot start like this"
+    code, status, title = "startup-failed", 500, "the daemon cannot start like this"
 
 
 def _all(base: type[UnibusError]) -> list[type[UnibusError]]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from tarfile import open as open_tar
 from typing import TypeVar
 
-from tests.builders import identity
+from tests.support.builders import identity
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import digest
 from unibus.model.backup import (
@@ -26,7 +26,7 @@ from unibus.model.backup import (
     write_line,
     write_seal,
 )
-from unibus.store.sqlite.snapshot import read_snapshot
+from unibus.server.store.sqlite.snapshot import read_snapshot
 
 Measured = TypeVar("Measured", Messages, Records)
 Change = Callable[["Forgery"], object]

@@ -16,15 +16,15 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.builders import identity
+from tests.support.builders import identity
 from tests.support.daemon import Daemon, Process, fork, spawn
 from tests.support.processes import kill_nats_server, nats_servers, no_nats_server
-from unibus import Bus, connect
-from unibus.client.identities.founding import create_bus
-from unibus.client.requests.health import fetch_health
-from unibus.client.requests.trust import make_context
-from unibus.cluster.local import LocalNode, authority, data_dir, environment, prepare
-from unibus.cluster.ports import free_nodes
+from unibus import Client, connect
+from unibus.client._http.health import fetch_health
+from unibus.client._http.tls import make_context
+from unibus.client.identities.bootstrap import create_bus
+from unibus.deploy.local import LocalNode, authority, data_dir, environment, prepare
+from unibus.deploy.ports import free_nodes
 from unibus.errors import UnibusError
 from unibus.model.subjects import STREAM
 
@@ -192,7 +192,9 @@ class Cluster:
                 await ada.add_user(name, identity(name).card())
 
     @asynccontextmanager
-    async def enter(self, name: str, *first: str, only: bool = False, state: Path | None = None) -> AsyncIterator[Bus]:
+    async def enter(
+        self, name: str, *first: str, only: bool = False, state: Path | None = None
+    ) -> AsyncIterator[Client]:
         """Connect as `name`, to the nodes called `first` before the others, or to those `only`."""
         url = ",".join(self[node].url for node in first) if only else self.urls(*first)
         async with connect(url, identity(name), ca=self.ca, state=state) as bus:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.support import warm
 from tests.support.processes import WAIT
-from unibus.cluster.ports import free_ports
+from unibus.deploy.ports import free_ports
 
 Process = asyncio.subprocess.Process | warm.Process
 Begin = Callable[..., Awaitable[Process]]
@@ -104,7 +104,7 @@ async def spawn(
 ) -> asyncio.subprocess.Process:
     """The same by the installed program. `before` is a command that it is started through."""
     return await asyncio.create_subprocess_exec(
-        *(*before, sys.executable, "-m", "unibus.daemon", *flags),
+        *(*before, sys.executable, "-m", "unibus.server.daemon", *flags),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

@@ -1,7 +1,7 @@
 """Stores frames the way a dishonest server could, bypassing the ingest service and its deduplication."""
 
-from unibus.daemon.node import Node
 from unibus.model.subjects import room_messages
+from unibus.server.daemon.node import Node
 
 
 async def inject_frame(node: Node, room: str, sender: str, frame: bytes) -> int:

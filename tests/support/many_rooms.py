@@ -12,12 +12,12 @@ from bench.support.datasets import prepare_bus
 from bench.support.processes import bus_id, daemon, nats_port
 from bench.support.raw_nats import LoginError, connect
 
-from unibus.bus.keys import BusKeys
-from unibus.bus.login import callout_core
-from unibus.bus.login.permissions import permissions
 from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
-from unibus.services.ports import Grants
+from unibus.server.broker.auth import callout_protocol
+from unibus.server.broker.auth.permissions import permissions
+from unibus.server.broker.keys import BusKeys
+from unibus.server.services.interfaces import Grants
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +51,9 @@ async def measure_login(setup: ManyRooms, room_count: int) -> LoginSize:
 
 
 def token_size(user: str, rooms: Sequence[str]) -> int:
-    attempt = callout_core.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
+    attempt = callout_protocol.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
     granted = permissions(Grants(user, tuple(rooms), tuple(rooms)))
-    return len(callout_core.approval(attempt, granted, BusKeys.generate(os.urandom), int(time.time())))
+    return len(callout_protocol.approval(attempt, granted, BusKeys.generate(os.urandom), int(time.time())))
 
 
 async def login_error(setup: ManyRooms, rooms: Sequence[str] | None) -> str:

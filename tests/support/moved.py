@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.builders import identity
-from tests.cli.commands import UNIBUS, Ran
+from tests.integration.cli.commands import UNIBUS, Ran
+from tests.support.builders import identity
 from tests.support.people import Place, tail
 from unibus import connect
 from unibus.client.messages import Position
-from unibus.daemon.moved import Moved, note_moved
-from unibus.errors import NotFound, UnibusError
+from unibus.errors import NotFoundError, UnibusError
+from unibus.server.backup.migration_marker import Moved, note_moved
 
 WAIT = 60.0
 PART = 8 * 2**20
@@ -109,7 +109,7 @@ async def goes_on(kept: Kept, url: str, home: Path, ca: Path | None = None, *, s
             await room.send("here")
             assert (await reading.until(7 + since))[-1] == "here"
     async with connect(url, identity("eve"), state=home / "eve", ca=ca) as eve:
-        with pytest.raises(NotFound):
+        with pytest.raises(NotFoundError):
             await eve.room("hall")
     with pytest.raises(UnibusError, match="not an active user"):
         async with connect(url, identity("mal"), ca=ca):

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from tests.support.processes import WAIT
-from unibus.bus.server import binary
-from unibus.cluster.ports import free_ports
+from unibus.deploy.ports import free_ports
+from unibus.server.broker.process import binary
 
 
 class NatsServer:

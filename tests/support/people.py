@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.builders import identity
+from tests.support.builders import identity
 from tests.support.directories import contents
-from unibus import Bus, Message, Room, connect
-from unibus.client.identities.founding import create_bus
-from unibus.client.messages import Position, Refusal
+from unibus import Client, Message, Room, connect
+from unibus.client.identities.bootstrap import create_bus
+from unibus.client.messages import Position, RejectedFrame
 from unibus.client.room import Since
 
 WAIT = 30.0  # seconds
@@ -38,7 +38,7 @@ class Place:
         return bus
 
     @asynccontextmanager
-    async def enter(self, name: str, state: Path | None = None) -> AsyncIterator[Bus]:
+    async def enter(self, name: str, state: Path | None = None) -> AsyncIterator[Client]:
         """Connect as `name`."""
         async with connect(self.url, identity(name), state=state) as bus:
             yield bus
@@ -53,7 +53,7 @@ class Tail:
 
     def __init__(self, room: Room, since: Since = "start") -> None:
         self.got: list[Message] = []
-        self.refused: list[Refusal] = []
+        self.refused: list[RejectedFrame] = []
         self._more = asyncio.Event()
         self._task = asyncio.create_task(self._read(room, since), name="tail")
 

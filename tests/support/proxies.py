@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from enum import Enum
 from typing import Self
 
-from unibus.cluster.ports import free_ports
+from unibus.deploy.ports import free_ports
 from unibus.tasks import end_tasks
 
 SIP = 4096  # bytes that a slow proxy passes on at once

@@ -9,7 +9,7 @@ import aiohttp
 from aiohttp import web
 from yarl import URL
 
-from unibus.errors import UploadConflict
+from unibus.errors import UploadConflictError
 from unibus.model.problem import to_problem
 
 _OF_ONE_WAY = {"content-length", "transfer-encoding", "connection", "date", "server"}
@@ -34,7 +34,7 @@ class PartsSeen:
         part = request.method == "PATCH"
         if part and self.passing and not self._early:
             self.refused += 1
-            error = UploadConflict("another request sends this upload now", offset=self.answered)
+            error = UploadConflictError("another request sends this upload now", offset=self.answered)
             return web.json_response(to_problem(error), status=error.status, content_type="application/problem+json")
         self.passing += part
         self.most = max(self.most, self.passing)

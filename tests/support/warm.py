@@ -16,8 +16,8 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 
-import unibus.client.bus
-import unibus.daemon.main  # noqa: F401 - loaded once, here
+import unibus.client.client
+import unibus.server.daemon.main  # noqa: F401 - loaded once, here
 from unibus.cli import start
 
 _FORKING = multiprocessing.get_context("forkserver")

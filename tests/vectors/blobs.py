@@ -2,7 +2,7 @@
 
 from hashlib import sha256
 
-from tests.builders import identity, seal_chunks
+from tests.support.builders import identity, seal_chunks
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto.blobs import COMMITMENT, commitment

@@ -1,18 +1,18 @@
 """Vectors for records that change what is there: invites and joining, roles, names, leaving, retention, archiving."""
 
-from tests.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, user
+from tests.support.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, user
 from tests.vectors.logs import Json, Refusal, bad_cases, good_cases, room_case
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
-    Forbidden,
-    InviteExpired,
-    InviteUnknown,
-    InviteUsed,
-    InviteWithdrawn,
-    MalformedRecord,
-    RuleBroken,
+    ConstraintError,
+    ForbiddenError,
+    InviteExpiredError,
+    InviteRevokedError,
+    InviteUnknownError,
+    InviteUsedError,
+    MalformedRecordError,
     UnibusError,
 )
 from unibus.model.bodies import (
@@ -134,37 +134,44 @@ def _directory_refusals(story: Story) -> list[Refusal]:
         return (why, story.sign(who, body), error)
 
     return [
-        join("an invite that nobody made", InviteUnknown, "unheard of"),
-        join("an invite that was used", InviteUsed, "used"),
-        join("an invite that was withdrawn", InviteWithdrawn, "withdrawn"),
-        join("an invite of somebody who was no admin for a while", InviteWithdrawn, "lost"),
-        join("an invite of an admin who was revoked", InviteWithdrawn, "of who goes"),
-        join("an invite of an admin who is a member now", InviteWithdrawn, "of who steps down"),
-        join("an invite after its time", InviteExpired, "open", at=AT + 3601),
-        join("an invite after its time by an admin's later record", InviteExpired, "short"),
-        join("a proof for somebody else", Forbidden, "open", proof=another),
-        join("a proof of nothing", Forbidden, "open", proof=b64u(bytes(64))),
-        join("another's card, who is not asked", Forbidden, "open", by="eve"),
-        join("another handle than the invite's", RuleBroken, "named", handle="yanna"),
-        join("the invite's handle, which somebody took since", RuleBroken, "too late", handle="robert"),
-        join("a handle that is taken", RuleBroken, "open", handle="zoe"),
-        join("a handle that was somebody else's, which the invite does not give", RuleBroken, "open", handle="bob"),
-        ("somebody who is on the bus already", _joining(story, "open", "bob", handle="bobby"), RuleBroken),
-        by("cyd", "a member invites", _invitation("another"), Forbidden),
-        by("ada", "an invite with a key that was used before", _invitation("withdrawn"), RuleBroken),
-        by("ada", "an invite with a user's key", cyds, RuleBroken),
-        by("ada", "an invite whose key has another checksum", mistyped, MalformedRecord),
-        by("ada", "an invite that ends as it begins", over, RuleBroken),
-        by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), RuleBroken),
-        by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), Forbidden),
-        by("ada", "an invite is withdrawn that was used", InviteWithdraw(invite=_key("used").public), InviteUsed),
-        by("cyd", "a member renames somebody else", UserRename(user=user("zoe"), handle="zora"), Forbidden),
-        by("bob", "a handle that is taken by another", UserRename(user=user("bob"), handle="ada"), RuleBroken),
-        by("cyd", "a member takes a handle that was another's", UserRename(user=user("cyd"), handle="bob"), RuleBroken),
-        by("ada", "who is not on the bus is renamed", UserRename(user=user("eve"), handle="eva"), RuleBroken),
-        by("ada", "who is not on the bus is made an admin", UserRole(user=user("eve"), role="admin"), RuleBroken),
-        by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), Forbidden),
-        by("ada", "a role that is held already", UserRole(user=user("cyd"), role="member"), RuleBroken),
+        join("an invite that nobody made", InviteUnknownError, "unheard of"),
+        join("an invite that was used", InviteUsedError, "used"),
+        join("an invite that was withdrawn", InviteRevokedError, "withdrawn"),
+        join("an invite of somebody who was no admin for a while", InviteRevokedError, "lost"),
+        join("an invite of an admin who was revoked", InviteRevokedError, "of who goes"),
+        join("an invite of an admin who is a member now", InviteRevokedError, "of who steps down"),
+        join("an invite after its time", InviteExpiredError, "open", at=AT + 3601),
+        join("an invite after its time by an admin's later record", InviteExpiredError, "short"),
+        join("a proof for somebody else", ForbiddenError, "open", proof=another),
+        join("a proof of nothing", ForbiddenError, "open", proof=b64u(bytes(64))),
+        join("another's card, who is not asked", ForbiddenError, "open", by="eve"),
+        join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
+        join("the invite's handle, which somebody took since", ConstraintError, "too late", handle="robert"),
+        join("a handle that is taken", ConstraintError, "open", handle="zoe"),
+        join(
+            "a handle that was somebody else's, which the invite does not give", ConstraintError, "open", handle="bob"
+        ),
+        ("somebody who is on the bus already", _joining(story, "open", "bob", handle="bobby"), ConstraintError),
+        by("cyd", "a member invites", _invitation("another"), ForbiddenError),
+        by("ada", "an invite with a key that was used before", _invitation("withdrawn"), ConstraintError),
+        by("ada", "an invite with a user's key", cyds, ConstraintError),
+        by("ada", "an invite whose key has another checksum", mistyped, MalformedRecordError),
+        by("ada", "an invite that ends as it begins", over, ConstraintError),
+        by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), ConstraintError),
+        by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
+        by("ada", "an invite is withdrawn that was used", InviteWithdraw(invite=_key("used").public), InviteUsedError),
+        by("cyd", "a member renames somebody else", UserRename(user=user("zoe"), handle="zora"), ForbiddenError),
+        by("bob", "a handle that is taken by another", UserRename(user=user("bob"), handle="ada"), ConstraintError),
+        by(
+            "cyd",
+            "a member takes a handle that was another's",
+            UserRename(user=user("cyd"), handle="bob"),
+            ConstraintError,
+        ),
+        by("ada", "who is not on the bus is renamed", UserRename(user=user("eve"), handle="eva"), ConstraintError),
+        by("ada", "who is not on the bus is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
+        by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), ForbiddenError),
+        by("ada", "a role that is held already", UserRole(user=user("cyd"), role="member"), ConstraintError),
     ]
 
 
@@ -177,25 +184,25 @@ def _plain(room: RoomStory, by: str, body: Strict) -> Change:
 
 def _live_refusals(room: RoomStory) -> list[Refusal]:
     rows: list[tuple[str, str, Strict, type[UnibusError]]] = [
-        ("who has left rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), Forbidden),
-        ("a reader makes themselves owner", "zoe", RoomSetRole(user=user("zoe"), role="owner"), Forbidden),
-        ("the last owner leaves", "bob", RoomLeave(), RuleBroken),
-        ("somebody leaves who is not in the room", "ada", RoomLeave(), Forbidden),
-        ("a reader names a successor", "zoe", RoomLeave(successor=user("bob")), Forbidden),
-        ("a successor who is not in the room", "bob", RoomLeave(successor=user("cyd")), RuleBroken),
-        ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), RuleBroken),
-        ("a reader renames", "zoe", RoomRename(name="mine"), Forbidden),
-        ("a name with a line break", "bob", RoomRename(name="a\nb"), RuleBroken),
-        ("a name that ends with a blank", "bob", RoomRename(name="a "), RuleBroken),
-        ("a reader says what is kept", "zoe", RoomRetention(), Forbidden),
-        ("a reader archives", "zoe", RoomArchive(), Forbidden),
+        ("who has left rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
+        ("a reader makes themselves owner", "zoe", RoomSetRole(user=user("zoe"), role="owner"), ForbiddenError),
+        ("the last owner leaves", "bob", RoomLeave(), ConstraintError),
+        ("somebody leaves who is not in the room", "ada", RoomLeave(), ForbiddenError),
+        ("a reader names a successor", "zoe", RoomLeave(successor=user("bob")), ForbiddenError),
+        ("a successor who is not in the room", "bob", RoomLeave(successor=user("cyd")), ConstraintError),
+        ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), ConstraintError),
+        ("a reader renames", "zoe", RoomRename(name="mine"), ForbiddenError),
+        ("a name with a line break", "bob", RoomRename(name="a\nb"), ConstraintError),
+        ("a name that ends with a blank", "bob", RoomRename(name="a "), ConstraintError),
+        ("a reader says what is kept", "zoe", RoomRetention(), ForbiddenError),
+        ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
     return [(why, _plain(room, by, body).raw, error) for why, by, body, error in rows]
 
 
 def _closed_refusals(room: RoomStory) -> list[Refusal]:
     return [
-        ("a rotation in an archived room", room.rotation().raw, RuleBroken),
-        ("an addition to an archived room", room.addition("bob").raw, RuleBroken),
-        ("a directory's record", room.story.revocation("bob"), MalformedRecord),
+        ("a rotation in an archived room", room.rotation().raw, ConstraintError),
+        ("an addition to an archived room", room.addition("bob").raw, ConstraintError),
+        ("a directory's record", room.story.revocation("bob"), MalformedRecordError),
     ]

@@ -2,15 +2,15 @@
 
 from dataclasses import asdict, replace
 
-from tests import forging
-from tests.builders import identity
+from tests.support import forging
+from tests.support.builders import identity
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import MAX_COUNTER, Content, seal_frame
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalid
+from unibus.errors import FrameInvalidError
 
 Json = dict[str, object]
 SESSION = bytes(range(16))
@@ -93,7 +93,7 @@ def _good(why: str, counter: int, messages: tuple[bytes, ...]) -> Json:
 
 
 def _bad(why: str, frame: bytes, epoch: EpochRef = EPOCH, *, key: bytes = KEY) -> Json:
-    return {"comment": why, **_place(epoch, key), "frame_hex": frame.hex(), "error": FrameInvalid.code}
+    return {"comment": why, **_place(epoch, key), "frame_hex": frame.hex(), "error": FrameInvalidError.code}
 
 
 def _place(epoch: EpochRef, key: bytes) -> Json:

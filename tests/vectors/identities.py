@@ -1,12 +1,12 @@
 """Vectors for nkeys, identities and cards."""
 
-from tests.builders import identity
-from tests.forging import card, header, keyed, token
+from tests.support.builders import identity
+from tests.support.forging import card, header, keyed, token
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.identity import CARD_TYP
 from unibus.crypto.nats_login import certify
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 Json = dict[str, object]
 # A point of the prime order and one of order 8, added. Whoever knows such a key makes signatures of unibus that hold in
@@ -83,7 +83,7 @@ def nkey_vectors() -> Json:
     return {
         "comment": "NATS nkeys, as unibus reads and writes them. `refused` are not user keys.",
         "keys": keys,
-        "refused": [{"comment": why, "public": text, "error": InvalidInput.code} for why, text in bad],
+        "refused": [{"comment": why, "public": text, "error": InvalidInputError.code} for why, text in bad],
         "signatures": [
             {"comment": why, "public": public, "text": "unibus", "signature_hex": value.hex(), "holds": holds}
             for why, public, value, holds in signed
@@ -136,7 +136,7 @@ def card_vectors() -> Json:
     return {
         "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. No client takes the `refused`.",
         "identities": good,
-        "refused": [{"comment": why, "card": text, "error": InvalidInput.code} for why, text in bad],
+        "refused": [{"comment": why, "card": text, "error": InvalidInputError.code} for why, text in bad],
     }
 
 

@@ -2,10 +2,10 @@
 
 from dataclasses import asdict, replace
 
-from tests.builders import identity, user
+from tests.support.builders import identity, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import EpochRef, commitment, link, open_sealed, pair_key, seal_to, sealed_digest
-from unibus.errors import SealedKeyInvalid
+from unibus.errors import SealedKeyInvalidError
 
 Json = dict[str, object]
 EPOCH = EpochRef(b64u(bytes(range(32))), "unibus2room2of2the2vectors", 2)
@@ -21,7 +21,7 @@ def opens(sealed: bytes) -> bool:
     """Whether these bytes are still what the vectors say they are."""
     try:
         return open_sealed(identity("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
-    except SealedKeyInvalid:
+    except SealedKeyInvalidError:
         return False
 
 
@@ -59,7 +59,7 @@ def key_vectors(sealed: bytes) -> Json:
             "HPKE is randomized: these are for opening."
         ),
         "sealed": [{**good, "room_key_hex": KEY.hex()}],
-        "sealed_refused": [{**case, "error": SealedKeyInvalid.code} for case in bad],
+        "sealed_refused": [{**case, "error": SealedKeyInvalidError.code} for case in bad],
         "links": [
             {
                 "comment": "from the key of epoch 2 to that of epoch 1",
@@ -77,7 +77,7 @@ def key_vectors(sealed: bytes) -> Json:
                 "room_key_hex": key.hex(),
                 "linked_hex": data.hex(),
                 "committed_before_hex": commitment(BEFORE, first).hex(),
-                "error": SealedKeyInvalid.code,
+                "error": SealedKeyInvalidError.code,
             }
             for why, key, data in (
                 ("a bit flipped", KEY, bytes([linked[0] ^ 1]) + linked[1:]),

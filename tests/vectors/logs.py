@@ -2,19 +2,19 @@
 
 from collections.abc import Sequence
 
-from tests.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, salt, user
-from tests.forging import REMOVED, altered, header, payload_of, token
+from tests.support.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, salt, user
+from tests.support.forging import REMOVED, altered, header, payload_of, token
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.heads import EMPTY, Head
 from unibus.errors import (
-    Forbidden,
-    HeadConflict,
-    LogForked,
-    MalformedRecord,
-    NotAUser,
-    RuleBroken,
+    ConstraintError,
+    ForbiddenError,
+    HeadConflictError,
+    LogForkedError,
+    MalformedRecordError,
     UnibusError,
-    WrongBus,
+    UnknownUserError,
+    WrongBusError,
 )
 from unibus.model.bodies import RoomAdd, RoomRotate, Strict, UserRevoke, UserRole
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
@@ -109,7 +109,7 @@ def _form(raw: bytes) -> list[Refusal]:
         ("an unknown type", altered(raw, "type", "user.promote")),
         ("a hash with unused bits set", altered(raw, "prev", payload["prev"][:-1] + _next(payload["prev"][-1]))),
     ]
-    return [(why, bad, MalformedRecord) for why, bad in forged]
+    return [(why, bad, MalformedRecordError) for why, bad in forged]
 
 
 def _next(character: str) -> str:
@@ -126,20 +126,20 @@ def _directory_refusals(story: Story) -> list[Refusal]:
     head = story.directory.head
     return [
         *_form(story.revocation("bob")),
-        ("another bus", place(ANY_DIGEST, head), WrongBus),
-        ("no bus", place(None, head), WrongBus),
-        ("another predecessor", place(story.bus, Head(head.sequence, bytes(32))), HeadConflict),
-        ("a gap", place(story.bus, Head(head.sequence + 1, head.digest)), HeadConflict),
-        ("the start of the log anew", place(story.bus, EMPTY), HeadConflict),
-        ("a member admits", story.admission("zoe", by="bob"), Forbidden),
-        ("a stranger admits", story.admission("zoe", by="zoe"), NotAUser),
-        ("a revoked user revokes", story.revocation("ada", by="eve"), NotAUser),
-        ("a revoked identity comes back", story.admission("eve", handle="eva"), RuleBroken),
-        ("an identity under a second handle", story.admission("bob", handle="bobby"), RuleBroken),
-        ("a handle that is taken", story.admission("zoe", handle="bob"), RuleBroken),
-        ("the last admin leaves", story.revocation("ada"), RuleBroken),
-        ("the last admin steps down", story.sign("ada", UserRole(user=user("ada"), role="member")), RuleBroken),
-        ("a room's record", RoomStory(story, name="x").records[0], MalformedRecord),
+        ("another bus", place(ANY_DIGEST, head), WrongBusError),
+        ("no bus", place(None, head), WrongBusError),
+        ("another predecessor", place(story.bus, Head(head.sequence, bytes(32))), HeadConflictError),
+        ("a gap", place(story.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
+        ("the start of the log anew", place(story.bus, EMPTY), HeadConflictError),
+        ("a member admits", story.admission("zoe", by="bob"), ForbiddenError),
+        ("a stranger admits", story.admission("zoe", by="zoe"), UnknownUserError),
+        ("a revoked user revokes", story.revocation("ada", by="eve"), UnknownUserError),
+        ("a revoked identity comes back", story.admission("eve", handle="eva"), ConstraintError),
+        ("an identity under a second handle", story.admission("bob", handle="bobby"), ConstraintError),
+        ("a handle that is taken", story.admission("zoe", handle="bob"), ConstraintError),
+        ("the last admin leaves", story.revocation("ada"), ConstraintError),
+        ("the last admin steps down", story.sign("ada", UserRole(user=user("ada"), role="member")), ConstraintError),
+        ("a room's record", RoomStory(story, name="x").records[0], MalformedRecordError),
     ]
 
 
@@ -166,26 +166,28 @@ def _shared_refusals(room: RoomStory, before: Head) -> list[Refusal]:
         (
             "a commitment with unused bits set",
             altered(room.rotation().raw, "body.epoch.commitment", commitment),
-            MalformedRecord,
+            MalformedRecordError,
         ),
-        ("no directory head", altered(room.rotation().raw, "dir", None), MalformedRecord),
-        ("a directory head that is in no log", place(rotate(), directory=unknown), LogForked),
-        ("an older directory head than the room's last record", place(rotate(), directory=before), RuleBroken),
-        ("another bus", place(rotate(), bus=ANY_DIGEST), WrongBus),
-        ("an epoch left out", place(rotate(number=room.state.epoch.number + 2)), RuleBroken),
-        ("an epoch again", place(rotate(number=room.state.epoch.number)), RuleBroken),
-        ("no link to the key before, where history is shared", place(rotate(previous=None)), RuleBroken),
-        signed(room.rotation(by="rex"), Forbidden, "a reader starts an epoch"),
-        signed(room.rotation(by="cyd"), Forbidden, "somebody starts an epoch who is not in the room"),
-        signed(room.rotation(by="eve"), NotAUser, "a revoked user starts an epoch"),
-        signed(room.rotation(by="eve", knows=before), RuleBroken, "a revoked user signs as if before the revocation"),
-        signed(room.addition("cyd", by="bob"), Forbidden, "a member adds"),
-        signed(room.addition("bob"), RuleBroken, "a member twice"),
-        signed(room.addition("zoe"), RuleBroken, "somebody is added who is not on the bus"),
-        signed(room.removal("rex", by="bob"), Forbidden, "a member removes"),
-        signed(room.removal("cyd"), RuleBroken, "somebody is removed who is not in the room"),
-        signed(room.removal("ada"), RuleBroken, "an owner removes themselves"),
-        signed(room.created, HeadConflict, "the creation again"),
+        ("no directory head", altered(room.rotation().raw, "dir", None), MalformedRecordError),
+        ("a directory head that is in no log", place(rotate(), directory=unknown), LogForkedError),
+        ("an older directory head than the room's last record", place(rotate(), directory=before), ConstraintError),
+        ("another bus", place(rotate(), bus=ANY_DIGEST), WrongBusError),
+        ("an epoch left out", place(rotate(number=room.state.epoch.number + 2)), ConstraintError),
+        ("an epoch again", place(rotate(number=room.state.epoch.number)), ConstraintError),
+        ("no link to the key before, where history is shared", place(rotate(previous=None)), ConstraintError),
+        signed(room.rotation(by="rex"), ForbiddenError, "a reader starts an epoch"),
+        signed(room.rotation(by="cyd"), ForbiddenError, "somebody starts an epoch who is not in the room"),
+        signed(room.rotation(by="eve"), UnknownUserError, "a revoked user starts an epoch"),
+        signed(
+            room.rotation(by="eve", knows=before), ConstraintError, "a revoked user signs as if before the revocation"
+        ),
+        signed(room.addition("cyd", by="bob"), ForbiddenError, "a member adds"),
+        signed(room.addition("bob"), ConstraintError, "a member twice"),
+        signed(room.addition("zoe"), ConstraintError, "somebody is added who is not on the bus"),
+        signed(room.removal("rex", by="bob"), ForbiddenError, "a member removes"),
+        signed(room.removal("cyd"), ConstraintError, "somebody is removed who is not in the room"),
+        signed(room.removal("ada"), ConstraintError, "an owner removes themselves"),
+        signed(room.created, HeadConflictError, "the creation again"),
     ]
 
 
@@ -193,7 +195,11 @@ def _since_refusals(room: RoomStory) -> list[Refusal]:
     linked = room.epoch().model_copy(update={"previous": "A" * 64})
     bare = RoomAdd(user=user("rex"), role="member", sealed=ANY_DIGEST)
     return [
-        ("an addition without an epoch", room.sign("ada", bare).raw, RuleBroken),
-        ("a link to the key before", room.sign("ada", RoomRotate(epoch=linked, sealed=ANY_DIGEST)).raw, RuleBroken),
-        ("another room's record", RoomStory(room.story, name=salt("x")).records[0], MalformedRecord),
+        ("an addition without an epoch", room.sign("ada", bare).raw, ConstraintError),
+        (
+            "a link to the key before",
+            room.sign("ada", RoomRotate(epoch=linked, sealed=ANY_DIGEST)).raw,
+            ConstraintError,
+        ),
+        ("another room's record", RoomStory(room.story, name=salt("x")).records[0], MalformedRecordError),
     ]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.builders import reduce_room, seal_chunks
+from tests.support.builders import reduce_room, seal_chunks
 from tests.vectors.blobs import plain
 from tests.vectors.generate import HERE, vectors
 from unibus.crypto import nkeys

@@ -14,13 +14,13 @@ import click
 
 from unibus.cli.output import columns, emit, note, say
 from unibus.cli.start import loading
-from unibus.errors import LogRolledBack
+from unibus.errors import LogRolledBackError
 from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     import ssl
 
-    from unibus.client.bus import Bus
+    from unibus.client.client import Client
     from unibus.client.room import Room
     from unibus.crypto.identity import Identity
 
@@ -47,7 +47,7 @@ class Shared:
         return deadline_for(self.url)
 
     def identity(self) -> "Identity":
-        """The identity in its file. Raises KeyCustody."""
+        """The identity in its file. Raises KeyStoreError."""
         from unibus.client.identities.identity_file import load_identity
 
         return load_identity(self.identity_path)
@@ -91,18 +91,18 @@ class Shared:
 
     @property
     def tls(self) -> "ssl.SSLContext | None":
-        """Whose certificates are taken, None for what the system takes. Raises KeyCustody."""
+        """Whose certificates are taken, None for what the system takes. Raises KeyStoreError."""
         if self.ca is None and self.client_cert is None:
             return None
-        from unibus.client.requests.trust import make_context
+        from unibus.client._http.tls import make_context
 
         return make_context(self.ca, self.client_cert)
 
     @asynccontextmanager
-    async def bus(self) -> "AsyncIterator[Bus]":
+    async def bus(self) -> "AsyncIterator[Client]":
         """A connection to the bus as the identity. Notes the bus's id when it is seen for the first time."""
-        from unibus.cli.remarks import tell_of_waiting
-        from unibus.client.bus import connect
+        from unibus.cli.log_handler import tell_of_waiting
+        from unibus.client.client import connect
 
         tell_of_waiting()
         try:
@@ -115,13 +115,13 @@ class Shared:
                 tls=self.tls,
             ) as bus:
                 yield bus
-        except LogRolledBack as error:
-            raise LogRolledBack(
+        except LogRolledBackError as error:
+            raise LogRolledBackError(
                 f"{error.message}: it hides records, or was restored from an older backup. only if somebody you trust "
                 f"tells you of a restore, move {self.state_path} aside, and go on"
             ) from error
 
-    def on_bus(self, work: "Callable[[Bus], Coroutine[Any, Any, T]]") -> T:
+    def on_bus(self, work: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
         """What `work` gives, done with a connection to the bus."""
 
         async def connected() -> T:
@@ -133,7 +133,7 @@ class Shared:
     def in_room(self, room: str, work: "Callable[[Room], Coroutine[Any, Any, T]]") -> T:
         """What `work` gives, done in the room of that name or id."""
 
-        async def there(bus: "Bus") -> T:
+        async def there(bus: "Client") -> T:
             return await work(await bus.room(room))
 
         return self.on_bus(there)
@@ -159,7 +159,7 @@ def run(work: Coroutine[Any, Any, T]) -> T:
         with loading():
             import asyncio  # half of the time of `--help`, which runs nothing
 
-            from unibus.cli.remarks import repeat_warnings
+            from unibus.cli.log_handler import repeat_warnings
 
             repeat_warnings()
             runner = asyncio.Runner()

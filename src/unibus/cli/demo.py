@@ -18,7 +18,7 @@ import click
 
 from unibus.cli.context import Shared, pass_shared, run
 from unibus.cli.output import emit, say
-from unibus.errors import NotFound, StartRefused, UnibusError
+from unibus.errors import NotFoundError, StartupError, UnibusError
 from unibus.tasks import end_tasks
 
 if TYPE_CHECKING:
@@ -82,13 +82,13 @@ async def within(seconds: float) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def _daemon(data_dir: Path) -> AsyncIterator[str]:
-    from unibus.bus.server import launch
+    from unibus.server.broker.process import launch
 
     process = await asyncio.create_subprocess_exec(
         *launch.command_prefix(),
         sys.executable,
         "-m",
-        "unibus.daemon",
+        "unibus.server.daemon",
         "--data-dir",
         str(data_dir),
         "--http-bind",
@@ -107,7 +107,7 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
                 yield f"http://{line.split()[1]}"
                 break
         else:
-            raise StartRefused(f"the daemon did not start: {(await log).decode().strip()[-400:]}")
+            raise StartupError(f"the daemon did not start: {(await log).decode().strip()[-400:]}")
     finally:
         with contextlib.suppress(ProcessLookupError):
             process.terminate()
@@ -115,10 +115,10 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
 
 
 async def _play(story: Story, url: str, home: Path) -> None:
-    from unibus.client.bus import connect
-    from unibus.client.identities.founding import create_bus
+    from unibus.client._http.health import fetch_health
+    from unibus.client.client import connect
+    from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import new_identity
-    from unibus.client.requests.health import fetch_health
 
     health = await fetch_health(url, 5)
     story.tell(
@@ -176,10 +176,10 @@ async def _part(story: Story, room: "Room", bobs: "Room", carols: "Room") -> Non
     story.tell(f"carol cannot write: {refused}", held=refused is not None)
 
 
-async def _refusal(attempt: Awaitable[object]) -> NotFound | None:
+async def _refusal(attempt: Awaitable[object]) -> NotFoundError | None:
     try:
         await attempt
-    except NotFound as error:
+    except NotFoundError as error:
         return error
     except TimeoutError:
         return None

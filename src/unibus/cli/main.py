@@ -17,7 +17,7 @@ from unibus import __version__
 from unibus.cli.context import Shared, identity_file
 from unibus.cli.output import as_typed, emit, note, printable, wants_json
 from unibus.cli.start import loading
-from unibus.errors import NotAUser, UnibusError, reason_of
+from unibus.errors import UnibusError, UnknownUserError, reason_of
 from unibus.usage import usage_line
 
 PROGRAM = "unibus"
@@ -25,34 +25,34 @@ USAGE = "usage"
 """The code of an error that click finds, beside those of `unibus.errors`, in what --json shows."""
 _SECTIONS = {
     "To begin": {
-        "init": ("unibus.cli.init", "become the first admin of a new bus"),
-        "join": ("unibus.cli.join", "join a bus by an invite"),
-        "identity": ("unibus.cli.identity", "make, show, move or compare your identity"),
+        "init": ("unibus.cli.users.init", "become the first admin of a new bus"),
+        "join": ("unibus.cli.users.join", "join a bus by an invite"),
+        "identity": ("unibus.cli.users.identity", "make, show, move or compare your identity"),
         "demo": ("unibus.cli.demo", "the story of a bus, told against a throw-away daemon"),
     },
     "Messages and files": {
-        "send": ("unibus.cli.send", "send messages into a room"),
-        "tail": ("unibus.cli.tail", "read the messages of a room"),
-        "ask": ("unibus.cli.ask", "ask one member of a room"),
-        "signal": ("unibus.cli.signal", "send something that is not stored"),
-        "blob": ("unibus.cli.blob", "files in a room, encrypted"),
+        "send": ("unibus.cli.rooms.send", "send messages into a room"),
+        "tail": ("unibus.cli.rooms.tail", "read the messages of a room"),
+        "ask": ("unibus.cli.rooms.ask", "ask one member of a room"),
+        "signal": ("unibus.cli.rooms.signal", "send something that is not stored"),
+        "blob": ("unibus.cli.rooms.blob", "files in a room, encrypted"),
     },
     "Rooms and people": {
-        "room": ("unibus.cli.room", "rooms and who is in them"),
-        "user": ("unibus.cli.user", "who is on the bus"),
+        "room": ("unibus.cli.rooms.room", "rooms and who is in them"),
+        "user": ("unibus.cli.users.user", "who is on the bus"),
     },
     "Running a node": {
-        "health": ("unibus.cli.health", "how a node is, and how secure it really is"),
-        "audit": ("unibus.cli.audit", "who did what, and what was refused"),
-        "backup": ("unibus.cli.backup", "the whole bus in one file, made while it runs"),
-        "restore": ("unibus.cli.restore", "put a bus back from a backup"),
-        "verify": ("unibus.cli.verify", "check a running node or a backup for damage"),
-        "nats-config": ("unibus.cli.nats_config", "what an external nats-server needs in its configuration"),
+        "health": ("unibus.cli.node.health", "how a node is, and how secure it really is"),
+        "audit": ("unibus.cli.node.audit", "who did what, and what was refused"),
+        "backup": ("unibus.cli.node.backup", "the whole bus in one file, made while it runs"),
+        "restore": ("unibus.cli.node.restore", "put a bus back from a backup"),
+        "verify": ("unibus.cli.node.verify", "check a running node or a backup for damage"),
+        "nats-config": ("unibus.cli.node.nats_config", "what an external nats-server needs in its configuration"),
     },
     "Clusters": {
-        "cluster": ("unibus.cli.cluster", "make, deploy and roll a cluster of nodes"),
-        "posture": ("unibus.cli.posture", "all nodes of a bus, how they really run and where they differ"),
-        "migrate-to-kv": ("unibus.cli.migrate", "move a bus from one node into a cluster"),
+        "cluster": ("unibus.cli.cluster.group", "make, deploy and roll a cluster of nodes"),
+        "posture": ("unibus.cli.cluster.posture", "all nodes of a bus, how they really run and where they differ"),
+        "migrate-to-kv": ("unibus.cli.node.migrate", "move a bus from one node into a cluster"),
     },
 }
 """The sections of --help, the most needed first: each command with its module and its short help."""
@@ -73,9 +73,9 @@ class Commands(click.Group):
         """Run a command. What an error says to type next is completed, so that it works as it stands."""
         try:
             return super().invoke(ctx)
-        except NotAUser as error:
+        except UnknownUserError as error:
             card = as_typed("unibus identity show --card")
-            raise NotAUser(
+            raise UnknownUserError(
                 f"this identity is not on the bus, or no longer: give the output of {card} "
                 "to an admin, for unibus user add"
             ) from error

@@ -18,7 +18,7 @@ def command() -> None:
 
 def daemon() -> None:
     """The console script `unibus-membershipd`."""
-    _run("unibus.daemon.main")
+    _run("unibus.server.daemon.main")
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from unibus.errors import FrameMissing, HistoryUnreadable, InvalidInput, UnibusError
+from unibus.errors import FrameMissingError, HistoryUnreadableError, InvalidInputError, UnibusError
 from unibus.model.numbering import MAX_NUMBER
 
 log = logging.getLogger("unibus.client")
@@ -31,24 +31,24 @@ _NUMBER = re.compile(r"[0-9]{1,16}")
 
 
 def parse_position(text: str) -> Position:
-    """The position behind its text, such as `17.0`. Raises InvalidInput."""
+    """The position behind its text, such as `17.0`. Raises InvalidInputError."""
     if not isinstance(text, str):  # a position that was made JSON comes back as a list
-        raise InvalidInput(f"a position looks like 17.0 and is text, not {text!r}")
+        raise InvalidInputError(f"a position looks like 17.0 and is text, not {text!r}")
     sequence, _, offset = text.strip().partition(".")
     if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset) and int(sequence) <= MAX_NUMBER:
         return Position(int(sequence), int(offset))
-    raise InvalidInput(f"a position looks like 17.0, not {text!r}; reading can also begin at start, or now")
+    raise InvalidInputError(f"a position looks like 17.0, not {text!r}; reading can also begin at start, or now")
 
 
 def to_bytes(data: str | bytes) -> bytes:
-    """What is sent of `data`. Raises InvalidInput for anything but text and bytes."""
+    """What is sent of `data`. Raises InvalidInputError for anything but text and bytes."""
     if isinstance(data, str):
         try:
             return data.encode()
         except UnicodeEncodeError as error:  # half a character, as it comes out of others' JSON
-            raise InvalidInput(f"this text has no form in utf-8: {error.reason} at {error.start}") from error
+            raise InvalidInputError(f"this text has no form in utf-8: {error.reason} at {error.start}") from error
     if not isinstance(data, bytes | bytearray | memoryview):
-        raise InvalidInput(f"text or bytes can be sent, not {type(data).__name__}: make it JSON, say")
+        raise InvalidInputError(f"text or bytes can be sent, not {type(data).__name__}: make it JSON, say")
     return bytes(data)
 
 
@@ -88,10 +88,10 @@ def from_unix_ms(value: int) -> datetime:
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class RejectedFrame:
     """A frame that was not accepted: where it stood in the room's stream, who it says sent it, and why.
 
-    `sequence` is 0 for a signal or a blob, which stand nowhere in it. With FrameMissing it is the frame before which
+    `sequence` is 0 for a signal or a blob, which stand nowhere in it. With FrameMissingError it is the frame before which
     others are missing, and that one is not refused.
     """
 
@@ -103,14 +103,14 @@ class Refusal:
     @property
     def what(self) -> str:
         """What is amiss with which frame, in a few words."""
-        if isinstance(self.error, FrameMissing):
+        if isinstance(self.error, FrameMissingError):
             return f"something is missing before frame {self.sequence}"
-        if isinstance(self.error, HistoryUnreadable) and self.sequence:
+        if isinstance(self.error, HistoryUnreadableError) and self.sequence:
             return f"skipped unreadable history starting at frame {self.sequence}"
         return f"refused frame {self.sequence}" if self.sequence else "refused what is no stored frame"
 
 
-def log_refusal(refusal: Refusal) -> None:
+def log_refusal(refusal: RejectedFrame) -> None:
     """Log a rejected frame as a warning. Used when the application passes no callback."""
     log.warning(
         "%s of room %s from %s: %s (%s)",

@@ -8,26 +8,19 @@ from typing import BinaryIO
 
 from pydantic import ValidationError
 
-from unibus.client.blobs.blobs import RoomBlobs, silent
-from unibus.client.blobs.manifests import Blob
-from unibus.client.blobs.upload import Progress
-from unibus.client.context import ClientContext
-from unibus.client.logs.naming import find_user, pin_user
-from unibus.client.messages import START, Message, Position, Refusal, log_refusal, parse_position, to_bytes
-from unibus.client.reading.reader import Reader
-from unibus.client.room_session import RoomSession
-from unibus.client.sending.batching import Sent
-from unibus.client.signals.questions import Question
-from unibus.client.signals.signal_rules import Signal
-from unibus.errors import InvalidInput, NotAUser, NotFound
-from unibus.model.bodies import (
-    RoomArchive,
-    RoomLeave,
-    RoomRename,
-    RoomRetention,
-    RoomRole,
-    RoomSetRole,
-)
+from unibus.client._blobs.blobs import RoomBlobs, silent
+from unibus.client._blobs.manifests import Blob
+from unibus.client._blobs.upload import Progress
+from unibus.client._context import ClientContext
+from unibus.client._logs.naming import find_user, pin_user
+from unibus.client._reading.reader import Reader
+from unibus.client._room_session import RoomSession
+from unibus.client._sending.batching import PublishFuture
+from unibus.client._signals.requests import Request
+from unibus.client._signals.rules import EphemeralMessage
+from unibus.client.messages import START, Message, Position, RejectedFrame, log_refusal, parse_position, to_bytes
+from unibus.errors import InvalidInputError, NotFoundError, UnknownUserError
+from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
 from unibus.model.room import Room as RoomState
 
@@ -71,13 +64,13 @@ class Room:
     async def send(self, data: str | bytes) -> Position:
         """Send one message; returns its position once the bus has stored it.
 
-        Raises Forbidden, NotFound when this identity may not write here (any more), TooLarge, QuotaExceeded when it has
-        stored more than the bus has room left, BusUnavailable when the bus did not take it within the timeout.
+        Raises Forbidden, NotFoundError when this identity may not write here (any more), TooLargeError, QuotaExceededError when it has
+        stored more than the bus has room left, BrokerUnavailableError when the bus did not take it within the timeout.
         """
         await self._outbox.room_to_post()
         return await self.send_nowait(data)
 
-    def send_nowait(self, data: str | bytes) -> Sent:
+    def send_nowait(self, data: str | bytes) -> PublishFuture:
         """Queue one message without waiting. Await the result for its position, or for the error.
 
         Messages that are queued while others are being sent share a frame. In a long loop, await `wait_writable` from
@@ -98,7 +91,7 @@ class Room:
         await self._outbox.drain()
 
     async def messages(
-        self, since: Since = "now", *, follow: bool = True, on_rejected: Callable[[Refusal], None] | None = None
+        self, since: Since = "now", *, follow: bool = True, on_rejected: Callable[[RejectedFrame], None] | None = None
     ) -> AsyncGenerator[Message, None]:
         """Messages after `since`, without end: each once, in the bus's order, whatever happens in between.
 
@@ -106,9 +99,9 @@ class Room:
 
         Without `follow` it ends after those that are stored by now; where that is, the server says.
 
-        `on_rejected` hears of frames that do not verify; by default they go to the log as warnings. Raises NotFound
-        when this identity is removed, NotAUser when it is revoked, Untrusted errors when the server's logs do not hold,
-        KeyCustody when the `state` file cannot be written.
+        `on_rejected` hears of frames that do not verify; by default they go to the log as warnings. Raises NotFoundError
+        when this identity is removed, UnknownUserError when it is revoked, Untrusted errors when the server's logs do not hold,
+        KeyStoreError when the `state` file cannot be written.
         """
         if since == "now":
             start = None
@@ -123,7 +116,7 @@ class Room:
                 async for messages in frames:
                     for message in messages:
                         yield message
-        except (NotFound, NotAUser) as error:
+        except (NotFoundError, UnknownUserError) as error:
             self._session.end(error)
             raise
         finally:
@@ -132,12 +125,14 @@ class Room:
     async def signal(self, data: str | bytes) -> None:
         """Send what is not stored to the members who listen now, such as that one is typing. At most 64 KiB.
 
-        Nothing says whether it arrived. Raises Forbidden, NotFound when this identity may not write here, TooLarge,
-        BusUnavailable.
+        Nothing says whether it arrived. Raises Forbidden, NotFoundError when this identity may not write here, TooLargeError,
+        BrokerUnavailableError.
         """
         await self._signals.signal(to_bytes(data))
 
-    async def signals(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Signal, None]:
+    async def signals(
+        self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
+    ) -> AsyncGenerator[EphemeralMessage, None]:
         """The other members' signals from now on, without end. Who takes them too slowly gets the newest.
 
         `on_rejected` hears of those that do not verify, by default the log does. Raises as `messages`, and Forbidden
@@ -151,20 +146,22 @@ class Room:
     async def request(self, handle: str, data: str | bytes, *, timeout: float = 2.0) -> bytes:
         """The answer of the member called `handle`, who alone can read the question. Nothing of it is stored.
 
-        `timeout` is in seconds. Raises Unanswered when it is over, NobodyThere when they do not listen, Declined when
-        they do not answer, NotFound, Forbidden when they or this identity may not write here, TooLarge, BusUnavailable.
+        `timeout` is in seconds. Raises Unanswered when it is over, NoRespondersError when they do not listen, Declined when
+        they do not answer, NotFoundError, Forbidden when they or this identity may not write here, TooLargeError, BrokerUnavailableError.
         """
         return await self._signals.ask(partial(self._member, handle), handle, to_bytes(data), timeout)
 
     async def _member(self, handle: str) -> str:
-        """The current member called `handle`. Raises NotFound."""
+        """The current member called `handle`. Raises NotFoundError."""
         if self._context.link.up(self.id) is not None:  # else nothing was heard of who is called what
-            with suppress(NotFound):
+            with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self.state.roles).user
         await self._log.catch_up()
         return find_user(self._context.directory, handle, among=self.state.roles).user
 
-    async def requests(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> AsyncGenerator[Question, None]:
+    async def requests(
+        self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
+    ) -> AsyncGenerator[Request, None]:
         """Questions to this identity from now on, without end; reply with `respond`. As `signals` otherwise."""
         with self._signals.answering(on_rejected or log_refusal) as asked:
             await self._signals.listen(write=True)
@@ -184,7 +181,7 @@ class Room:
         return self._signals.dropped
 
     async def add(self, handle: str, role: RoomRole = "member") -> None:
-        """Add the user called `handle`. Raises NotFound, Forbidden, RuleBroken."""
+        """Add the user called `handle`. Raises NotFoundError, Forbidden, ConstraintError."""
         await self._log.add(pin_user(self._context.directory, handle), role)
 
     async def remove(self, handle: str) -> None:
@@ -199,7 +196,7 @@ class Room:
         await self._log.rotate()
 
     async def leave(self, successor: str | None = None) -> None:
-        """Leave the room. Its last owner names a successor by handle, or archives the room. Raises RuleBroken."""
+        """Leave the room. Its last owner names a successor by handle, or archives the room. Raises ConstraintError."""
         heir = (
             pin_user(self._context.directory, successor, among=self.state.roles)
             if successor is not None
@@ -208,12 +205,12 @@ class Room:
         await self._log.append(lambda: RoomLeave(successor=heir()))
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
-        """Change a member's role; a reader's right to write ends at once. Raises Forbidden, RuleBroken."""
+        """Change a member's role; a reader's right to write ends at once. Raises Forbidden, ConstraintError."""
         user = pin_user(self._context.directory, handle, among=self.state.roles)
         await self._log.append(lambda: RoomSetRole(user=user(), role=role))
 
     async def rename(self, name: str, *, unique: bool = False) -> None:
-        """Give the room another name. Raises Forbidden, InvalidInput; `unique` is as in `Bus.create_room`."""
+        """Give the room another name. Raises Forbidden, InvalidInputError; `unique` is as in `Bus.create_room`."""
         if unique and name != self.name:
             await self._context.resolver.check_unused(name)
         renamed = RoomRename(name=check_room_name(name))
@@ -223,12 +220,14 @@ class Room:
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
         """Keep messages for at most `max_age` seconds, and at most `max_bytes` of them; None is no limit.
 
-        Raises Forbidden, InvalidInput.
+        Raises Forbidden, InvalidInputError.
         """
         try:
             limits = RoomRetention(seconds=max_age, bytes=max_bytes)
         except ValidationError as error:
-            raise InvalidInput("a room keeps 1 minute to 136 years of messages, and 64K to 1024T of them") from error
+            raise InvalidInputError(
+                "a room keeps 1 minute to 136 years of messages, and 64K to 1024T of them"
+            ) from error
         await self._log.append(lambda: limits)
 
     async def archive(self) -> None:
@@ -250,26 +249,26 @@ class Room:
 
         `resume` is a directory (0700) that keeps the key of an unfinished upload, so that storing the same file again
         goes on where it was cut. `progress` is told how many bytes are done, and of how many. Raises Forbidden,
-        QuotaExceeded, TooLarge, StorageUnavailable, Unreachable; InvalidInput, also when the file changes meanwhile.
+        QuotaExceededError, TooLargeError, StorageUnavailableError, Unreachable; InvalidInputError, also when the file changes meanwhile.
         """
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
     async def get_blob(self, blob: Blob | str, path: Path | str, *, progress: Progress = silent) -> Blob:
         """Fetch `blob`, or the one with that id, into a new file at `path`, which is there once all of it was verified.
 
-        Raises NotFound, InvalidInput when there is something at `path`, BlobInvalid and other Untrusted errors,
+        Raises NotFoundError, InvalidInputError when there is something at `path`, BlobInvalidError and other Untrusted errors,
         Unreachable.
         """
         return await self._blobs.get(blob, Path(path), progress)
 
-    async def blobs(self, *, on_rejected: Callable[[Refusal], None] | None = None) -> list[Blob]:
+    async def blobs(self, *, on_rejected: Callable[[RejectedFrame], None] | None = None) -> list[Blob]:
         """The room's blobs, by name. `on_rejected` hears of those that do not verify; by default the log does."""
         return await self._blobs.list(on_rejected or log_refusal)
 
     async def blob(self, blob: str) -> Blob:
-        """What is known of the blob with the id `blob`. Raises NotFound, Untrusted errors."""
+        """What is known of the blob with the id `blob`. Raises NotFoundError, Untrusted errors."""
         return await self._blobs.find(blob)
 
     async def delete_blob(self, blob: Blob | str) -> None:
-        """Delete `blob`, or the one with that id: one's own, or any as an owner. Raises NotFound, Forbidden."""
+        """Delete `blob`, or the one with that id: one's own, or any as an owner. Raises NotFoundError, Forbidden."""
         await self._blobs.delete(blob)

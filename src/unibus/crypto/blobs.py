@@ -8,7 +8,7 @@
 The chunks are the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015): one left out, moved, added or cut
 off does not open. But who chooses two keys can make chunks that open under both, to two contents. So the commitment
 comes first, and the id fixes key and content. An empty blob is one empty last chunk. The budget is 2^32 chunks a key,
-256 TiB. A key must never seal two different contents: `client.blobs.blobs` shows how it keeps that. Does no I/O.
+256 TiB. A key must never seal two different contents: `client._blobs.blobs` shows how it keeps that. Does no I/O.
 
 What opens and seals is loaded when it is first done: a daemon does neither.
 """
@@ -17,7 +17,7 @@ import hmac
 from typing import TYPE_CHECKING
 
 from unibus.crypto.encoding import transcript
-from unibus.errors import BlobInvalid, InvalidInput, TooLarge
+from unibus.errors import BlobInvalidError, InvalidInputError, TooLargeError
 
 if TYPE_CHECKING:
     from cryptography.utils import Buffer
@@ -32,9 +32,9 @@ MAX_PLAIN = MAX_CHUNKS * CHUNK
 
 
 def chunks(size: int) -> int:
-    """How many chunks `size` plaintext bytes make. Raises TooLarge beyond the budget of one key."""
+    """How many chunks `size` plaintext bytes make. Raises TooLargeError beyond the budget of one key."""
     if size > MAX_PLAIN:
-        raise TooLarge("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
+        raise TooLargeError("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
     return max(1, -(-size // CHUNK))
 
 
@@ -70,13 +70,13 @@ class Sealer:
     def seal(self, number: int, plain: "Buffer", into: memoryview, *, last: bool) -> int:
         """Seal chunk `number` to the beginning of `into`, chunk 0 behind the commitment; how many bytes it became.
 
-        Raises InvalidInput for bytes that cannot be that chunk, TooLarge beyond the budget.
+        Raises InvalidInputError for bytes that cannot be that chunk, TooLargeError beyond the budget.
         """
         size = len(plain)
         if size > CHUNK or (size < CHUNK and not last):
-            raise InvalidInput("only a blob's last chunk may be short, and none is longer")
+            raise InvalidInputError("only a blob's last chunk may be short, and none is longer")
         if number >= MAX_CHUNKS:
-            raise TooLarge("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
+            raise TooLargeError("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
         begin = 0 if number else COMMITMENT
         into[:begin] = self._commitment[:begin]
         return begin + self._cipher.encrypt_into(_nonce(number, last), plain, None, into[begin : begin + size + TAG])
@@ -103,7 +103,7 @@ class Opener:
     def update(self, data: "Buffer", into: memoryview) -> int:
         """Open all chunks that cannot be the last to the beginning of `into`; how many bytes they are.
 
-        `into` has room for `data` and one chunk more. Raises BlobInvalid.
+        `into` has room for `data` and one chunk more. Raises BlobInvalidError.
         """
         view, size = self._after_commitment(memoryview(data)), 0
         while view:
@@ -121,13 +121,13 @@ class Opener:
         return size
 
     def finish(self, into: memoryview) -> int:
-        """Open the last chunk to the beginning of `into`; how many bytes it is. Raises BlobInvalid."""
+        """Open the last chunk to the beginning of `into`; how many bytes it is. Raises BlobInvalidError."""
         return self._open(memoryview(self._rest)[: self._kept], into, last=True)
 
     def _after_commitment(self, view: memoryview) -> memoryview:
         size = min(len(view), len(self._commitment))
         if view[:size] != self._commitment[:size]:
-            raise BlobInvalid("the blob was altered, or sealed with another key than its manifest names")
+            raise BlobInvalidError("the blob was altered, or sealed with another key than its manifest names")
         self._commitment = self._commitment[size:]
         return view[size:]
 
@@ -137,8 +137,10 @@ class Opener:
             other = self._try(sealed, into[:size], last=not last)
             into[:size] = bytes(size)  # what does not open leaves its bytes there all the same
             if not other:
-                raise BlobInvalid(f"the blob was altered: its chunk {self._number} is not what was stored there")
-            raise BlobInvalid("the blob is cut short" if last else "the blob goes on after its end: it was extended")
+                raise BlobInvalidError(f"the blob was altered: its chunk {self._number} is not what was stored there")
+            raise BlobInvalidError(
+                "the blob is cut short" if last else "the blob goes on after its end: it was extended"
+            )
         self._number += 1
         return size
 

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 _OWN_YEARS = timedelta(days=3650)
 _BOTH_ENDS = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
@@ -44,28 +44,32 @@ class Pair:
 
 
 def read_pair(chain: bytes, key: bytes, now: float) -> Pair:
-    """The pair in two PEM texts, valid at `now` (Unix seconds). Raises InvalidInput, which tells what is wrong."""
+    """The pair in two PEM texts, valid at `now` (Unix seconds). Raises InvalidInputError, which tells what is wrong."""
     certificates = _certificates(chain)
     leaf = certificates[0]
     try:
         private = load_pem_private_key(key, None)
     except TypeError as error:
-        raise InvalidInput("the key is under a passphrase, and nobody is there to type it: store it without") from error
+        raise InvalidInputError(
+            "the key is under a passphrase, and nobody is there to type it: store it without"
+        ) from error
     except UnsupportedAlgorithm as error:
-        raise InvalidInput(_UNUSABLE) from error
+        raise InvalidInputError(_UNUSABLE) from error
     except ValueError as error:
-        raise InvalidInput("the key is not a private key in pem") from error
+        raise InvalidInputError("the key is not a private key in pem") from error
     if _public(private.public_key()) != _public(_key_of(leaf)):
-        raise InvalidInput("the certificate and the key do not belong together: name a pair that was made together")
+        raise InvalidInputError(
+            "the certificate and the key do not belong together: name a pair that was made together"
+        )
     expires, begins = leaf.not_valid_after_utc, leaf.not_valid_before_utc
     if expires.timestamp() <= now:
-        raise InvalidInput(f"the certificate has expired on {expires:%Y-%m-%d %H:%M} utc: renew it")
+        raise InvalidInputError(f"the certificate has expired on {expires:%Y-%m-%d %H:%M} utc: renew it")
     if begins.timestamp() > now:
-        raise InvalidInput(f"the certificate is not valid before {begins:%Y-%m-%d %H:%M} utc: is the clock right?")
+        raise InvalidInputError(f"the certificate is not valid before {begins:%Y-%m-%d %H:%M} utc: is the clock right?")
     try:
         leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound as error:
-        raise InvalidInput(
+        raise InvalidInputError(
             "the certificate names no host (subject alternative name): no client would take it"
         ) from error
     shown = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -74,7 +78,7 @@ def read_pair(chain: bytes, key: bytes, now: float) -> Pair:
 
 
 def read_authorities(pem: bytes) -> bytes:
-    """The certificates in `pem`, without anything else in it. Raises InvalidInput."""
+    """The certificates in `pem`, without anything else in it. Raises InvalidInputError."""
     return b"".join(found.public_bytes(Encoding.PEM) for found in _certificates(pem))
 
 
@@ -103,7 +107,7 @@ def own_pair(name: str, seed: bytes, now: float) -> Pair:
 def check_route(chain: bytes, authorities: bytes) -> None:
     """Return if the first certificate of `chain` works at both ends of a route between nodes that trust `authorities`.
 
-    Raises InvalidInput, which tells what is wrong.
+    Raises InvalidInputError, which tells what is wrong.
     """
     leaf, *between = _certificates(chain)
     try:
@@ -111,13 +115,13 @@ def check_route(chain: bytes, authorities: bytes) -> None:
     except x509.ExtensionNotFound:
         usages = _BOTH_ENDS
     if not usages >= _BOTH_ENDS:
-        raise InvalidInput("a route is served and dialled: its certificate needs both serverAuth and clientAuth")
+        raise InvalidInputError("a route is served and dialled: its certificate needs both serverAuth and clientAuth")
     roots, tried = _certificates(authorities), leaf
     for _ in range(len(between) + 1):
         if any(_signed(tried, _key_of(root)) for root in roots):
             return
         tried = next((found for found in between if _signed(tried, _key_of(found))), tried)
-    raise InvalidInput("no authority of the routes vouches for the certificate: name the one that signed it")
+    raise InvalidInputError("no authority of the routes vouches for the certificate: name the one that signed it")
 
 
 def share_trust(authorities: bytes, others: bytes) -> bool:
@@ -151,19 +155,19 @@ def _certificates(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
-        raise InvalidInput("there is no certificate in pem there") from error
+        raise InvalidInputError("there is no certificate in pem there") from error
 
 
 def _key_of(certificate: x509.Certificate) -> CertificatePublicKeyTypes:
     try:
         return certificate.public_key()
     except UnsupportedAlgorithm as error:
-        raise InvalidInput(_UNUSABLE) from error
+        raise InvalidInputError(_UNUSABLE) from error
 
 
 def _public(key: object) -> bytes:
     encode = getattr(key, "public_bytes", None)
     if encode is None:
-        raise InvalidInput(_UNUSABLE)
+        raise InvalidInputError(_UNUSABLE)
     encoded: bytes = encode(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return encoded

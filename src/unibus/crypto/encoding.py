@@ -9,7 +9,7 @@ import json
 import math
 import struct
 
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 
 def b64u(data: bytes) -> str:
@@ -20,24 +20,24 @@ def b64u(data: bytes) -> str:
 def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
     """The bytes behind unpadded base64url `text`; `size`, if given, is the exact number of bytes wanted.
 
-    Raises InvalidInput for anything but the one canonical text.
+    Raises InvalidInputError for anything but the one canonical text.
     """
     try:
         letters = text if isinstance(text, str) else text.decode("ascii")
         data = base64.urlsafe_b64decode(letters + "=" * (-len(letters) % 4))
     except ValueError as error:
-        raise InvalidInput("not base64url without padding") from error
+        raise InvalidInputError("not base64url without padding") from error
     if b64u(data) != letters:  # the decoder tolerates padding, foreign characters and non-zero unused bits
-        raise InvalidInput("not base64url without padding")
+        raise InvalidInputError("not base64url without padding")
     if size is not None and len(data) != size:
-        raise InvalidInput(f"expected {size} bytes, got {len(data)}")
+        raise InvalidInputError(f"expected {size} bytes, got {len(data)}")
     return data
 
 
 def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) != len(pairs):
-        raise InvalidInput("an object names a member twice")
+        raise InvalidInputError("an object names a member twice")
     return found
 
 
@@ -53,17 +53,17 @@ def load_json(data: bytes | str) -> object:
         text = data.decode("utf-8") if isinstance(data, bytes) else data
         return _DECODER.decode(text)
     except (ValueError, RecursionError) as error:
-        raise InvalidInput("not valid JSON") from error
+        raise InvalidInputError("not valid JSON") from error
 
 
 def _refuse_constant(name: str) -> object:
-    raise InvalidInput(f"{name} is not JSON")
+    raise InvalidInputError(f"{name} is not JSON")
 
 
 def _finite_float(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise InvalidInput("a number is beyond what can be represented")
+        raise InvalidInputError("a number is beyond what can be represented")
     return number
 
 

@@ -29,7 +29,7 @@ from unibus.crypto import nkeys
 from unibus.crypto.encoding import further, transcript
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
-from unibus.errors import FrameInvalid, TooLarge
+from unibus.errors import FrameInvalidError, TooLargeError
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -70,7 +70,7 @@ class Purpose:
 _begun = lru_cache(maxsize=4096)(transcript)
 
 
-class OtherKey(FrameInvalid):
+class OtherKey(FrameInvalidError):
     """A frame that its sender did sign, and that the room's key does not open."""
 
 
@@ -122,10 +122,10 @@ def seal_frame(
 ) -> bytes:
     """The frame's bytes.
 
-    Raises TooLarge when the messages do not fit into one frame or the session is used up.
+    Raises TooLargeError when the messages do not fit into one frame or the session is used up.
     """
     if counter >= MAX_COUNTER:
-        raise TooLarge("this session has sent its 2^32 frames: begin another")
+        raise TooLargeError("this session has sent its 2^32 frames: begin another")
     messages = content.messages
     facts = _INNER.pack(
         content.sent_at,
@@ -137,7 +137,7 @@ def seal_frame(
     )
     inner = b"".join((facts, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
     if len(inner) + _HEADER.size + 80 > MAX_FRAME:
-        raise TooLarge(f"a frame is at most {MAX_FRAME} bytes: send less at once")
+        raise TooLargeError(f"a frame is at most {MAX_FRAME} bytes: send less at once")
     header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
     bound = purpose.bind(epoch, header)
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
@@ -146,12 +146,12 @@ def seal_frame(
 
 
 def read_envelope(frame: bytes) -> Envelope:
-    """The frame's header. Raises FrameInvalid for what cannot be a frame."""
+    """The frame's header. Raises FrameInvalidError for what cannot be a frame."""
     if not OVERHEAD <= len(frame) <= MAX_FRAME:
-        raise FrameInvalid("a frame of this length cannot be")
+        raise FrameInvalidError("a frame of this length cannot be")
     version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
-        raise FrameInvalid(f"a frame of version {version}: a newer unibus may know it")
+        raise FrameInvalidError(f"a frame of version {version}: a newer unibus may know it")
     return Envelope(epoch, _sender_text(sender), session, counter)
 
 
@@ -167,24 +167,26 @@ def _sealed(frame: bytes) -> memoryview:
 def verify_frame(frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGES) -> bytes:
     """Check the signature, which takes no key; returns the authenticated data.
 
-    `envelope` comes from `read_envelope`. Raises FrameInvalid.
+    `envelope` comes from `read_envelope`. Raises FrameInvalidError.
     """
     bound = purpose.bind(epoch, frame[: _HEADER.size])
     signed = purpose.signed(bound, _sealed(frame))
     if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signed, frame[-64:]):
-        raise FrameInvalid("a frame whose signature does not hold: it was altered, or made for another room")
+        raise FrameInvalidError("a frame whose signature does not hold: it was altered, or made for another room")
     return bound
 
 
 def open_frame(
     frame: bytes, envelope: Envelope, room_key: bytes, epoch: EpochRef, purpose: Purpose = MESSAGES
 ) -> Content:
-    """Verify, decrypt and parse a frame. `envelope` comes from `read_envelope`. Raises FrameInvalid, OtherKey."""
+    """Verify, decrypt and parse a frame. `envelope` comes from `read_envelope`. Raises FrameInvalidError, OtherKey."""
     from cryptography.exceptions import InvalidTag
 
     bound = verify_frame(frame, envelope, epoch, purpose)
     if envelope.counter >= MAX_COUNTER:
-        raise FrameInvalid(f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format")
+        raise FrameInvalidError(
+            f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format"
+        )
     cipher = _cipher(room_key, epoch, envelope.sender, envelope.session, purpose.name)
     try:
         inner = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _sealed(frame), bound)
@@ -197,9 +199,9 @@ def _take_apart(inner: bytes) -> Content:
     sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _INNER.unpack_from(inner)
     start = _INNER.size + PER_MESSAGE * count
     if count == 0 or start > len(inner):
-        raise FrameInvalid("a frame whose number of messages is wrong")
+        raise FrameInvalidError("a frame whose number of messages is wrong")
     lengths = struct.unpack_from(f">{count}I", inner, _INNER.size)
     if start + sum(lengths) != len(inner):
-        raise FrameInvalid("a frame whose lengths do not add up")
+        raise FrameInvalidError("a frame whose lengths do not add up")
     messages = tuple([inner[start : (start := start + length)] for length in lengths])
     return Content(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)

@@ -15,7 +15,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from unibus.crypto import nkeys
-from unibus.errors import SignatureInvalid, SignatureStale
+from unibus.errors import SignatureInvalidError, SignatureStaleError
 
 WINDOW = 60
 """How far, in seconds, `created` may be from the verifier's clock, either way."""
@@ -75,9 +75,9 @@ def digest_header(digest: bytes) -> str:
 
 
 def _base(method: str, target_uri: str, digest: str | None, params: str) -> bytes:
-    """The signature base (RFC 9421 section 2.5). Raises SignatureInvalid where text could pose as another line."""
+    """The signature base (RFC 9421 section 2.5). Raises SignatureInvalidError where text could pose as another line."""
     if not (_METHOD.fullmatch(method) and _TARGET.fullmatch(target_uri)):
-        raise SignatureInvalid("only upper-case methods and absolute ASCII http(s) addresses can be signed")
+        raise SignatureInvalidError("only upper-case methods and absolute ASCII http(s) addresses can be signed")
     covered = f'"content-digest": {digest}\n' if digest is not None else ""
     return f'"@method": {method}\n"@target-uri": {target_uri}\n{covered}"@signature-params": {params}'.encode("ascii")
 
@@ -98,14 +98,14 @@ def sign(
     `target_uri` is what the server will put together: scheme, `://`, the Host header and the request target, to the
     byte. `created` is Unix time in seconds. `nonce` is 16 random bytes in base64url, new for every attempt;
     `server_nonce` is what the node gave out (as in RFC 9449 section 8), so that only this node can take the request.
-    Raises SignatureInvalid for what the profile cannot carry.
+    Raises SignatureInvalidError for what the profile cannot carry.
     """
     digest = content_digest(body) if body else None
     components = '"@method" "@target-uri"' + (' "content-digest"' if digest else "")
     both = nonce if server_nonce is None else f"{nonce}.{server_nonce}"
     params = f'({components});created={created};nonce="{both}";alg="ed25519";keyid="{key.public}";tag="unibus:{bus}"'
     if not _INPUT.fullmatch(f"unibus={params}"):
-        raise SignatureInvalid("the bus id, the time or the nonce is not of the required form")
+        raise SignatureInvalidError("the bus id, the time or the nonce is not of the required form")
     signature = key.sign(_base(method, target_uri, digest, params))
     headers = {
         "Signature-Input": f"unibus={params}",
@@ -117,41 +117,41 @@ def sign(
 def parse(signature_input: str, signature: str, digest: str | None) -> Signed:
     """Read the values of Signature-Input, Signature and Content-Digest (None where absent).
 
-    Raises SignatureInvalid for everything outside the profile, and where the digest is there but not covered or
+    Raises SignatureInvalidError for everything outside the profile, and where the digest is there but not covered or
     covered but not there.
     """
     found = _INPUT.fullmatch(signature_input)
     value = _SIGNATURE.fullmatch(signature)
     if found is None or value is None:
-        raise SignatureInvalid(_FORM)
+        raise SignatureInvalidError(_FORM)
     params, covered, created, nonce, server_nonce, alg, user, bus = found.groups()
     if created is None or nonce is None or alg is None or user is None or bus is None:
-        raise SignatureInvalid(_FORM)
+        raise SignatureInvalidError(_FORM)
     if (covered is None) != (digest is None):
-        raise SignatureInvalid("content-digest must be sent and signed where there is a body, and only there")
+        raise SignatureInvalidError("content-digest must be sent and signed where there is a body, and only there")
     if digest is not None and not _DIGEST.fullmatch(digest):
-        raise SignatureInvalid("content-digest must be `sha-256=:…:` and nothing else")
+        raise SignatureInvalidError("content-digest must be `sha-256=:…:` and nothing else")
     return Signed(user, int(created), nonce, bus, digest, params, a2b_base64(value[1]), server_nonce)
 
 
 def check_fresh(created: int, now: float) -> None:
-    """Return if `created` is within WINDOW of `now` (both Unix time, seconds). Raises SignatureStale."""
+    """Return if `created` is within WINDOW of `now` (both Unix time, seconds). Raises SignatureStaleError."""
     if abs(now - created) > WINDOW:
         when = "ago" if created < now else "in the future"
         off = abs(int(now) - created)
-        raise SignatureStale(
+        raise SignatureStaleError(
             f"by the node's clock the request was signed {off} s {when}: set right whichever clock is wrong",
             server_time=int(now),
         )
 
 
 def verify(signed: Signed, method: str, target_uri: str) -> None:
-    """Return if the key named in `signed` made this signature for this request. Raises SignatureInvalid.
+    """Return if the key named in `signed` made this signature for this request. Raises SignatureInvalidError.
 
     Says nothing yet of the time, the nonce, the bus, the body, or whether that key is anybody's.
     """
     base = _base(method, target_uri, signed.digest, signed.params)
     if not nkeys.verify(signed.user, base, signed.signature):
-        raise SignatureInvalid(
+        raise SignatureInvalidError(
             "the signature does not match: sign the address exactly as it is sent, with the key in keyid"
         )

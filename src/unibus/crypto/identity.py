@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from unibus.crypto import jws, nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.crypto.nats_login import NatsLogin
-from unibus.errors import InvalidInput, MalformedRecord
+from unibus.errors import InvalidInputError, MalformedRecordError
 
 CARD_TYP = "unibus-card+jws"
 SEED_PREFIX = "unibus-identity-v1."
@@ -21,7 +21,7 @@ SEED_PREFIX = "unibus-identity-v1."
 
 
 @dataclass(frozen=True, slots=True)
-class Card:
+class PublicKeyBundle:
     """A verified card: the user (`U…`), the public sealing key, and the original JWS."""
 
     user: str
@@ -47,18 +47,18 @@ class Identity:
         """Parse the text form of an identity's secret.
 
         Raises:
-            InvalidInput: The text is in another format or damaged. The message never quotes it.
+            InvalidInputError: The text is in another format or damaged. The message never quotes it.
         """
         if text.startswith("SU"):
-            raise InvalidInput(
+            raise InvalidInputError(
                 "this is a NATS seed; if an earlier unibus wrote it, export it with that version "
                 "(`identity export`) and import it into a new file (`identity import`)"
             )
         if not text.startswith(SEED_PREFIX):
-            raise InvalidInput(f"expected text that starts with {SEED_PREFIX!r}")
+            raise InvalidInputError(f"expected text that starts with {SEED_PREFIX!r}")
         identity = cls.from_secret(unb64u(text.removeprefix(SEED_PREFIX), size=36)[:32])
         if identity.seed != text:
-            raise InvalidInput("checksum mismatch: the secret is mistyped or damaged")
+            raise InvalidInputError("checksum mismatch: the secret is mistyped or damaged")
         return identity
 
     @property
@@ -92,13 +92,13 @@ class Identity:
         return jws.sign(self.signing, CARD_TYP, dump_json(payload)).decode("ascii")
 
 
-def read_card(text: str) -> Card:
-    """Verify a card. Raises InvalidInput when it is not whole, or not signed by the identity it names."""
+def read_card(text: str) -> PublicKeyBundle:
+    """Verify a card. Raises InvalidInputError when it is not whole, or not signed by the identity it names."""
     try:
         verified = jws.verify_compact(text.encode("ascii", "replace"), CARD_TYP)
         payload = load_json(verified.payload)
-    except (MalformedRecord, InvalidInput) as error:
-        raise InvalidInput(
+    except (MalformedRecordError, InvalidInputError) as error:
+        raise InvalidInputError(
             f"this is not a whole identity card: {error}; its owner gets it with identity show --card"
         ) from error
     match payload:
@@ -108,6 +108,6 @@ def read_card(text: str) -> Card:
             "sealing": {"suite": sealing.SUITE, "key": str(key), **more},
             **rest,
         } if type(version) is int and version == 1 and not more and not rest:  # true and 1.0 also equal 1
-            return Card(verified.signer, sealing.check_public(unb64u(key)), text)
+            return PublicKeyBundle(verified.signer, sealing.check_public(unb64u(key)), text)
         case _:
-            raise InvalidInput("this identity card is of an unknown form: a newer unibus may know it")
+            raise InvalidInputError("this identity card is of an unknown form: a newer unibus may know it")

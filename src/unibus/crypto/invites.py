@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript, unb64u
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 PREFIX = "unibus1"
 
@@ -34,14 +34,14 @@ class InviteToken:
 
 
 def read_token(text: str) -> InviteToken:
-    """The invite behind a token. Raises InvalidInput, which never repeats the secret text."""
+    """The invite behind a token. Raises InvalidInputError, which never repeats the secret text."""
     parts = text.strip().split(".")
     if len(parts) != 3 or parts[0] != PREFIX:
-        raise InvalidInput(f"this is not an invite: one begins with {PREFIX}. and has three parts")
+        raise InvalidInputError(f"this is not an invite: one begins with {PREFIX}. and has three parts")
     try:
         secret, url = unb64u(parts[1], size=64), unb64u(parts[2]).decode()
-    except (InvalidInput, UnicodeDecodeError) as error:
-        raise InvalidInput("this invite is not whole: it was mistyped or cut") from error
+    except (InvalidInputError, UnicodeDecodeError) as error:
+        raise InvalidInputError("this invite is not whole: it was mistyped or cut") from error
     return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url)
 
 
@@ -49,7 +49,7 @@ def proves(bus: str, invite: str, user: str, proof: str) -> bool:
     """Whether `proof` was made with the secret of `invite`, for `user` on `bus`."""
     try:
         signature = unb64u(proof, size=64)
-    except InvalidInput:
+    except InvalidInputError:
         return False
     return nkeys.verify(invite, _claim(bus, invite, user), signature)
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.crypto.nkeys import SigningKey, verify
-from unibus.errors import InvalidInput, MalformedRecord
+from unibus.errors import InvalidInputError, MalformedRecordError
 
 MAX_BYTES = 65_536
 _REMEMBERED = 256  # characters of a header: one of ours has 140, and blanks could make it as long as a whole record
@@ -33,33 +33,33 @@ def sign(key: SigningKey, typ: str, payload: bytes) -> bytes:
 def verify_compact(token: bytes, typ: str) -> Compact:
     """Verify `token` with the key that its own header names. The caller decides whether that key may sign.
 
-    Raises MalformedRecord for an invalid signature or any deviation in form.
+    Raises MalformedRecordError for an invalid signature or any deviation in form.
     """
     if len(token) > MAX_BYTES:
-        raise MalformedRecord(f"a signed record is at most {MAX_BYTES} bytes")
+        raise MalformedRecordError(f"a signed record is at most {MAX_BYTES} bytes")
     signed, _, tail = token.rpartition(b".")
     head, dot, body = signed.partition(b".")
     if not dot:
-        raise MalformedRecord("a compact JWS has three parts")
+        raise MalformedRecordError("a compact JWS has three parts")
     try:
         signer = (_known_signer if len(head) <= _REMEMBERED else _signer)(head, typ)
         payload, signature = unb64u(body), unb64u(tail, size=64)
-    except InvalidInput as error:
-        raise MalformedRecord(f"not a compact JWS: {error}") from error
+    except InvalidInputError as error:
+        raise MalformedRecordError(f"not a compact JWS: {error}") from error
     if not verify(signer, signed, signature):
-        raise MalformedRecord("the signature does not hold")
+        raise MalformedRecordError("the signature does not hold")
     return Compact(signer, payload)
 
 
 def _signer(head: bytes, typ: str) -> str:
-    """Whom the encoded header names. Raises InvalidInput, MalformedRecord."""
+    """Whom the encoded header names. Raises InvalidInputError, MalformedRecordError."""
     raw = unb64u(head)
     header = load_json(raw) if raw.count(b",") == 2 else None  # thousands of members are not worth reading
     if not isinstance(header, dict) or set(header) != {"alg", "kid", "typ"}:
-        raise MalformedRecord("the JWS header must have exactly alg, kid and typ")
+        raise MalformedRecordError("the JWS header must have exactly alg, kid and typ")
     signer = header["kid"]
     if header["alg"] != "EdDSA" or header["typ"] != typ or not isinstance(signer, str):
-        raise MalformedRecord(f"the JWS header must say alg EdDSA and typ {typ}")
+        raise MalformedRecordError(f"the JWS header must say alg EdDSA and typ {typ}")
     return signer
 
 

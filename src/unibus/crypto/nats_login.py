@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from unibus.crypto.encoding import b64u, transcript, unb64u
 from unibus.crypto.nkeys import SigningKey, encode_seed, verify
-from unibus.errors import InvalidInput, SignatureInvalid
+from unibus.errors import InvalidInputError, SignatureInvalidError
 
 ROOMS_PREFIX = "rooms="
 _CERTIFICATE = re.compile(r"(U[A-Z2-7]{55})\.[A-Za-z0-9_-]{86}")
@@ -83,17 +83,19 @@ def verify_certificate(certificate: str, nkey: str, bus: str) -> str:
         The user that `nkey` logs in for.
 
     Raises:
-        SignatureInvalid: The certificate is malformed or for another key or bus, or `nkey` is the identity key.
+        SignatureInvalidError: The certificate is malformed or for another key or bus, or `nkey` is the identity key.
     """
     user = claimed_user(certificate)
     if nkey == user:
-        raise SignatureInvalid("an identity key cannot log in to NATS: use the key from `unibus identity nats-seed`")
+        raise SignatureInvalidError(
+            "an identity key cannot log in to NATS: use the key from `unibus identity nats-seed`"
+        )
     try:
         valid = verify(user, _statement(bus, user, nkey), unb64u(certificate.partition(".")[2]))
-    except InvalidInput:
+    except InvalidInputError:
         valid = False
     if not valid:
-        raise SignatureInvalid(
+        raise SignatureInvalidError(
             "the token is not a login certificate for this key and bus: use `unibus identity nats-seed --token`"
         )
     return user

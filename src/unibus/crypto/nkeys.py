@@ -15,7 +15,7 @@ from functools import lru_cache
 from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_open, crypto_sign_seed_keypair
 from nacl.exceptions import BadSignatureError
 
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 # Prefix bytes: their upper five bits are the first letter of the text.
 USER, ACCOUNT, SERVER, CURVE, SEED = 20 << 3, 0, 13 << 3, 23 << 3, 18 << 3
@@ -33,9 +33,9 @@ def _unpack(text: str) -> bytes:
     try:
         payload = base64.b32decode(text + "=" * (-len(text) % 8))[:-2]
     except ValueError as error:
-        raise InvalidInput("not an nkey: base32 expected") from error
+        raise InvalidInputError("not an nkey: base32 expected") from error
     if _pack(payload) != text:  # checks the checksum, and that this is the canonical encoding
-        raise InvalidInput("not an nkey: the checksum does not match, it was mistyped or cut")
+        raise InvalidInputError("not an nkey: the checksum does not match, it was mistyped or cut")
     return payload
 
 
@@ -46,10 +46,10 @@ def encode_public(kind: str, key: bytes) -> str:
 
 @lru_cache(maxsize=65_536)
 def decode_public(text: str, kind: str = "U") -> bytes:
-    """The 32 bytes behind a public nkey of `kind`. Raises InvalidInput."""
+    """The 32 bytes behind a public nkey of `kind`. Raises InvalidInputError."""
     payload = _unpack(text)
     if len(payload) != 33 or payload[0] != _LETTERS[kind]:
-        raise InvalidInput(f"not a public nkey that starts with {kind}")
+        raise InvalidInputError(f"not a public nkey that starts with {kind}")
     return payload[1:]
 
 
@@ -60,11 +60,11 @@ def encode_seed(kind: str, seed: bytes) -> str:
 
 
 def decode_seed(text: str, kind: str = "U") -> bytes:
-    """The 32 bytes behind a seed of `kind`. Raises InvalidInput, which never repeats the secret text."""
+    """The 32 bytes behind a seed of `kind`. Raises InvalidInputError, which never repeats the secret text."""
     payload = _unpack(text)
     prefix = _LETTERS[kind]
     if len(payload) != 34 or payload[:2] != bytes([SEED | (prefix >> 5), (prefix & 31) << 3]):
-        raise InvalidInput(f"not an nkey seed that starts with S{kind}")
+        raise InvalidInputError(f"not an nkey seed that starts with S{kind}")
     return payload[2:]
 
 
@@ -74,7 +74,7 @@ def verify(public: str, message: bytes, signature: bytes, kind: str = "U") -> bo
         return False
     try:
         crypto_sign_open(signature + message, decode_public(public, kind))
-    except (BadSignatureError, InvalidInput):
+    except (BadSignatureError, InvalidInputError):
         return False
     return True
 
@@ -101,11 +101,11 @@ class SigningKey:
     def sign_nonce(self, nonce: bytes) -> bytes:
         """The signature over the nonce that a nats-server sends to whoever connects.
 
-        The server chooses these bytes, so only a login key may sign them. As defence in depth, this raises InvalidInput
+        The server chooses these bytes, so only a login key may sign them. As defence in depth, this raises InvalidInputError
         for anything that does not look like a nonce.
         """
         if not _NONCE.fullmatch(nonce):
-            raise InvalidInput("the server sent something to sign that is not a nonce: do not trust it")
+            raise InvalidInputError("the server sent something to sign that is not a nonce: do not trust it")
         return self.sign(nonce)
 
     def __repr__(self) -> str:

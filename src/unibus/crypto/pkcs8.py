@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.padding import PKCS7
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 SALT_BYTES, IV_BYTES = 16, 16
 # OWASP's row for 16 MiB: as hard to guess as N = 2^17 with p = 1, and within what openssl computes unasked.
@@ -37,20 +37,20 @@ _BEGIN, _END = b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n", b"-----END ENCRYPTED 
 
 
 def passphrase_bytes(text: str) -> bytes:
-    """The bytes of a passphrase: UTF-8 in NFC, so that all keyboards give the same. Raises InvalidInput."""
+    """The bytes of a passphrase: UTF-8 in NFC, so that all keyboards give the same. Raises InvalidInputError."""
     try:
         return unicodedata.normalize("NFC", text).encode()
     except UnicodeEncodeError as error:
-        raise InvalidInput("a passphrase is text in UTF-8") from error
+        raise InvalidInputError("a passphrase is text in UTF-8") from error
 
 
 def seal_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
     """The PEM of a 32-byte seed. `salt` and `iv` are 16 random bytes each, never used twice.
 
-    Raises InvalidInput for a passphrase that is too short or too long.
+    Raises InvalidInputError for a passphrase that is too short or too long.
     """
     if not SHORTEST <= len(passphrase) <= LONGEST:
-        raise InvalidInput(f"a passphrase has {SHORTEST} to {LONGEST} bytes: a few random words make a good one")
+        raise InvalidInputError(f"a passphrase has {SHORTEST} to {LONGEST} bytes: a few random words make a good one")
     key = Ed25519PrivateKey.from_private_bytes(seed)
     padder = PKCS7(128).padder()
     clear = padder.update(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())) + padder.finalize()
@@ -68,27 +68,27 @@ def seal_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
 def open_seed(pem: bytes, passphrase: bytes) -> bytes:
     """The 32-byte seed in a PEM, whatever variant of PBES2 it uses.
 
-    Raises InvalidInput, which tells whether the passphrase is wrong, the key is of another kind, or this is no
+    Raises InvalidInputError, which tells whether the passphrase is wrong, the key is of another kind, or this is no
     encrypted key.
     """
     if not passphrase:
-        raise InvalidInput("the passphrase is empty")
+        raise InvalidInputError("the passphrase is empty")
     try:
         key = load_pem_private_key(pem, passphrase)
     except TypeError as error:
-        raise InvalidInput("this key is not encrypted: only one under a passphrase is taken") from error
+        raise InvalidInputError("this key is not encrypted: only one under a passphrase is taken") from error
     except UnsupportedAlgorithm as error:
-        raise InvalidInput("this key is encrypted in a way, or of a kind, that is not known here") from error
+        raise InvalidInputError("this key is encrypted in a way, or of a kind, that is not known here") from error
     except ValueError as error:
         if _BEGIN.strip() not in pem:
-            raise InvalidInput("this is not an encrypted key (PKCS#8 in PEM)") from error
-        raise InvalidInput("the passphrase is wrong, or the file is damaged") from error
+            raise InvalidInputError("this is not an encrypted key (PKCS#8 in PEM)") from error
+        raise InvalidInputError("the passphrase is wrong, or the file is damaged") from error
     if not isinstance(key, Ed25519PrivateKey):
-        raise InvalidInput("this is a key of another kind: an identity is an Ed25519 key")
+        raise InvalidInputError("this is a key of another kind: an identity is an Ed25519 key")
     seed = key.private_bytes_raw()
     named = _NAMED.search(pem)
     if named is not None and named[1] != SigningKey.from_seed(seed).public.encode():
-        raise InvalidInput("the file is damaged: it opens to another identity than the one it names")
+        raise InvalidInputError("the file is damaged: it opens to another identity than the one it names")
     return seed
 
 

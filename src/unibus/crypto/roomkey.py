@@ -13,7 +13,7 @@ from hashlib import sha256
 from unibus.crypto.encoding import transcript
 from unibus.crypto.identity import Identity
 from unibus.crypto.sealing import seal
-from unibus.errors import SealedKeyInvalid
+from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
 _ONCE = bytes(12)  # the nonce of a key that encrypts one thing only
@@ -43,10 +43,10 @@ def seal_to(key: bytes, epoch: EpochRef, user: str, public: bytes) -> bytes:
 
 
 def open_sealed(identity: Identity, sealed: bytes, epoch: EpochRef, committed: bytes) -> bytes:
-    """The room key, if it matches the record's commitment. Raises SealedKeyInvalid."""
+    """The room key, if it matches the record's commitment. Raises SealedKeyInvalidError."""
     key = identity.sealing.open(sealed, epoch.bind("unibus sealed key v1", identity.user))
     if not hmac.compare_digest(commitment(key, epoch), committed):
-        raise SealedKeyInvalid(f"the sealed key of epoch {epoch.number} opens to another key than the record says")
+        raise SealedKeyInvalidError(f"the sealed key of epoch {epoch.number} opens to another key than the record says")
     return key
 
 
@@ -66,7 +66,7 @@ def link(key: bytes, epoch: EpochRef, previous: bytes) -> bytes:
 
 
 def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) -> bytes:
-    """The key of the epoch before `epoch`, checked against its own commitment. Raises SealedKeyInvalid."""
+    """The key of the epoch before `epoch`, checked against its own commitment. Raises SealedKeyInvalidError."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -74,9 +74,9 @@ def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) ->
     try:
         previous = AESGCM(_link_key(key, epoch)).decrypt(_ONCE, linked, None)
     except (InvalidTag, ValueError) as error:
-        raise SealedKeyInvalid(f"the link from epoch {epoch.number} to the one before does not open") from error
+        raise SealedKeyInvalidError(f"the link from epoch {epoch.number} to the one before does not open") from error
     if not hmac.compare_digest(commitment(previous, before), committed):
-        raise SealedKeyInvalid(f"the link from epoch {epoch.number} leads to another key than the record says")
+        raise SealedKeyInvalidError(f"the link from epoch {epoch.number} leads to another key than the record says")
     return previous
 
 

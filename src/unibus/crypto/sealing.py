@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING
 
-from unibus.errors import InvalidInput, SealedKeyInvalid
+from unibus.errors import InvalidInputError, SealedKeyInvalidError
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -77,15 +77,15 @@ class SealingKey:
         return cls(public, MLKEM768X25519PrivateKey(post_quantum, classical), classical)
 
     def open(self, sealed: bytes, info: bytes) -> bytes:
-        """The 32 bytes inside. Raises SealedKeyInvalid."""
+        """The 32 bytes inside. Raises SealedKeyInvalidError."""
         from cryptography.exceptions import InvalidTag
 
         if len(sealed) != SEALED_BYTES or sealed[:7] != _HEADER:
-            raise SealedKeyInvalid("this sealed key is of an unknown form or suite: a newer unibus may know it")
+            raise SealedKeyInvalidError("this sealed key is of an unknown form or suite: a newer unibus may know it")
         try:
             return _suite().decrypt(sealed[7:], self._key, info)
         except (InvalidTag, ValueError) as error:
-            raise SealedKeyInvalid from error
+            raise SealedKeyInvalidError from error
 
     def agree(self, public: bytes) -> bytes:
         """32 bytes that only the owners of this key and of `public`, a checked one, can compute: X25519 (RFC 7748)."""
@@ -98,20 +98,20 @@ class SealingKey:
 
 
 def check_public(public: bytes) -> bytes:
-    """`public`, if it is a usable public sealing key. Raises InvalidInput.
+    """`public`, if it is a usable public sealing key. Raises InvalidInputError.
 
     ML-KEM's part is checked as in FIPS 203 section 7.2. An X25519 point of small order (RFC 7748 section 6.1) is
     refused, because nothing can be sealed to it: a member with such a key could prevent every later key of the room,
     including the one for their own removal.
     """
     if len(public) != PUBLIC_BYTES:
-        raise InvalidInput(f"a sealing key has {PUBLIC_BYTES} bytes")
+        raise InvalidInputError(f"a sealing key has {PUBLIC_BYTES} bytes")
     coefficients = int.from_bytes(public[:1152], "little")
     even, odd = coefficients & _COEFFICIENTS, (coefficients >> 12) & _COEFFICIENTS
     beyond = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
     # RFC 7748 section 5: the highest bit of a point is ignored.
     if beyond or int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
-        raise InvalidInput("not a sealing key")
+        raise InvalidInputError("not a sealing key")
     return public
 
 
@@ -126,13 +126,13 @@ def _public_key(public: bytes) -> "MLKEM768X25519PublicKey":
             MLKEM768PublicKey.from_public_bytes(public[:1184]), X25519PublicKey.from_public_bytes(public[1184:])
         )
     except ValueError as error:
-        raise InvalidInput("not a sealing key") from error
+        raise InvalidInputError("not a sealing key") from error
 
 
 def seal(public: bytes, secret: bytes, info: bytes) -> bytes:
-    """`secret` (32 bytes) sealed to the key `public`, bound to `info`. Raises InvalidInput for a bad key."""
+    """`secret` (32 bytes) sealed to the key `public`, bound to `info`. Raises InvalidInputError for a bad key."""
     key = _public_key(public)
     try:
         return _HEADER + _suite().encrypt(secret, key, info)
     except ValueError as error:
-        raise InvalidInput("this sealing key cannot be sealed to") from error
+        raise InvalidInputError("this sealing key cannot be sealed to") from error

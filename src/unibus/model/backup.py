@@ -17,7 +17,7 @@ from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
 from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import BackupInvalid, InvalidInput, MalformedRecord
+from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError
 from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
 from unibus.model.bodies import Digest, Strict, UserText
 from unibus.model.numbering import Numbering
@@ -121,11 +121,11 @@ def write_line(line: Line) -> bytes:
 
 
 def read_line(text: bytes) -> Line:
-    """One line of a manifest. Raises BackupInvalid."""
+    """One line of a manifest. Raises BackupInvalidError."""
     try:
         return _LINE.validate_python(load_json(text))
-    except (ValidationError, InvalidInput) as error:
-        raise BackupInvalid("its manifest has a line that is none of a backup of this version") from error
+    except (ValidationError, InvalidInputError) as error:
+        raise BackupInvalidError("its manifest has a line that is none of a backup of this version") from error
 
 
 def member(name: str, size: int) -> bytes:
@@ -148,7 +148,7 @@ def whole(name: str, size: int) -> int:
 
 
 def read_size(block: bytes, name: str) -> int:
-    """The size in a header that must be that of member `name`. Raises BackupInvalid."""
+    """The size in a header that must be that of member `name`. Raises BackupInvalidError."""
     import tarfile
 
     try:
@@ -157,7 +157,7 @@ def read_size(block: bytes, name: str) -> int:
             return size
     except (tarfile.HeaderError, ValueError):
         pass
-    raise BackupInvalid(f"where {name} should be, there is something else")
+    raise BackupInvalidError(f"where {name} should be, there is something else")
 
 
 def write_seal(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
@@ -166,9 +166,9 @@ def write_seal(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
 
 
 def read_seal(token: bytes) -> tuple[str, Seal]:
-    """Who signed (`U…`), and what. Raises BackupInvalid."""
+    """Who signed (`U…`), and what. Raises BackupInvalidError."""
     try:
         verified = jws.verify_compact(token, TYP)
         return verified.signer, Seal.model_validate(load_json(verified.payload))
-    except (MalformedRecord, InvalidInput, ValidationError) as error:
-        raise BackupInvalid("its signature does not hold") from error
+    except (MalformedRecordError, InvalidInputError, ValidationError) as error:
+        raise BackupInvalidError("its signature does not hold") from error

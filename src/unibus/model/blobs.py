@@ -12,7 +12,7 @@ from pydantic import AfterValidator, Field
 
 from unibus.crypto.blobs import MAX_PLAIN
 from unibus.crypto.frames import Purpose
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 from unibus.model.bodies import Digest, Strict
 
 MAX_MANIFEST = 4096
@@ -30,32 +30,32 @@ _ID = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]")
 
 
 def check_blob_id(text: str) -> str:
-    """`text` if it is a blob's id: 32 bytes in canonical base64url. Raises InvalidInput."""
+    """`text` if it is a blob's id: 32 bytes in canonical base64url. Raises InvalidInputError."""
     if not _ID.fullmatch(text):
-        raise InvalidInput("a blob's id is 43 characters of base64url")
+        raise InvalidInputError("a blob's id is 43 characters of base64url")
     return text
 
 
 def check_blob_name(text: str) -> str:
-    """`text` if it can name a blob: 1 to 255 bytes, printable, NFC, without separators. Raises InvalidInput."""
+    """`text` if it can name a blob: 1 to 255 bytes, printable, NFC, without separators. Raises InvalidInputError."""
     bad = any(unicodedata.category(c) in _UNPRINTABLE and c != " " for c in text) or set(text) & set("/\\")
     size = len(text.encode("utf-8", "surrogatepass"))
     if bad or not 0 < size <= MAX_NAME or text in {".", ".."} or text != unicodedata.normalize("NFC", text):
-        raise InvalidInput(f"a blob's name is 1 to {MAX_NAME} bytes of printable text without / or \\")
+        raise InvalidInputError(f"a blob's name is 1 to {MAX_NAME} bytes of printable text without / or \\")
     return text
 
 
 def check_media_type(text: str) -> str:
-    """`text` if it can be a blob's media type. Raises InvalidInput."""
+    """`text` if it can be a blob's media type. Raises InvalidInputError."""
     if len(text) > MAX_TYPE or not re.fullmatch(_TYPE, text):
-        raise InvalidInput(f"a media type looks like image/png, not {text[:MAX_TYPE]!r}")
+        raise InvalidInputError(f"a media type looks like image/png, not {text[:MAX_TYPE]!r}")
     return text
 
 
 def _valid_name(text: str) -> str:
     try:
         return check_blob_name(text)
-    except InvalidInput as error:
+    except InvalidInputError as error:
         raise ValueError(error.message) from error
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from unibus.crypto.nkeys import decode_public
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
@@ -20,7 +20,7 @@ MOST_MEMBERS = 10_000
 def _whole(text: str) -> str:
     try:
         decode_public(text)
-    except InvalidInput as error:
+    except InvalidInputError as error:
         raise ValueError(error.message) from error
     return text
 

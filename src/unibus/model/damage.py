@@ -6,7 +6,7 @@ from typing import Literal, NoReturn
 
 from pydantic import BaseModel, ConfigDict
 
-from unibus.errors import BackupInvalid
+from unibus.errors import BackupInvalidError
 
 DamageKind = Literal["archive", "database", "log", "blob", "messages", "replica"]
 
@@ -38,14 +38,14 @@ ProgressHandler = Callable[[str, int, int | None], object]
 
 
 def fail_fast(damage: Damage) -> NoReturn:
-    """Stop at the first damaged item by raising BackupInvalid."""
-    raise BackupInvalid(damage.detail)
+    """Stop at the first damaged item by raising BackupInvalidError."""
+    raise BackupInvalidError(damage.detail)
 
 
 @contextmanager
 def checking(on_damage: DamageHandler, kind: DamageKind, name: str = "") -> Iterator[None]:
-    """Pass a BackupInvalid raised in the block to `on_damage`, and continue after the block."""
+    """Pass a BackupInvalidError raised in the block to `on_damage`, and continue after the block."""
     try:
         yield
-    except BackupInvalid as error:
+    except BackupInvalidError as error:
         on_damage(Damage(kind=kind, name=name, detail=error.message))

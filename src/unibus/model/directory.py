@@ -9,8 +9,8 @@ A handle that somebody else had is given by admins alone: old messages are shown
 from collections.abc import Iterable
 from dataclasses import replace
 
-from unibus.crypto.identity import Card
-from unibus.errors import MalformedRecord
+from unibus.crypto.identity import PublicKeyBundle
+from unibus.errors import MalformedRecordError
 from unibus.model.bodies import (
     BusCreate,
     InviteCreate,
@@ -35,12 +35,12 @@ class Directory(DirectoryState):
     def check(self, record: Record) -> None:
         """Return if `record` may follow.
 
-        Raises WrongBus, HeadConflict (not the next record), NotAUser, Forbidden (the signer), RuleBroken (the rules),
-        InviteUnknown, InviteUsed, InviteWithdrawn, InviteExpired.
+        Raises WrongBusError, HeadConflictError (not the next record), UnknownUserError, Forbidden (the signer), ConstraintError (the rules),
+        InviteUnknownError, InviteUsedError, InviteRevokedError, InviteExpiredError.
         """
         chain(record, self.bus, DIRECTORY, self.head)
         if record.directory is not None:
-            raise MalformedRecord("a directory record names no directory head")
+            raise MalformedRecordError("a directory record names no directory head")
         check_directory(self, record)
 
     def apply(self, record: Record) -> None:
@@ -80,7 +80,7 @@ class Directory(DirectoryState):
         made = {key: invite for key, invite in self.invites.items() if invite.inviter == user}
         self.invites |= {key: replace(invite, withdrawn=True) for key, invite in made.items()}
 
-    def _admit(self, card: Card, handle: str, role: Role, sequence: int) -> None:
+    def _admit(self, card: PublicKeyBundle, handle: str, role: Role, sequence: int) -> None:
         self.users[card.user] = User(card.user, handle, role, card.sealing, sequence)
         self._handles[handle] = card.user
 

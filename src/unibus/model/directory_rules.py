@@ -1,6 +1,6 @@
 """The rules of the directory: one function for each record type, which raises an error if the record is not allowed.
 
-Forbidden means that the signer may not do it, RuleBroken that nobody could. Used, expired, withdrawn and unknown
+Forbidden means that the signer may not do it, ConstraintError that nobody could. Used, expired, withdrawn and unknown
 invites have their own errors. Nothing here changes the state.
 """
 
@@ -8,13 +8,13 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from unibus.errors import (
-    Forbidden,
-    InviteExpired,
-    InviteUnknown,
-    InviteUsed,
-    InviteWithdrawn,
-    NotAUser,
-    RuleBroken,
+    ConstraintError,
+    ForbiddenError,
+    InviteExpiredError,
+    InviteRevokedError,
+    InviteUnknownError,
+    InviteUsedError,
+    UnknownUserError,
 )
 from unibus.model.bodies import (
     BusCreate,
@@ -34,50 +34,50 @@ CLOCK_SLACK = 300  # seconds that two people's clocks may differ
 
 
 def open_invite(state: DirectoryState, invite: str, at: int) -> Invite:
-    """The invite, if it can be used at the Unix time `at`. Raises InviteUnknown, -Used, -Withdrawn, -Expired."""
+    """The invite, if it can be used at the Unix time `at`. Raises InviteUnknownError, -Used, -Withdrawn, -Expired."""
     found = state.invites.get(invite)
     if found is None:
-        raise InviteUnknown
+        raise InviteUnknownError
     if found.used is not None:
-        raise InviteUsed
+        raise InviteUsedError
     if found.withdrawn:
-        raise InviteWithdrawn
+        raise InviteRevokedError
     # A later record by an admin shows that the time is over, whatever the newcomer's clock is said to be.
     if max(at, state.latest - CLOCK_SLACK) > found.expires:
-        raise InviteExpired
+        raise InviteExpiredError
     return found
 
 
 def _admin(state: DirectoryState, record: Record, what: str) -> None:
     if not state.is_admin(record.signer):
-        raise Forbidden(f"only an admin {what}")
+        raise ForbiddenError(f"only an admin {what}")
 
 
 def _on_bus(state: DirectoryState, user: str) -> None:
     if not state.active(user):
-        raise RuleBroken("this user is not on the bus")
+        raise ConstraintError("this user is not on the bus")
 
 
 def _free(state: DirectoryState, handle: str) -> None:
     if state.by_handle(handle):
-        raise RuleBroken(f"the handle {handle} is taken")
+        raise ConstraintError(f"the handle {handle} is taken")
 
 
 def _never_anothers(state: DirectoryState, handle: str, user: str) -> None:
     if state.was_anothers(handle, user):
-        raise RuleBroken(f"the handle {handle} was somebody else's: take another, or have an admin give it to you")
+        raise ConstraintError(f"the handle {handle} was somebody else's: take another, or have an admin give it to you")
 
 
 def _newcomer(state: DirectoryState, user: str) -> None:
     known = state.users.get(user)
     if known is not None:
         what = f"on the bus already, as {known.handle}" if known.revoked is None else "revoked, and stays so"
-        raise RuleBroken(f"this identity is {what}")
+        raise ConstraintError(f"this identity is {what}")
 
 
 def _create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:
     if record.newcomer.user != record.signer:
-        raise Forbidden("the first admin signs for their own card")
+        raise ForbiddenError("the first admin signs for their own card")
 
 
 def _admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
@@ -91,16 +91,16 @@ def _revoke(state: DirectoryState, record: Record, body: UserRevoke) -> None:
         _admin(state, record, "revokes somebody else")
     _on_bus(state, body.user)
     if not state.other_admin(body.user):
-        raise RuleBroken("the last admin cannot be revoked: make somebody else an admin first")
+        raise ConstraintError("the last admin cannot be revoked: make somebody else an admin first")
 
 
 def _role(state: DirectoryState, record: Record, body: UserRole) -> None:
     _admin(state, record, "changes roles")
     _on_bus(state, body.user)
     if state.users[body.user].role == body.role:
-        raise RuleBroken(f"this user has the role {body.role} already")
+        raise ConstraintError(f"this user has the role {body.role} already")
     if not state.other_admin(body.user):
-        raise RuleBroken("the last admin stays one: make somebody else an admin first")
+        raise ConstraintError("the last admin stays one: make somebody else an admin first")
 
 
 def _rename(state: DirectoryState, record: Record, body: UserRename) -> None:
@@ -115,9 +115,9 @@ def _rename(state: DirectoryState, record: Record, body: UserRename) -> None:
 def _invite(state: DirectoryState, record: Record, body: InviteCreate) -> None:
     _admin(state, record, "invites")
     if body.invite in state.invites or body.invite in state.users:
-        raise RuleBroken("this key was used before: an invite has a fresh one")
+        raise ConstraintError("this key was used before: an invite has a fresh one")
     if body.expires <= record.at:
-        raise RuleBroken("an invite ends after it begins")
+        raise ConstraintError("an invite ends after it begins")
     if body.handle is not None:
         _free(state, body.handle)
 
@@ -130,12 +130,12 @@ def _withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> No
 def _join(state: DirectoryState, record: Record, body: UserJoin) -> None:
     user = record.newcomer.user
     if user != record.signer:
-        raise Forbidden("who joins signs for their own card")
+        raise ForbiddenError("who joins signs for their own card")
     invite = open_invite(state, body.invite, record.at)
     if not record.invited:
-        raise Forbidden("the invite's proof does not hold for this identity")
+        raise ForbiddenError("the invite's proof does not hold for this identity")
     if invite.handle not in {None, body.handle}:
-        raise RuleBroken(f"this invite is for the handle {invite.handle}")
+        raise ConstraintError(f"this invite is for the handle {invite.handle}")
     _newcomer(state, user)
     _free(state, body.handle)
     if invite.handle is None:
@@ -158,7 +158,7 @@ def check_directory(state: DirectoryState, record: Record) -> None:
     """Return if `record`, which follows on the log's head, is allowed."""
     body = record.body
     if isinstance(body, BusCreate) != (record.sequence == 1):
-        raise RuleBroken("bus.create is the first record of a directory, and only that")
+        raise ConstraintError("bus.create is the first record of a directory, and only that")
     if not isinstance(body, BusCreate | UserJoin) and not state.active(record.signer):
-        raise NotAUser("the signer of this record is not an active user of the bus")
+        raise UnknownUserError("the signer of this record is not an active user of the bus")
     RULES[type(body)](state, record, body)

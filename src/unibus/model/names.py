@@ -7,7 +7,7 @@ others, are accepted. A name is never normalized: it is valid as it is, or refus
 import re
 import unicodedata
 
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 HANDLE = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
 ROOM_ID = re.compile(r"[a-z2-7]{26}")
@@ -18,23 +18,23 @@ MAX_ROOM_NAME = 64
 
 
 def check_handle(text: str) -> str:
-    """`text` if it is a handle. Raises InvalidInput."""
+    """`text` if it is a handle. Raises InvalidInputError."""
     if not HANDLE.fullmatch(text):
-        raise InvalidInput("a handle is 1 to 32 of a-z 0-9 . _ - and starts with a letter or a digit")
+        raise InvalidInputError("a handle is 1 to 32 of a-z 0-9 . _ - and starts with a letter or a digit")
     return text
 
 
 def check_room_id(text: str) -> str:
-    """`text` if it is a room id: 26 characters of base32 in lower case. Raises InvalidInput."""
+    """`text` if it is a room id: 26 characters of base32 in lower case. Raises InvalidInputError."""
     if not ROOM_ID.fullmatch(text):
-        raise InvalidInput("a room id is 26 characters of a-z and 2-7")
+        raise InvalidInputError("a room id is 26 characters of a-z and 2-7")
     return text
 
 
 def check_token(text: str) -> str:
-    """`text` if it is a delivery token: at least 128 random bits in base64url. Raises InvalidInput."""
+    """`text` if it is a delivery token: at least 128 random bits in base64url. Raises InvalidInputError."""
     if not TOKEN.fullmatch(text):
-        raise InvalidInput("a token is 22 to 43 characters of base64url")
+        raise InvalidInputError("a token is 22 to 43 characters of base64url")
     return text
 
 
@@ -59,11 +59,11 @@ def check_room_name(text: str) -> str:
     """`text`, if people may give a room this name: 1 to 64 printable characters, in NFC, without outer blanks.
 
     Stricter than `room_name_stands`. Control, format and unassigned characters are refused, and so is anything that
-    looks like a room's id, because a room can be called by either. Raises InvalidInput.
+    looks like a room's id, because a room can be called by either. Raises InvalidInputError.
     """
     bad = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
     if not room_name_stands(text) or bad or text != unicodedata.normalize("NFC", text):
-        raise InvalidInput(f"a room's name is 1 to {MAX_ROOM_NAME} printable characters without outer blanks")
+        raise InvalidInputError(f"a room's name is 1 to {MAX_ROOM_NAME} printable characters without outer blanks")
     if ROOM_ID.fullmatch(text):
-        raise InvalidInput("a room's name is not of the form of a room's id, 26 characters of a-z and 2-7")
+        raise InvalidInputError("a room's name is not of the form of a room's id, 26 characters of a-z and 2-7")
     return text

@@ -15,14 +15,14 @@ from unibus.crypto.encoding import load_json
 from unibus.errors import (
     BY_CODE,
     PROBLEM_PREFIX,
-    BackupInvalid,
-    InvalidInput,
-    KeyCustody,
-    StartRefused,
-    Unanswered,
+    BackupInvalidError,
+    InvalidInputError,
+    KeyStoreError,
+    ReplyTimeoutError,
+    StartupError,
     UnibusError,
-    Unreachable,
-    Untrusted,
+    UnreachableError,
+    VerificationError,
     from_code,
 )
 
@@ -31,7 +31,7 @@ MAX_DETAIL = 500
 """Characters of a detail that are shown to people."""
 
 _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
-_LOCAL = (Untrusted, BackupInvalid, KeyCustody, StartRefused, Unanswered, Unreachable)
+_LOCAL = (VerificationError, BackupInvalidError, KeyStoreError, StartupError, ReplyTimeoutError, UnreachableError)
 _GATEWAY = frozenset({502, 503, 504})
 
 
@@ -108,14 +108,14 @@ def _read(status: int, members: Mapping[str, object]) -> UnibusError:
             extra = {name: value for name, value in members.items() if name not in _RESERVED}
             return from_code(code, detail, extra)
     if status in _GATEWAY and not detail:
-        return Unreachable(f"something between here and the daemon answered {status}; is the daemon running?")
+        return UnreachableError(f"something between here and the daemon answered {status}; is the daemon running?")
     return UnibusError(detail or f"the server answered {status} without saying why; is this the right address?")
 
 
 def _members(body: bytes) -> dict[str, object]:
     try:
         found = load_json(body)
-    except InvalidInput:
+    except InvalidInputError:
         return {}
     return found if isinstance(found, dict) else {}
 

@@ -20,10 +20,17 @@ from pydantic import Field, ValidationError
 from unibus.crypto import heads, jws
 from unibus.crypto.encoding import dump_json, load_json, transcript, unb64u
 from unibus.crypto.heads import Head
-from unibus.crypto.identity import Card, read_card
+from unibus.crypto.identity import PublicKeyBundle, read_card
 from unibus.crypto.invites import proves
 from unibus.crypto.nkeys import SigningKey
-from unibus.errors import HeadConflict, InvalidInput, MalformedRecord, NameInvalid, UnibusError, WrongBus
+from unibus.errors import (
+    HeadConflictError,
+    InvalidInputError,
+    MalformedRecordError,
+    NameInvalidError,
+    UnibusError,
+    WrongBusError,
+)
 from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES, BusCreate, Digest, Strict, UserAdmit, UserJoin
 
 TYP = "unibus-record+jws"
@@ -77,7 +84,7 @@ class Record(NamedTuple):
     directory: Head | None
     type: str
     body: Strict
-    card: Card | None
+    card: PublicKeyBundle | None
     invited: bool
 
     @property
@@ -90,10 +97,10 @@ class Record(NamedTuple):
         return len(self.raw) > (LONGEST_PLAIN if self.card is None else LONGEST_WITH_CARD)
 
     @property
-    def newcomer(self) -> Card:
-        """The identity that this record adds to the bus. Raises MalformedRecord if there is none."""
+    def newcomer(self) -> PublicKeyBundle:
+        """The identity that this record adds to the bus. Raises MalformedRecordError if there is none."""
         if self.card is None:
-            raise MalformedRecord("this record brings nobody onto the bus")
+            raise MalformedRecordError("this record brings nobody onto the bus")
         return self.card
 
 
@@ -140,15 +147,17 @@ def write_record(
 
 
 def read_record(raw: bytes) -> Record:
-    """Check the form of a record and all signatures in it, which needs no other record. Raises MalformedRecord."""
+    """Check the form of a record and all signatures in it, which needs no other record. Raises MalformedRecordError."""
     token = jws.verify_compact(raw, TYP)
     if token.payload.count(b",") > _MOST_COMMAS:  # to find all that is amiss would take a hundred times as long
-        raise MalformedRecord("a record's payload has more members than any record")
+        raise MalformedRecordError("a record's payload has more members than any record")
     try:
         payload = Payload.model_validate(load_json(token.payload))
         model = (DIRECTORY_TYPES if payload.log == DIRECTORY else ROOM_TYPES).get(payload.type)
         if model is None:
-            raise MalformedRecord(f"the {payload.log.partition('/')[0]} log knows no record type {payload.type[:40]!r}")
+            raise MalformedRecordError(
+                f"the {payload.log.partition('/')[0]} log knows no record type {payload.type[:40]!r}"
+            )
         body = model.model_validate(payload.body)
         card = _card(body.card) if isinstance(body, _NEWCOMERS) else None
         return Record(
@@ -170,10 +179,10 @@ def read_record(raw: bytes) -> Record:
     except ValidationError as error:
         place = error.errors()[0]["loc"]
         where = ".".join(str(part) for part in place)
-        kind = NameInvalid if NAMES.intersection(place) else MalformedRecord
+        kind = NameInvalidError if NAMES.intersection(place) else MalformedRecordError
         raise kind(f"a record's member {where[:80]!r} is missing, unknown or of the wrong form") from error
-    except InvalidInput as error:
-        raise MalformedRecord(f"a record's payload does not read: {error}") from error
+    except InvalidInputError as error:
+        raise MalformedRecordError(f"a record's payload does not read: {error}") from error
 
 
 def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
@@ -187,21 +196,21 @@ def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
     return found
 
 
-def _card(text: str) -> Card:
+def _card(text: str) -> PublicKeyBundle:
     try:
         return read_card(text)
-    except InvalidInput as error:
-        raise MalformedRecord(f"a record carries a card that does not hold: {error}") from error
+    except InvalidInputError as error:
+        raise MalformedRecordError(f"a record carries a card that does not hold: {error}") from error
 
 
 def chain(record: Record, bus: str | None, log: str, head: Head) -> None:
-    """Check that `record` follows `head` in `log` of `bus`. Raises WrongBus, HeadConflict, MalformedRecord."""
+    """Check that `record` follows `head` in `log` of `bus`. Raises WrongBusError, HeadConflictError, MalformedRecordError."""
     if record.log != log:
-        raise MalformedRecord(f"this record belongs to the log {record.log}, not to {log}")
+        raise MalformedRecordError(f"this record belongs to the log {record.log}, not to {log}")
     if record.bus != bus:
-        raise WrongBus("this record was signed for another bus")
+        raise WrongBusError("this record was signed for another bus")
     if record.sequence != head.sequence + 1 or record.previous != (head.digest if head.sequence else None):
-        raise HeadConflict(
+        raise HeadConflictError(
             f"the log's head is record {head.sequence}: fetch what is new and sign again",
             sequence=head.sequence,
             hash=head.hash,

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
-from unibus.errors import LogForked, MalformedRecord, NotAUser, RuleBroken
+from unibus.errors import ConstraintError, LogForkedError, MalformedRecordError, UnknownUserError
 from unibus.model.bodies import (
     Epoch,
     RoomAdd,
@@ -41,7 +41,7 @@ class Room(RoomState):
     def check(self, record: Record, directory: Directory) -> None:
         """Return if `record` may follow, given the directory.
 
-        Raises WrongBus, HeadConflict, NotAUser, Forbidden (the signer's right), RuleBroken (the rules), LogForked (the
+        Raises WrongBusError, HeadConflictError, UnknownUserError, Forbidden (the signer's right), ConstraintError (the rules), LogForkedError (the
         record names a directory head that is not in `directory`).
         """
         check_room(self, record, directory, self._check_place(record, directory))
@@ -50,13 +50,13 @@ class Room(RoomState):
         chain(record, self.bus, room_log(self.id), self.head)
         named = record.directory
         if named is None:
-            raise MalformedRecord("a room's record names the directory head that its signer knew")
+            raise MalformedRecordError("a room's record names the directory head that its signer knew")
         if directory.head_at(named.sequence) != named:
-            raise LogForked("this record was signed under another directory than the one shown here")
+            raise LogForkedError("this record was signed under another directory than the one shown here")
         if named.sequence < self.directory:
-            raise RuleBroken("a room's records never go back to an older directory head")
+            raise ConstraintError("a room's records never go back to an older directory head")
         if not directory.active_at(record.signer, named.sequence):
-            raise NotAUser("the signer of this record was not on the bus")
+            raise UnknownUserError("the signer of this record was not on the bus")
         return named
 
     def apply(self, record: Record, directory: Directory) -> None:
@@ -123,8 +123,8 @@ class Room(RoomState):
 
 
 def check_sealed(room: Room, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
-    """Check that `sealed` has keys for exactly the right recipients. Raises RuleBroken, which names the others."""
+    """Check that `sealed` has keys for exactly the right recipients. Raises ConstraintError, which names the others."""
     wanted = room.recipients(record, directory)
     if set(sealed) != wanted:
         amiss = sorted(set(sealed) ^ wanted)
-        raise RuleBroken(f"the sealed keys do not fit the members: {', '.join(map(directory.handle_of, amiss))}")
+        raise ConstraintError(f"the sealed keys do not fit the members: {', '.join(map(directory.handle_of, amiss))}")

@@ -1,13 +1,13 @@
 """The rules of a room: one function for each record type, which raises an error if the record is not allowed.
 
-Forbidden means that the signer may not do it, RuleBroken that nobody could. Nothing here changes the state.
+Forbidden means that the signer may not do it, ConstraintError that nobody could. Nothing here changes the state.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from unibus.crypto.heads import Head
-from unibus.errors import Forbidden, RuleBroken
+from unibus.errors import ConstraintError, ForbiddenError
 from unibus.model.bodies import (
     MOST_MEMBERS,
     Epoch,
@@ -49,12 +49,12 @@ class Case:
         """Raise Forbidden unless an owner signs."""
         if self.state.roles.get(self.signer) != "owner":
             left = "" if self.owner_besides("") else ", and none is left: become one with unibus room role"
-            raise Forbidden(f"only an owner {what}{left}")
+            raise ForbiddenError(f"only an owner {what}{left}")
 
     def member(self, user: str) -> None:
-        """Raise RuleBroken unless `user` is in the room."""
+        """Raise ConstraintError unless `user` is in the room."""
         if user not in self.state.roles:
-            raise RuleBroken("this user is not in the room")
+            raise ConstraintError("this user is not in the room")
 
     def owner_besides(self, user: str) -> bool:
         """Whether an owner other than `user` is on the bus."""
@@ -62,43 +62,45 @@ class Case:
         return any(role == "owner" and who != user and self.on_bus(who) for who, role in roles)
 
     def epoch(self, epoch: Epoch) -> None:
-        """Raise RuleBroken unless `epoch` is the next one, and linked to the one before if the history is shared."""
+        """Raise ConstraintError unless `epoch` is the next one, and linked to the one before if the history is shared."""
         following = len(self.state.epochs) + 1
         if epoch.number != following:
-            raise RuleBroken(f"the next epoch is {following}")
+            raise ConstraintError(f"the next epoch is {following}")
         if (epoch.previous is not None) != (self.state.history == "shared" and epoch.number > 1):
-            raise RuleBroken("an epoch links to the one before exactly where history is shared")
+            raise ConstraintError("an epoch links to the one before exactly where history is shared")
 
 
 def _name(name: str) -> None:
     if not room_name_stands(name):
-        raise RuleBroken("this cannot be shown as a room's name")
+        raise ConstraintError("this cannot be shown as a room's name")
 
 
 def _create(case: Case, body: RoomCreate) -> None:
     if case.state.id != room_id(case.state.bus, case.signer, body.salt):
-        raise RuleBroken("a room's id follows from its creator and salt, and this one does not")
+        raise ConstraintError("a room's id follows from its creator and salt, and this one does not")
     _name(body.name)
     case.epoch(body.epoch)
 
 
 def check_not_full(state: RoomState) -> None:
-    """Return if the room can take one more member. Raises RuleBroken: from a larger one nobody could be removed."""
+    """Return if the room can take one more member. Raises ConstraintError: from a larger one nobody could be removed."""
     if len(state.roles) >= MOST_MEMBERS:
-        raise RuleBroken(f"a room has {MOST_MEMBERS:,} members at most, revoked ones included: remove somebody first")
+        raise ConstraintError(
+            f"a room has {MOST_MEMBERS:,} members at most, revoked ones included: remove somebody first"
+        )
 
 
 def _add(case: Case, body: RoomAdd) -> None:
     case.owner("adds members")
     if body.user in case.state.roles:
-        raise RuleBroken("this user is in the room already")
+        raise ConstraintError("this user is in the room already")
     if not case.on_bus(body.user):
-        raise RuleBroken("this user is not on the bus")
+        raise ConstraintError("this user is not on the bus")
     check_not_full(case.state)
     if body.epoch is not None:
         case.epoch(body.epoch)
     elif case.state.history == "since-join":
-        raise RuleBroken("in a room with since-join history an addition starts an epoch")
+        raise ConstraintError("in a room with since-join history an addition starts an epoch")
 
 
 def _remove(case: Case, body: RoomRemove) -> None:
@@ -106,39 +108,39 @@ def _remove(case: Case, body: RoomRemove) -> None:
     case.member(body.user)
     if body.user == case.signer:
         # They would make the next key, and have it still. So whoever removes is an owner who is left.
-        raise RuleBroken("who goes leaves the room, and makes no key for those who stay")
+        raise ConstraintError("who goes leaves the room, and makes no key for those who stay")
     case.epoch(body.epoch)
 
 
 def _rotate(case: Case, body: RoomRotate) -> None:
     if case.state.roles.get(case.signer) not in WRITERS:
-        raise Forbidden("only who may write in the room starts an epoch")
+        raise ForbiddenError("only who may write in the room starts an epoch")
     case.epoch(body.epoch)
 
 
 def _leave(case: Case, body: RoomLeave) -> None:
     if case.signer not in case.state.roles:
-        raise Forbidden("only who is in the room leaves it")
+        raise ForbiddenError("only who is in the room leaves it")
     if body.successor is not None:
         case.owner("names a successor")
         if body.successor == case.signer or body.successor not in case.state.roles or not case.on_bus(body.successor):
-            raise RuleBroken("a successor is another member of the room")
+            raise ConstraintError("a successor is another member of the room")
     elif case.state.roles[case.signer] == "owner" and not case.owner_besides(case.signer):
-        raise RuleBroken("the last owner names a successor on leaving, or archives the room")
+        raise ConstraintError("the last owner names a successor on leaving, or archives the room")
 
 
 def _set_role(case: Case, body: RoomSetRole) -> None:
     if not case.owner_besides("") and case.state.roles.get(case.signer) == "member":
         # Every owner was taken off the bus. Whoever writes here may step in, for themselves only.
         if (body.user, body.role) != (case.signer, "owner"):
-            raise Forbidden("in a room without an owner a member may become one, and nothing else")
+            raise ForbiddenError("in a room without an owner a member may become one, and nothing else")
         return
     case.owner("changes roles")
     case.member(body.user)
     if case.state.roles[body.user] == body.role:
-        raise RuleBroken(f"this user has the role {body.role} already")
+        raise ConstraintError(f"this user has the role {body.role} already")
     if not case.owner_besides(body.user):
-        raise RuleBroken("a room keeps at least one owner")
+        raise ConstraintError("a room keeps at least one owner")
 
 
 def _rename(case: Case, body: RoomRename) -> None:
@@ -171,7 +173,7 @@ def check_room(state: RoomState, record: Record, directory: Directory, named: He
     """Return if `record`, which follows on the log's head and whose signer is on the bus, is allowed."""
     body = record.body
     if isinstance(body, RoomCreate) != (record.sequence == 1):
-        raise RuleBroken("room.create is the first record of a room, and only that")
+        raise ConstraintError("room.create is the first record of a room, and only that")
     if state.archived:
-        raise RuleBroken("this room is archived: nothing is added to it")
+        raise ConstraintError("this room is archived: nothing is added to it")
     RULES[type(body)](Case(state, record, directory, named), body)

@@ -2,16 +2,16 @@
 
 import re
 
-from unibus.errors import InvalidInput
+from unibus.errors import InvalidInputError
 
 _SIZE = re.compile(r"([0-9]{1,12})([KMGT]?)")
 
 
 def parse_size(text: str) -> int:
-    """The bytes in a size such as 500M or 10g; K, M, G and T are powers of 1024. Raises InvalidInput."""
+    """The bytes in a size such as 500M or 10g; K, M, G and T are powers of 1024. Raises InvalidInputError."""
     found = _SIZE.fullmatch(text.upper())
     if found is None:
-        raise InvalidInput(f"a size is a number and K, M, G or T, such as 500M or 10G, not {text!r}")
+        raise InvalidInputError(f"a size is a number and K, M, G or T, such as 500M or 10G, not {text!r}")
     return int(found[1]) << 10 * " KMGT".index(found[2] or " ")
 
 

@@ -11,49 +11,49 @@ import stat
 from pathlib import Path
 
 from unibus.crypto.identity import Identity
-from unibus.errors import InvalidInput, KeyCustody, reason_of
+from unibus.errors import InvalidInputError, KeyStoreError, reason_of
 from unibus.files import shell_quote, write_new
 
 
 def load_identity(path: Path | str) -> Identity:
-    """The identity in the file. Raises KeyCustody when it is missing, damaged, or open to others."""
+    """The identity in the file. Raises KeyStoreError when it is missing, damaged, or open to others."""
     try:
         # Without waiting: a pipe is opened at once, and then refused.
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode):
-                raise KeyCustody(f"{path} is not a file")
+                raise KeyStoreError(f"{path} is not a file")
             if status.st_mode & 0o077:
                 closed = f"close it with chmod 600 {shell_quote(path)}"
-                raise KeyCustody(f"others can read the identity {path}: {closed}")
+                raise KeyStoreError(f"others can read the identity {path}: {closed}")
             text = file.read(256).decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:
-        raise KeyCustody(f"there is no identity at {path}: make one with unibus identity new") from error
+        raise KeyStoreError(f"there is no identity at {path}: make one with unibus identity new") from error
     except OSError as error:
-        raise KeyCustody(f"cannot read the identity {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot read the identity {path}: {reason_of(error)}") from error
     try:
         return Identity.from_seed(text)
-    except InvalidInput as error:
-        raise KeyCustody(f"{path} is not a valid identity file: {error}") from error
+    except InvalidInputError as error:
+        raise KeyStoreError(f"{path} is not a valid identity file: {error}") from error
 
 
 def new_identity(path: Path | str) -> Identity:
-    """Make an identity and keep it in a new file of mode 0600. Raises KeyCustody when there is a file already."""
+    """Make an identity and keep it in a new file of mode 0600. Raises KeyStoreError when there is a file already."""
     identity = Identity.from_secret(secrets.token_bytes(32))
     keep_identity(identity, Path(path))
     return identity
 
 
 def keep_identity(identity: Identity, path: Path) -> None:
-    """Keep `identity` in a new file of mode 0600. Raises KeyCustody when there is a file already."""
+    """Keep `identity` in a new file of mode 0600. Raises KeyStoreError when there is a file already."""
     try:
         write_private(path, identity.seed.encode() + b"\n")
     except FileExistsError as error:
-        raise KeyCustody(
+        raise KeyStoreError(
             f"there is an identity at {path} already: it is kept; name another place for a second"
         ) from error
     except OSError as error:
-        raise KeyCustody(f"cannot write an identity to {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot write an identity to {path}: {reason_of(error)}") from error
 
 
 def write_private(path: Path, content: bytes) -> None:

@@ -1,0 +1,44 @@
+"""`unibus backup`: the whole bus in one file, made while it runs."""
+
+from functools import partial
+from pathlib import Path
+
+import click
+
+from unibus.cli.context import Shared, nats_server_option, pass_shared, run
+from unibus.cli.output import examples, printable
+from unibus.cli.progress import stages
+from unibus.errors import BackupInvalidError
+from unibus.model.sizes import show_size
+
+
+@click.command(
+    "backup",
+    short_help="the whole bus in one file, made while it runs",
+    epilog=examples('unibus backup "bus-$(date +%F).backup"'),
+)
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option("--allow-message-loss", is_flag=True, help="back up the rest even if the node has lost messages")
+@nats_server_option
+@pass_shared
+def command(shared: Shared, file: Path, allow_message_loss: bool, nats_server: Path | None) -> None:
+    """Fetch a backup of the whole bus into the new FILE, signed by your identity. For admins.
+
+    FILE is created only if it passes verification, so exit status 0 means that it can be restored.
+    It holds no identities: everybody keeps their own.
+    """
+    from unibus.server.backup.restore import verify_backup
+
+    async def check(download: Path) -> None:
+        if damage := await verify_backup(download, progress=progress, nats_server=nats_server, scratch=file.parent):
+            raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
+
+    async def work() -> tuple[str, int]:
+        async with shared.bus() as bus:
+            progress("waiting for the node", 0, None)
+            fetching = partial(progress, "fetching")
+            return bus.id, await bus.backup(file, progress=fetching, allow_message_loss=allow_message_loss, check=check)
+
+    with stages() as progress:
+        bus, size = run(work())
+    shared.tell({"bus": bus, "path": str(file), "bytes": size}, f"wrote {printable(str(file))}, {show_size(size)}")

@@ -1,0 +1,112 @@
+"""Fetches a backup of the whole bus, for admins: streamed to a file, and signed by whoever fetched it.
+
+The signature confirms that an admin got exactly these bytes. Whoever stores the file can then neither change it nor
+remove its end, for example a revocation. `unibus restore` verifies the contents.
+"""
+
+import asyncio
+import hashlib
+import os
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import BinaryIO
+
+import aiohttp
+from aiohttp.http import HttpProcessingError
+from yarl import URL
+
+from unibus.client._context import ClientContext
+from unibus.errors import InvalidInputError, StorageUnavailableError, VerificationError, reason_of
+from unibus.files import keep
+from unibus.model.backup import END, SIGNATURE, member, padding, write_seal
+from unibus.model.damage import Damage, ProgressHandler, VerifyEvent
+
+READ = 2**20
+_PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
+"""Before its first byte the daemon puts copies aside, which takes as long as its disk takes to write them."""
+
+
+async def verify_node(context: ClientContext, progress: ProgressHandler) -> list[Damage]:
+    """Implement `Bus.verify_storage`."""
+    findings = []
+    async with context.api.exchange("POST", URL("/v1/verify"), patience=_PATIENCE) as response:
+        try:
+            async for line in response.content:
+                event = VerifyEvent.model_validate_json(line)
+                if event.stage is not None:
+                    progress(event.stage, event.done, event.total)
+                if event.damage is not None:
+                    findings.append(event.damage)
+                if event.error is not None:
+                    raise StorageUnavailableError(f"verification did not complete: {event.error}")
+                if event.complete:
+                    return findings
+        except (ValueError, HttpProcessingError) as error:
+            raise VerificationError("the server sent an invalid verification response") from error
+    raise StorageUnavailableError("verification did not complete: the response ended early; try again")
+
+
+async def fetch_backup(
+    context: ClientContext,
+    path: Path,
+    progress: Callable[[int, int], object],
+    *,
+    allow_message_loss: bool = False,
+    check: Callable[[Path], Awaitable[None]] | None = None,
+) -> int:
+    """Implement `Bus.backup`."""
+    url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
+    partial = path.with_name(f".{path.name[:50]}.part")  # a character may take 4 of a name's 255 bytes
+    descriptor = _open(path, partial)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            await _receive(context, url, file, path, progress)
+            size = file.tell()
+        if check is not None:
+            await check(partial)
+        await asyncio.to_thread(keep, partial, path)
+    except OSError as error:
+        raise _cannot_write(path, error) from error
+    finally:
+        partial.unlink(missing_ok=True)  # what is whole has its own name by then
+    return size
+
+
+def _open(path: Path, partial: Path) -> int:
+    if os.path.lexists(path):
+        raise InvalidInputError(f"there is a {path} already: it is kept; name another file")
+    try:
+        return os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    except FileExistsError as error:
+        raise InvalidInputError(f"there is a {partial} of another attempt: remove it if that has ended") from error
+    except OSError as error:
+        raise _cannot_write(path, error) from error
+
+
+def _cannot_write(path: Path, error: OSError) -> InvalidInputError:
+    return InvalidInputError(f"cannot write {path}: {reason_of(error)}")
+
+
+async def _receive(
+    context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: Callable[[int, int], object]
+) -> None:
+    hasher = hashlib.sha256()
+    held, done = b"", 0
+    async with context.api.exchange("GET", url, patience=_PATIENCE) as response:
+        size = response.content_length or 0
+        async for block in response.content.iter_chunked(READ):
+            # The end of the file is held back: the signature goes before it.
+            data, held = (held + block)[: -len(END)], (held + block)[-len(END) :]
+            try:
+                await asyncio.to_thread(file.write, data)
+            except OSError as error:  # here, or it would pass for a fault of the connection
+                raise _cannot_write(path, error) from error
+            await asyncio.to_thread(hasher.update, data)
+            done += len(block)
+            progress(done, size)
+    if held != END or done != size:
+        raise VerificationError("what the server sent is no backup")
+    seal = write_seal(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
+    for block in (member(SIGNATURE, len(seal)), seal, padding(len(seal)), END):
+        file.write(block)

@@ -1,0 +1,41 @@
+"""Asking a node for its health; needs no identity."""
+
+import contextlib
+import ssl
+
+import aiohttp
+from pydantic import ValidationError
+from yarl import URL
+
+from unibus.client._http.exchange import new_session, read_whole, unreachable
+from unibus.client._http.nodes import parse_urls
+from unibus.errors import UnreachableError, VerificationError
+from unibus.model.health import Health
+
+
+async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = None) -> Health:
+    """What the `/healthz` of a node shows, ok or degraded; of several, with commas between them, the first to answer.
+
+    Each may take `seconds`. Raises Unreachable, CertificateRejectedError, Untrusted.
+    """
+    *others, last = parse_urls(url)
+    for node in others:
+        with contextlib.suppress(UnreachableError):
+            return await _fetch(node, seconds, tls)
+    return await _fetch(last, seconds, tls)
+
+
+async def _fetch(node: URL, seconds: float, tls: ssl.SSLContext | None) -> Health:
+    address = node / "healthz"
+    try:
+        async with (
+            new_session(tls, aiohttp.ClientTimeout(total=seconds)) as session,
+            session.get(address, allow_redirects=False) as response,
+        ):
+            return Health.model_validate_json(await read_whole(response))
+    except TimeoutError as error:
+        raise UnreachableError(f"{node} did not answer within {seconds:g} s") from error
+    except (aiohttp.ClientError, OSError) as error:
+        raise unreachable(address.origin(), error) from error
+    except ValidationError as error:
+        raise VerificationError(f"{address} does not answer as a unibus node does") from error

@@ -1,0 +1,105 @@
+"""Follows announcements: brings logs that have new records up to date, and tells the rooms what changed.
+
+However often a log is announced, one task follows it. A record that comes with its announcement is verified like one
+that was fetched; all else is only a hint to fetch. Must never take such a record where others than the nodes could have
+sent it: one that a member signed and never appended would fork this client's log for good.
+"""
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from typing import Protocol
+
+from unibus.client._logs.keyring import Keyring
+from unibus.client._logs.replica import Replica
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
+from unibus.tasks import end_tasks
+
+MOST_WAITING = 64
+"""Announced records of one log that wait to be taken; more are fetched."""
+
+log = logging.getLogger("unibus.client")
+
+
+class RoomListener(Protocol):
+    """An open room that needs to know when its log cannot be followed."""
+
+    @property
+    def in_use(self) -> bool:
+        """Whether anything is being sent or read."""
+
+    def mark_stale(self) -> None:
+        """Require a log sync before the next send."""
+
+    def end(self, error: UnibusError) -> None:
+        """Fail all current sends and reads with `error`."""
+
+
+class Following:
+    """Keeps `replica` and `keyring` as new as the announcements, for the sake of `rooms`.
+
+    `takes_records` says that records in announcements are as surely the server's as its answers over HTTP.
+    """
+
+    def __init__(self, replica: Replica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
+        self._replica = replica
+        self._keyring = keyring
+        self._rooms = rooms
+        self.tasks: dict[str, asyncio.Task[None]] = {}
+        self.takes_records = False
+        self._news: dict[str, list[bytes] | None] = {}
+        """By log, the records that were announced; None where it has to be fetched."""
+
+    async def close(self) -> None:
+        """Stop following."""
+        await end_tasks(*self.tasks.values())
+
+    def announced(self, told: object) -> None:
+        """Follow the log that an announcement names."""
+        if not isinstance(told, dict):
+            return
+        name, record, sealed = told.get("log"), told.get("record"), told.get("sealed")
+        if not isinstance(name, str) or self._replica.held(name) is None:
+            return
+        if isinstance(sealed, str):
+            self._keyring.offer(name.removeprefix(ROOM_PREFIX), sealed)
+        raw = record.encode("ascii", "replace") if self.takes_records and isinstance(record, str) else None
+        self._begin_to_follow(name, raw)
+
+    def catch_up(self) -> None:
+        """Follow all logs that are in use: what was announced while there was no connection was missed."""
+        for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
+            self._begin_to_follow(name)
+
+    def _begin_to_follow(self, name: str, record: bytes | None = None) -> None:
+        waiting = self._news.setdefault(name, [])
+        if record is None or waiting is None or len(waiting) == MOST_WAITING:
+            self._news[name] = None
+        else:
+            waiting.append(record)
+        if name not in self.tasks:
+            self.tasks[name] = asyncio.create_task(self._follow_news(name), name=f"follow {name}")
+
+    async def _follow_news(self, name: str) -> None:
+        try:
+            while name in self._news:
+                await self._follow(name, self._news.pop(name))
+        finally:
+            del self.tasks[name]
+
+    async def _follow(self, name: str, records: list[bytes] | None) -> None:
+        try:
+            if records is None or not await self._replica.take_announced(name, records):
+                await self._replica.sync(name)
+        except (NotFoundError, UnknownUserError) as error:
+            for room_id, room in self._rooms.items():
+                if isinstance(error, UnknownUserError) or room_id == name.removeprefix(ROOM_PREFIX):
+                    room.end(error)
+        except UnibusError as error:
+            for room_id, room in self._rooms.items():
+                if name in {DIRECTORY, room_log(room_id)}:
+                    if isinstance(error, VerificationError):
+                        room.end(error)  # who reads and writes here must hear that the server lies
+                    room.mark_stale()
+            log.warning("could not follow the log %s: %s (%s)", name, error.message, error.code)

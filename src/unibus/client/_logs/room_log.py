@@ -1,0 +1,114 @@
+"""One room's log: its verified state, its current key, and the changes that this identity appends to it."""
+
+import secrets
+from collections.abc import Callable
+from copy import copy
+
+from unibus.client._logs.changes import Change, LogWriter
+from unibus.client._logs.keyring import Keyring
+from unibus.client._logs.replica import Replica
+from unibus.client.messages import RejectedFrame, log_refusal
+from unibus.crypto.roomkey import KEY_BYTES
+from unibus.errors import SealedKeyInvalidError
+from unibus.model.bodies import RoomLeave, RoomRole, Strict
+from unibus.model.records import room_log
+from unibus.model.room import Room
+
+
+class RoomLog:
+    """Reads and extends the log of one room.
+
+    Record bodies and users are passed as functions, because they must be evaluated after the logs have been synced.
+    """
+
+    def __init__(self, room_id: str, replica: Replica, keyring: Keyring, writer: LogWriter) -> None:
+        self.id = room_id
+        self._replica = replica
+        self._keyring = keyring
+        self._writer = writer
+
+    @property
+    def state(self) -> Room:
+        """The verified state, as of the last sync or announcement."""
+        return self._replica.rooms[self.id]
+
+    @property
+    def name(self) -> str:
+        """The room's current name."""
+        return self.state.name
+
+    async def catch_up(self) -> None:
+        """Sync the directory and this room's log."""
+        await self._replica.sync_directory()
+        await self._replica.sync_room(self.id)
+
+    async def current_key(self) -> bytes:
+        """Return the key to encrypt with, unless an owner has seen a different log (see `contradictions`).
+
+        An invalid key never triggers a rotation. Otherwise any member, or the server, could make the others sign
+        records endlessly, each of which would cut later members off from the history.
+        """
+        state = self.state
+        if (error := self._replica.contradiction(state)) is not None:
+            raise error
+        try:
+            return await self._keyring.current(state)
+        except SealedKeyInvalidError as error:
+            sealer = state.sealer(self._replica.user)
+            who = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
+            raise SealedKeyInvalidError(
+                f"the key of the room {state.name!r} does not open: {who} sealed another to you, or the server "
+                "swapped it; begin a new key with unibus room rotate, and if it happens again remove them"
+            ) from error
+
+    async def append(self, body: Callable[[], Strict]) -> None:
+        """Append a record that carries no keys."""
+
+        async def build() -> Change:
+            return self._sign(body())
+
+        await self._writer.append(build, room_log(self.id))
+
+    async def add(self, user: Callable[[], str], role: RoomRole) -> None:
+        """Add a member and seal the room key to them."""
+
+        async def build() -> Change:
+            key = await self.current_key()
+            return self._writer.signer().add(self.state, self._replica.directory, key, user(), role)
+
+        await self._writer.append(build, room_log(self.id))
+
+    async def remove(self, user: Callable[[], str]) -> None:
+        """Remove a member and start a new epoch, or leave if the member is this identity."""
+
+        async def build() -> Change:
+            if user() == self._replica.user:
+                return self._sign(RoomLeave(successor=None))
+            key = await self._outgoing_key()
+            return self._writer.signer().remove(self.state, self._replica.directory, key, user())
+
+        await self._writer.append(build, room_log(self.id))
+
+    async def rotate(self, *, due: bool = False) -> None:
+        """Start a new epoch. With `due`, do so only if a former member still holds the current key."""
+
+        async def build() -> Change | None:
+            if due and not self.state.rotation_due(self._replica.directory):
+                return None
+            key = await self._outgoing_key()
+            return self._writer.signer().rotate(self.state, self._replica.directory, key)
+
+        await self._writer.append(build, room_log(self.id))
+
+    def _sign(self, body: Strict) -> Change:
+        return self._writer.signer().in_room(self.state, self._replica.directory, body)
+
+    async def _outgoing_key(self) -> bytes:
+        """Return the key that the next epoch links back to."""
+        try:
+            return await self._keyring.current(self.state)
+        except SealedKeyInvalidError as error:
+            # Sealing an invalid key to an owner must not protect a member from removal. The price is a broken link:
+            # later members cannot read the earlier history, so the error is logged.
+            log_refusal(RejectedFrame(self.id, 0, None, copy(error)))
+            return secrets.token_bytes(KEY_BYTES)

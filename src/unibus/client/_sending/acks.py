@@ -1,0 +1,73 @@
+"""Parses the server's reply to a published frame (a JetStream PubAck). Pure."""
+
+from unibus.client._backoff import PASSING
+from unibus.client._nats.connection import read_answer
+from unibus.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    LimitReachedError,
+    QuotaExceededError,
+    RateLimitedError,
+    StorageUnavailableError,
+    TooLargeError,
+    UnibusError,
+)
+from unibus.model.problem import printable
+
+# JetStream's `err_code` values and descriptions.
+INSUFFICIENT_RESOURCES = 10023
+DUPLICATE_IN_PROGRESS = 10158
+STREAM_FULL = frozenset({"maximum bytes exceeded", "maximum messages exceeded"})
+
+MIN_RETRY_SECONDS = 0.005
+MAX_RETRY_SECONDS = 10.0
+DEFAULT_RETRY_SECONDS = 0.25
+
+_FINAL_ERRORS: dict[int, type[UnibusError]] = {403: ForbiddenError, 413: TooLargeError, 507: QuotaExceededError}
+
+
+def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError | None:
+    """Interpret a publish acknowledgement.
+
+    Args:
+        data: The reply's payload. It is untrusted.
+        headers: The reply's NATS headers.
+
+    Returns:
+        The stream sequence if the frame is stored; `RateLimitedError` if it may be retried after `retry_delay`; another
+        error if the rejection is final; None after a temporary failure or an unreadable reply.
+    """
+    if headers and headers.get("Status"):
+        return None  # no responders, as during a restart
+    try:
+        reply = read_answer(data)
+    except InvalidInputError:
+        return None
+    match reply:
+        case {"error": {"description": str(description), "code": int(code), **details}}:
+            return _read_error(code, description, details)
+        case {"seq": int(sequence)} if sequence > 0:
+            return sequence
+        case _:
+            return None
+
+
+def retry_delay(error: RateLimitedError) -> float:
+    """Return the seconds to wait after a rate limit, bounded so that a server cannot cause a busy loop or a hang."""
+    seconds = error.extra.get("retry_after")
+    if isinstance(seconds, int | float) and seconds >= 0:
+        return min(max(seconds, MIN_RETRY_SECONDS), MAX_RETRY_SECONDS)
+    return DEFAULT_RETRY_SECONDS
+
+
+def _read_error(code: int, description: str, details: dict[object, object]) -> UnibusError | None:
+    message = f"the server rejected the message: {printable(description)}"
+    if code == RateLimitedError.status and details.get("type") == RateLimitedError.code:
+        return RateLimitedError(message, retry_after=details.get("retry_after"))
+    if code in _FINAL_ERRORS:
+        return _FINAL_ERRORS[code](message)
+    if details.get("err_code") == INSUFFICIENT_RESOURCES or description in STREAM_FULL:
+        return StorageUnavailableError("the bus has no room for more messages: have an admin look at /healthz")
+    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in PASSING:
+        return None
+    return LimitReachedError(message)

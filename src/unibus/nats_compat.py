@@ -1,0 +1,211 @@
+"""Hardens nats-py's client against hostile publishers, hostile servers and broken links.
+
+nats-server does not validate reply subjects or headers. In nats-py, a malformed one stops all reading on the
+connection, usually without an error, and the announced size of a message is unbounded. Here a malformed subject costs
+only its own message. Malformed headers never drop a message, because receivers count messages.
+
+This is the only module that may use nats-py's private names. Each use is needed by a test with hostile input or a
+faulty link, and `tests/integration/test_nats_compat.py` fails if upstream renames one.
+"""
+# ruff: noqa: SLF001 - see above
+
+import asyncio
+import contextlib
+import json
+from typing import Any
+
+from nats.aio.client import Client as Nats
+from nats.aio.subscription import Subscription
+from nats.aio.transport import TcpTransport
+from nats.errors import Error, ProtocolError
+from nats.protocol.parser import Parser
+
+LONGEST_LINE = 2**17
+"""Bytes of a line; a member's may be an eighth of it, see `server.broker.process.config`."""
+LARGEST_MESSAGE = 64 * 2**20
+"""Bytes of a message with its headers: the most that a nats-server can be told to take."""
+CLOSE_WITHIN = 2.0
+"""Seconds that `close` takes at most."""
+_HEADERS, _HEADER_BYTES = 32, 8192
+"""Headers, and bytes of them, that are looked at: more than nats-server writes, or anybody whose headers matter."""
+
+
+class Wire(Parser):
+    """The protocol as a client reads it, divided only where nats-server divides: at single blanks and line ends."""
+
+    def __init__(self, client: Nats, *, ordered: bool) -> None:
+        super().__init__(client)
+        self._keep_order = ordered
+        self._last_sid = 0
+
+    def reset(self) -> None:
+        """Begin anew, on a new connection."""
+        super().reset()
+        self._coming: tuple[int, bytes, bytes, int, int] | None = None
+
+    async def parse(self, data: bytes = b"") -> None:
+        """Take what was read. Raises ProtocolError for what no nats-server sends, or nobody should keep."""
+        buffer: bytearray = self.buf
+        buffer += data
+        if data:
+            self.nc._pings_outstanding = 0  # any data proves liveness; on a slow link the PONG is queued behind it
+        while buffer:
+            if self._coming is None:
+                end = buffer.find(b"\r\n", 0, LONGEST_LINE)
+                if end < 0:
+                    if len(buffer) >= LONGEST_LINE:
+                        raise ProtocolError
+                    return
+                line = bytes(buffer[:end])
+                del buffer[: end + 2]
+                await self._take(line)
+            else:
+                sid, subject, reply, headers, size = self._coming
+                if len(buffer) < size + 2:
+                    return
+                with memoryview(buffer) as seen:  # so that nothing is copied twice
+                    shown, payload = bytes(seen[:headers]), bytes(seen[headers:size])
+                del buffer[: size + 2]
+                self._coming = None
+                if self._keep_order and sid != self._last_sid:
+                    self._last_sid = sid
+                    await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
+                await self.nc._process_msg(sid, subject, reply, payload, shown or None)
+
+    def partial_bytes(self, sid: int) -> int:
+        """How many bytes are here of a message to the subscription `sid` that is not all here."""
+        return len(self.buf) if self._coming is not None and self._coming[0] == sid else 0
+
+    async def _take(self, line: bytes) -> None:
+        client = self.nc
+        kind, _, rest = line.partition(b" ")
+        match kind:
+            case b"MSG" | b"HMSG":
+                self._coming = _announced(rest.split(b" "), with_headers=kind == b"HMSG")
+            case b"PING":
+                await client._process_ping()
+            case b"PONG":
+                await client._process_pong()
+            case b"+OK":
+                pass
+            case b"-ERR":
+                await client._process_err(rest.decode(errors="replace").lower())
+            case b"INFO":
+                try:
+                    await client._process_info(json.loads(rest))
+                except Exception as error:
+                    raise ProtocolError from error
+            case _:
+                raise ProtocolError
+
+
+def _announced(words: list[bytes], *, with_headers: bool) -> tuple[int, bytes, bytes, int, int]:
+    """A message to come: subscription, subject, reply, bytes of headers, bytes in all. Raises ProtocolError."""
+    numbers = 2 if with_headers else 1
+    if not numbers + 2 <= len(words) <= numbers + 3:
+        raise ProtocolError
+    subject, sid, *reply = words[:-numbers]
+    try:
+        found, *sizes = map(int, (sid, *words[-numbers:]))
+    except ValueError as error:
+        raise ProtocolError from error
+    headers, size = (sizes[0], sizes[1]) if with_headers else (0, sizes[0])
+    if not 0 <= headers <= size <= LARGEST_MESSAGE:
+        raise ProtocolError
+    return found, subject, reply[0] if reply else b"", headers, size
+
+
+class Client(Nats):
+    """A hardened nats-py client. Unreadable messages are reported to `error_cb`.
+
+    Args:
+        nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
+            signs whatever the server sends.
+        ordered: Start the callbacks of different subscriptions in the order in which their messages arrived.
+
+    Attributes:
+        server_info: The INFO that the server sent when the connection was opened.
+    """
+
+    def __init__(self, *, nkey: str | None = None, ordered: bool = False) -> None:
+        super().__init__()
+        self.server_info: dict[str, Any] = {}
+        self._public_nkey = nkey
+        self._wire = Wire(self, ordered=ordered)
+        self._ps = self._wire
+
+    def partial_bytes(self, subscription: Subscription) -> int:
+        """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
+        return self._wire.partial_bytes(subscription._id)
+
+    def abort(self) -> None:
+        """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
+        if (transport := self._asyncio_transport()) is not None:
+            transport.abort()
+
+    def _asyncio_transport(self) -> asyncio.WriteTransport | None:
+        writer = self._transport._io_writer if isinstance(self._transport, TcpTransport) else None
+        return None if writer is None else writer.transport
+
+    def _connect_command(self) -> bytes:
+        # nats-py's TLS upgrade creates a protocol but never gives it its transport. Without that, reading has no
+        # backpressure, and asyncio logs a warning when the server closes. This is the first hook after the upgrade.
+        transport = self._asyncio_transport()
+        if transport is not None and not transport.is_closing() and transport.get_extra_info("sslcontext"):
+            transport.get_protocol().connection_made(transport)
+        return super()._connect_command()
+
+    async def _process_connect_init(self) -> None:
+        try:
+            await super()._process_connect_init()
+        except OSError:
+            raise  # a certificate that is refused is a ValueError besides
+        except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
+            raise Error(f"nats: no nats-server greets like this: {error!r}") from error
+
+    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
+        # Where else there are servers is not asked of this one: nats-py compares each address that it is told with all
+        # that it was told before, and a few lines of them would have it do nothing else for hours.
+        await super()._process_info({**info, "connect_urls": None}, initial_connection)
+        if initial_connection:
+            self.server_info = info
+
+    async def _close(self, status: int, do_cbs: bool = True) -> None:
+        try:
+            await super()._close(status, do_cbs)
+        except OSError:
+            # It broke with something still to be written: nats-py would tell nobody that it is closed.
+            self._pending, self._pending_data_size = [], 0
+            self._status = Nats.DISCONNECTED
+            await super()._close(status, do_cbs)
+
+    async def _process_pong(self) -> None:
+        if self._pongs and self._pongs[0].done():
+            # Whoever asked has given up. Told of the answer all the same, nats-py would read nothing more.
+            self._pongs[0] = asyncio.get_running_loop().create_future()
+        await super()._process_pong()
+
+    async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
+        if not reply.isascii():  # nats-py would drop the message, and so hide it from the ingest service's rate limits
+            reply = reply.decode(errors="replace").encode()
+        try:
+            await super()._process_msg(sid, subject, reply, data, headers)
+        except Exception as error:  # noqa: BLE001 - whatever it is, the next message has nothing to do with it
+            await self._error_cb(error)
+
+    async def _process_headers(self, headers: Any) -> dict[str, str] | None:
+        if headers and (headers.count(b"\r\n") > _HEADERS or len(headers) > _HEADER_BYTES):
+            # A member's may be as long as a message, and to read them all takes a second.
+            headers = b"\r\n".join(headers[:_HEADER_BYTES].split(b"\r\n", _HEADERS)[:_HEADERS]) + b"\r\n\r\n"
+        try:
+            return await super()._process_headers(headers)
+        except Exception as error:  # noqa: BLE001 - the same
+            await self._error_cb(error)
+            return None
+
+
+async def close(client: Nats) -> None:
+    """Close `client`, however that goes: on a connection that breaks at this moment nats-py can wait for ever."""
+    with contextlib.suppress(Error, OSError, TimeoutError):
+        async with asyncio.timeout(CLOSE_WITHIN):
+            await client.close()

@@ -1,0 +1,1 @@
+"""The daemon and everything that runs inside it."""

@@ -1,0 +1,1 @@
+"""Export, verification and import of a whole bus: backup, restore and migration."""

@@ -1,0 +1,336 @@
+"""Makes backups of a running bus: copies everything aside, verifies the copies, then streams them as one file.
+
+The order is messages, blobs, records: so everything that a message or blob refers to is among the records. The copies
+are in a directory of their own, which is removed when the backup ends, however it ends. Memory does not depend on the
+size. A backup contains what the node stores anyway, but no nonces.
+"""
+
+import asyncio
+import shutil
+import threading
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from contextlib import asynccontextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from functools import partial
+from hashlib import file_digest, sha256
+from pathlib import Path
+from typing import BinaryIO
+
+from unibus.crypto.encoding import b64u
+from unibus.crypto.heads import digest
+from unibus.errors import (
+    DataDamagedError,
+    InvalidInputError,
+    LimitReachedError,
+    NotFoundError,
+    StorageUnavailableError,
+    is_disk_full,
+    reason_of,
+)
+from unibus.model.backup import (
+    END,
+    MANIFEST,
+    Header,
+    LogHead,
+    Messages,
+    Part,
+    Records,
+    StoredBlob,
+    member,
+    padding,
+    read_line,
+    whole,
+    write_line,
+)
+from unibus.model.damage import Damage, DamageHandler, ProgressHandler, checking, fail_fast
+from unibus.server.backup.archive import Manifest, damaged_part, stream_state
+from unibus.server.backup.verify import verify
+from unibus.server.services.audit import Audit
+from unibus.server.services.authorizer import Authorizer
+from unibus.server.services.interfaces import MessageCopies, VerifiableMessages
+from unibus.server.services.state_cache import StateCache
+from unibus.server.store.blobs.interface import BlobStore, Held
+from unibus.server.store.damage import DamageTracker
+from unibus.server.store.interface import Store
+from unibus.server.store.sqlite.snapshot import read_snapshot
+
+READ = 2**20
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A backup that is ready to be sent: its size, and its bytes."""
+
+    size: int
+    blocks: AsyncGenerator[bytes, None]
+
+
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """The result of checking a node. `size` is that of its backup in bytes; `message_loss` is also in `damage`."""
+
+    size: int
+    damage: list[Damage]
+    message_loss: Damage | None
+
+
+class Backups:
+    """Makes one backup at a time. `work` must be on the blobs' file system. `clock` gives Unix seconds."""
+
+    def __init__(
+        self,
+        *,
+        books: StateCache,
+        gate: Authorizer,
+        store: Store,
+        blobs: BlobStore,
+        messages: VerifiableMessages,
+        damage: DamageTracker,
+        audit: Audit,
+        clock: Callable[[], float],
+        node: str,
+        work: Path,
+    ) -> None:
+        self._books = books
+        self._gate = gate
+        self._store = store
+        self._blobs = blobs
+        self._messages = messages
+        self._damage = damage
+        self._audit = audit
+        self._clock = clock
+        self._node = node
+        self._work = work
+        self._one = asyncio.Lock()
+
+    @asynccontextmanager
+    async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[Prepared]:
+        """Make a verified backup, which can be streamed until the block ends.
+
+        Args:
+            actor: An admin's public key.
+            allow_message_loss: Continue if the only damage is lost messages, which does not prevent a restore.
+
+        Raises:
+            DataDamagedError: The backup would be incomplete or could not be restored.
+            UnibusError: As `reserve` and `scan`.
+        """
+        async with self.reserve(actor, "backup"):
+            async with self._messages.verified_leaders(allow_message_loss=allow_message_loss):
+                scan = await self.scan(lambda *_: None)
+            blocking = [damage for damage in scan.damage if not (allow_message_loss and damage == scan.message_loss)]
+            if blocking:
+                hint = "run `unibus verify` for the full list"
+                if blocking == [scan.message_loss]:
+                    hint = "use --allow-message-loss to back up the rest"
+                raise DataDamagedError(
+                    f"no backup was made because stored data is damaged: {blocking[0].detail}; {hint}"
+                )
+            yield Prepared(scan.size, self._stream(actor))
+
+    @asynccontextmanager
+    async def reserve(self, actor: str, action: str) -> AsyncIterator[None]:
+        """Reserve the working directory for one `scan`, and write `action` to the audit log.
+
+        Raises:
+            Forbidden: `actor` is not an admin.
+            LimitReachedError: Another backup or verification is running.
+        """
+        self._gate.admin(actor)
+        if self._one.locked():
+            raise LimitReachedError("another backup or verification is running: try again when it is done")
+        async with self._one:
+            try:
+                # A damaged database may reject the entry. Data never leaves unaudited, but a diagnosis may.
+                with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
+                    await self._audit.done(action, actor=actor)
+                yield
+            finally:
+                await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
+
+    async def find_damage(self, progress: ProgressHandler) -> list[Damage]:
+        """Check the cluster's replicas, then `scan` this node. Requires `reserve`, and raises as `scan`."""
+        progress("checking replicas", 0, None)
+        replicas = await self._messages.verify_replicas()
+        damage = [
+            Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
+            for replica in replicas
+        ]
+        if any(replica.damaged for replica in replicas):
+            return damage  # a scan could read the damaged replica and record a repairable loss as permanent
+        return damage + (await self.scan(progress)).damage
+
+    async def scan(self, progress: ProgressHandler) -> Scan:
+        """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.
+
+        Args:
+            progress: May be called from another thread.
+
+        Raises:
+            NotFoundError: The bus has not been created yet.
+            StorageUnavailableError: The copies cannot be written.
+            BrokerUnavailableError: nats-server does not respond.
+        """
+        bus = self._books.directory.bus
+        if bus is None:
+            raise NotFoundError("this bus has no users yet")
+        header = Header(bus=bus, at=int(self._clock()), node=self._node)
+        try:
+            # An earlier one may not have been able to remove its own.
+            await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
+            await asyncio.to_thread(self._work.mkdir, mode=0o700)
+            with self._damage.full_scan() as findings:
+                progress("copying", 0, None)
+                blobs = self._blobs.snapshot(self._work / "blobs")
+                size = await put_aside(self._work, header, self._messages, blobs, self._store, self._damage.report)
+                manifest = Manifest(self._work / MANIFEST)
+                progress("checking messages", 0, None)
+                loss = await self._check_messages(manifest.messages())
+                await _run_cancellable(partial(self._check_files, manifest), progress)
+        except OSError as error:
+            reason = "the disk is full" if is_disk_full(error) else reason_of(error)
+            raise StorageUnavailableError(f"the node cannot copy its data: {reason}; fix that and try again") from error
+        return Scan(size, findings, loss)
+
+    async def _check_messages(self, part: Messages) -> Damage | None:
+        with checking(self._damage.report, "messages"):
+            if detail := await self._messages.check_snapshot(self._work / part.name, stream_state(part)):
+                loss = Damage(kind="messages", detail=detail)
+                self._damage.report(loss)
+                return loss
+        return None
+
+    def _check_files(self, manifest: Manifest, progress: ProgressHandler) -> None:
+        report = self._damage.report
+        done, total = 0, sum(blob.size for blob in manifest.blobs())
+        for part in manifest.lines():
+            if isinstance(part, StoredBlob):
+                progress("checking blobs", done, total)
+                done += part.size
+                try:
+                    if measure(self._work / "blobs" / f"{part.room}.{part.id}") != (part.size, part.id):
+                        report(damaged_part(part, "a blob's data does not match its size and hash"))
+                except OSError as error:
+                    report(damaged_part(part, f"a blob's data cannot be read: {reason_of(error)}"))
+            elif isinstance(part, Records):
+                with checking(report, "database"):
+                    bus = manifest.header().bus
+                    verify(manifest, self._work / part.name, bus, partial(progress, "checking records"), report)
+
+    async def _stream(self, actor: str) -> AsyncGenerator[bytes, None]:
+        path = self._work / MANIFEST
+        yield member(MANIFEST, path.stat().st_size)
+        async for block in self._read(actor, path, path.stat().st_size, None):
+            yield block
+        with path.open("rb") as manifest:
+            for text in manifest:
+                match read_line(text):
+                    case StoredBlob() as part:
+                        path, wanted = self._work / "blobs" / f"{part.room}.{part.id}", part.id
+                    case Messages() | Records() as part:
+                        path, wanted = self._work / part.name, part.sha256
+                    case _:
+                        continue
+                yield member(part.name, part.size)
+                async for block in self._read(actor, path, part.size, wanted):
+                    yield block
+        yield END
+
+    async def _read(self, actor: str, path: Path, size: int, wanted: str | None) -> AsyncGenerator[bytes, None]:
+        """The bytes of one member of the file and its padding, for as long as the actor is an admin."""
+        hasher = sha256()
+        with path.open("rb") as file:
+            left = size
+            while block := await asyncio.to_thread(file.read, min(READ, left)):
+                left -= len(block)
+                await asyncio.to_thread(hasher.update, block)
+                self._gate.admin(actor)
+                yield block
+        if left or (wanted is not None and b64u(hasher.digest()) != wanted):
+            raise StorageUnavailableError(f"{path.name} is damaged on disk: a backup with it could not be restored")
+        yield padding(size)
+
+
+async def _run_cancellable(work: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
+    """Run `work` in a thread. On cancellation, stop it at its next progress report, before its files are deleted."""
+    cancelled = threading.Event()
+
+    def report(stage: str, done: int, total: int | None) -> None:
+        if cancelled.is_set():
+            raise asyncio.CancelledError
+        progress(stage, done, total)
+
+    worker = asyncio.create_task(asyncio.to_thread(work, report))
+    try:
+        await asyncio.shield(worker)
+    finally:
+        cancelled.set()
+        await asyncio.wait([worker])
+
+
+async def put_aside(
+    work: Path,
+    header: Header,
+    messages: MessageCopies,
+    blobs: AsyncIterable[Held],
+    store: Store,
+    on_damage: DamageHandler = fail_fast,
+) -> int:
+    """Copy messages and records into the directory `work`, and write a manifest that lists them and the `blobs`.
+
+    Returns the size of the backup's file, without its signature. Raises BackupInvalidError, StorageUnavailableError,
+    BrokerUnavailableError, OSError.
+    """
+    size = len(END)
+    with (work / MANIFEST).open("xb", READ) as manifest:
+        manifest.write(write_line(header))
+        with checking(on_damage, "database"):
+            async for part in _copied(work, messages, blobs, store, on_damage):
+                manifest.write(write_line(part))
+                size += whole(part.name, part.size)
+            await asyncio.to_thread(write_heads, work / "store.sqlite3", manifest)
+        length = manifest.tell()
+    return size + whole(MANIFEST, length)
+
+
+async def _copied(
+    work: Path, messages: MessageCopies, blobs: AsyncIterable[Held], store: Store, on_damage: DamageHandler
+) -> AsyncGenerator[Part, None]:
+    path = work / "stream.snapshot"
+    state = await messages.snapshot(path)
+    size, found = await asyncio.to_thread(measure, path)
+    yield Messages(
+        size=size,
+        sha256=found,
+        messages=state.messages,
+        bytes=state.bytes,
+        first=state.first,
+        last=state.last,
+        jumps=state.numbering.to_json(),
+    )
+    async for held in blobs:
+        place, note = held.place, b64u(held.note)
+        try:
+            yield StoredBlob(
+                room=place.scope, id=place.blob, size=held.size, owner=place.owner, note=note, stored_at=held.stored_at
+            )
+        except (ValueError, InvalidInputError):
+            on_damage(Damage(kind="blob", name=f"{place.scope}/{place.blob}", detail="a blob's metadata is invalid"))
+    path = work / "store.sqlite3"
+    await store.snapshot(path)
+    size, found = await asyncio.to_thread(measure, path)
+    yield Records(size=size, sha256=found)
+
+
+def measure(path: Path) -> tuple[int, str]:
+    """A file's size in bytes, and its SHA-256."""
+    with path.open("rb") as file:
+        found = b64u(file_digest(file, "sha256").digest())
+        return file.tell(), found
+
+
+def write_heads(store: Path, manifest: BinaryIO) -> None:
+    """Append the heads of all logs in a copy of the store to a manifest. Raises BackupInvalidError."""
+    with read_snapshot(store) as snapshot:
+        for log, sequence, last in snapshot.heads():
+            manifest.write(write_line(LogHead(log=log, sequence=sequence, hash=b64u(digest(last)))))

@@ -1,0 +1,178 @@
+"""Verifies a whole backup by the daemon's own rules, before any of it is used.
+
+The same reducers check here what clients check: signatures, hash chains, rules and commitments. Marks, which only nodes
+use, must be what the records give. Messages are not checked: with `--bus-auth off` anybody may have sent some, and
+every reader checks them. Must never believe anything only because the backup says so.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+
+from unibus.crypto.encoding import b64u, load_json, unb64u
+from unibus.crypto.frames import read_envelope, verify_frame
+from unibus.crypto.heads import digest
+from unibus.errors import BackupInvalidError, UnibusError
+from unibus.model.backup import LogHead, StoredBlob
+from unibus.model.blobs import manifest_purpose
+from unibus.model.damage import Damage, DamageHandler, checking, fail_fast
+from unibus.model.directory import Directory
+from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record
+from unibus.model.room import Room
+from unibus.server.backup.archive import Manifest
+from unibus.server.backup.restore_log import LOG as RESTORES
+from unibus.server.services.audit import read_entry
+from unibus.server.services.membership import check_sealed_keys, marks_of
+from unibus.server.services.migration_log import LOG as MOVES
+from unibus.server.store.sqlite.snapshot import Snapshot, read_snapshot
+
+AUDIT_PREFIX = "audit/"
+Progress = Callable[[], object]
+
+
+@dataclass(slots=True)
+class Verified:
+    """What a backup's records contain: the directory, the marks, and the number of epochs of each room.
+
+    `latest` is the latest time in the audit trails, in Unix seconds of the clock that checked signed requests.
+    """
+
+    directory: Directory = field(default_factory=Directory)
+    epochs: dict[str, int] = field(default_factory=dict)
+    marks: dict[str, bytes] = field(default_factory=dict)
+    records: int = 0
+    blobs: int = 0
+    latest: float = 0.0
+    damaged_logs: set[str] = field(default_factory=set)
+
+
+def verify(
+    manifest: Manifest,
+    records: Path,
+    bus: str,
+    progress: Callable[[int, int], object],
+    on_damage: DamageHandler = fail_fast,
+) -> Verified:
+    """Verify a copy of the store, and the owners of the blobs, against a manifest. Blocks.
+
+    Args:
+        manifest: Lists the expected log heads and the blobs.
+        records: The copy of the store.
+        bus: The expected bus id.
+        progress: Called with the number of verified entries and their total.
+        on_damage: Called for each damaged log or blob. What depends on a damaged log is not checked.
+
+    Raises:
+        BackupInvalidError: The copy is unreadable or does not belong to the manifest.
+    """
+    total, numbers = sum(head.sequence for head in manifest.heads()), count(1)
+    with read_snapshot(records) as snapshot:
+        verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(numbers), total), on_damage)
+    for blob in manifest.blobs():
+        if verified.damaged_logs.isdisjoint({DIRECTORY, ROOM_PREFIX + blob.room}):
+            with checking(on_damage, "blob", f"{blob.room}/{blob.id}"):
+                _verify_blob(blob, verified)
+        verified.blobs += 1
+    return verified
+
+
+def verify_records(
+    snapshot: Snapshot, bus: str, heads: Iterable[LogHead], progress: Progress, on_damage: DamageHandler = fail_fast
+) -> Verified:
+    """Verify all logs of `snapshot`, which must end with `heads`; `progress` is called for each entry."""
+    verified = Verified()
+
+    def on_damaged_log(damage: Damage) -> None:
+        verified.damaged_logs.add(damage.name)
+        on_damage(damage)
+
+    with checking(on_damaged_log, "log", DIRECTORY):
+        _verify_directory(snapshot, verified, progress)
+        if verified.directory.bus != bus:
+            raise BackupInvalidError("its records are those of another bus than its manifest names")
+    named = iter(heads)
+    for log, sequence, last in snapshot.heads():
+        with checking(on_damaged_log, "log", log):
+            if next(named, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
+                raise BackupInvalidError(f"its manifest does not name the head that the log {log!r} has")
+            if log.startswith(ROOM_PREFIX):
+                if DIRECTORY not in verified.damaged_logs:
+                    _verify_room(snapshot, log, verified, progress)
+            elif log != DIRECTORY:
+                _verify_notes(snapshot, log, verified, progress)
+    if (missing := next(named, None)) is not None:
+        raise BackupInvalidError(f"its manifest names a log {missing.log!r}, which is not there")
+    if not verified.damaged_logs and dict(snapshot.marks()) != verified.marks:
+        on_damage(Damage(kind="database", detail="who is in which room is not what its records say"))
+    return verified
+
+
+def _verify_blob(part: StoredBlob, verified: Verified) -> None:
+    """Check that a blob's owner signed its manifest, for a room of this backup."""
+    with _naming(f"the blob {part.id}"):
+        manifest = unb64u(part.note)
+        envelope = read_envelope(manifest)
+        if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or envelope.sender != part.owner:
+            raise BackupInvalidError(f"the blob {part.id} belongs to nobody")
+        epoch = Room(str(verified.directory.bus), part.room).epoch_ref(envelope.epoch)
+        verify_frame(manifest, envelope, epoch, manifest_purpose(part.id))
+
+
+def _verify_directory(snapshot: Snapshot, verified: Verified, progress: Progress) -> None:
+    directory = verified.directory
+    with _naming(f"the log {DIRECTORY!r}"):
+        for _, raw, attached in snapshot.entries(DIRECTORY):
+            record = read_record(raw)
+            directory.check(record)
+            if attached:
+                raise BackupInvalidError("its directory carries keys, which no directory does")
+            directory.apply(record)
+            progress()
+    verified.records += directory.head.sequence
+
+
+def _verify_room(snapshot: Snapshot, log: str, verified: Verified, progress: Progress) -> None:
+    directory = verified.directory
+    room = Room(str(directory.bus), log.removeprefix(ROOM_PREFIX))
+    with _naming(f"the log {log!r}"):
+        for _, raw, attached in snapshot.entries(log):
+            record = read_record(raw)
+            room.check(record, directory)
+            check_sealed_keys(room, record, attached, directory)
+            for name, value in marks_of(record, room).items():
+                verified.marks.pop(name, None)
+                verified.marks |= {name: value} if value is not None else {}
+            room.apply(record, directory)
+            progress()
+    verified.records += room.head.sequence
+    verified.epochs[room.id] = len(room.epochs)
+
+
+def _verify_notes(snapshot: Snapshot, log: str, verified: Verified, progress: Progress) -> None:
+    if log not in {MOVES, RESTORES} and not log.startswith(AUDIT_PREFIX):
+        raise BackupInvalidError(f"it has a log {log!r}, which no bus has")
+    last = 0.0
+    for number, (position, raw, attached) in enumerate(snapshot.entries(log), 1):
+        with _naming(f"the log {log!r}"):
+            load_json(raw)
+            found = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
+        if position != number or attached or (found is not None and found.number != number):
+            raise BackupInvalidError(f"the log {log!r} is not whole")
+        if found is not None:
+            last = found.at  # earlier ones may be from when the clock was ahead
+        progress()
+    verified.latest = max(verified.latest, last)
+
+
+@contextmanager
+def _naming(what: str) -> Iterator[None]:
+    """Turns any error into BackupInvalidError that names `what`."""
+    try:
+        yield
+    except BackupInvalidError:
+        raise
+    except (UnibusError, ValueError) as error:
+        reason = error.message if isinstance(error, UnibusError) else "an entry is of no known form"
+        raise BackupInvalidError(f"{what} does not hold: {reason}") from error

@@ -1,0 +1,78 @@
+"""Administrative operations on the message stream and the cluster, run against the current session."""
+
+import contextlib
+from pathlib import Path
+
+from unibus.errors import ConstraintError
+from unibus.model.replicas import ReplicaStatus
+from unibus.server.broker.cluster import scaling
+from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.process.temporary import trial_restore
+from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
+from unibus.server.broker.stream.loss import Marker, describe_unreadable
+from unibus.server.services.interfaces import StreamState
+
+
+class StreamAdmin:
+    """Purges, exports and imports stored messages."""
+
+    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions, marker: Marker) -> None:
+        self._supervisor = supervisor
+        self._options = options
+        self._marker = marker
+
+    async def drop(self, room: str) -> int:
+        """See `server.services.interfaces.MessageDrop`."""
+        links = self._supervisor.writable().links
+        async with self._marker.dropping():
+            return await retention.drop(links, room)
+
+    async def snapshot(self, path: Path) -> StreamState:
+        """See `server.services.interfaces.MessageCopies`."""
+        return await snapshot.save(self._supervisor.running().links, path)
+
+    async def verify_replicas(self) -> list[ReplicaStatus]:
+        """See `server.services.interfaces.VerifiableMessages`."""
+        return await self._supervisor.running().scrubber.verify()
+
+    def verified_leaders(self, *, allow_message_loss: bool) -> contextlib.AbstractAsyncContextManager[None]:
+        """See `server.services.interfaces.VerifiableMessages`."""
+        return self._supervisor.running().scrubber.verified_leaders(allow_message_loss=allow_message_loss)
+
+    async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
+        """See `server.services.interfaces.VerifiableMessages`."""
+        links = self._supervisor.running().links
+        current = await rooms_stream.state(links)
+        await self._marker.note(links)
+        restored = await trial_restore(path, state, self._options.binary)
+        return self._options.redact_paths(self._marker.loss) or describe_unreadable(state, current, restored)
+
+    async def holds(self, state: StreamState) -> bool:
+        """See `server.services.interfaces.MessagesPlace`."""
+        return await stream_import.holds(self._supervisor.writable().links, state)
+
+    async def take_in(self, path: Path, state: StreamState) -> None:
+        """See `server.services.interfaces.MessagesPlace`."""
+        session = self._supervisor.writable()
+        async with session.monitor.paused:  # a stream that is being replaced would be reported as lost
+            await stream_import.take_in(session.links, self._options, path, state)
+
+
+class ClusterAdmin:
+    """Changes replica counts and cluster membership."""
+
+    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions) -> None:
+        self._supervisor = supervisor
+        self._options = options
+
+    async def keep_on(self, replicas: int) -> None:
+        """See `server.services.interfaces.ClusterPlace`."""
+        await scaling.keep_on(self._supervisor.running().links, self._options.node, replicas)
+
+    async def give_up(self, node: str) -> None:
+        """See `server.services.interfaces.ClusterPlace`."""
+        for replica in self._supervisor.running().scrubber.replicas:
+            if replica.damaged and replica.node != node:
+                raise ConstraintError(f"cannot remove {node}, which may hold the only intact copy, while {replica}")
+        await scaling.give_up(self._supervisor.running().links, node)

@@ -1,0 +1,145 @@
+"""Authenticates NATS logins and decides their permissions. A revocation during the decision always wins."""
+
+from collections.abc import Awaitable, Callable
+
+from unibus.errors import LimitReachedError, RateLimitedError, UnibusError, UnknownUserError
+from unibus.model.rates import Rates, address_key
+from unibus.server.broker.auth.callout_protocol import Attempt, prove, recall, wished_rooms
+from unibus.server.broker.auth.login_log import LoginLog
+from unibus.server.broker.auth.permissions import EVERYTHING, Permissions, permissions
+from unibus.server.broker.connections.registry import Connection, Registry
+from unibus.server.broker.connections.traffic import Pace
+from unibus.server.broker.options import BrokerOptions, BusAuth
+from unibus.server.services.audit import ACTOR
+from unibus.server.services.interfaces import BusPolicy, Grants
+
+MAX_CONNECTIONS_PER_USER = 1000
+LOGIN_RATE, LOGIN_BURST = 50, 500
+"""Per second and address: after a restart, 1,000 clients behind one address reconnect within ten seconds."""
+REAUTH_RATE, REAUTH_BURST = 0.1, 20
+"""Per second and connection: nats-server reauthenticates every connection when it reloads its configuration."""
+_MAX_RATE_KEYS = 10_000
+
+
+class _Authenticator:
+    """Verifies credentials. Rate limits come first, because they cost less than a signature check."""
+
+    def __init__(self, pace: Pace) -> None:
+        self._pace = pace
+        self._logins = Rates(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
+        self._reauths = Rates(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
+
+    def authenticate(self, attempt: Attempt, bus: str, now: float) -> str:
+        user = self._verify_again(attempt, bus, now) if attempt.recalled else self._verify(attempt, bus, now)
+        ACTOR.set(user)
+        if self._pace.kept_out(user, now):
+            raise RateLimitedError("this user is temporarily banned for exceeding a limit: try again later")
+        return user
+
+    def _verify(self, attempt: Attempt, bus: str, now: float) -> str:
+        address = address_key(attempt.host)
+        if address is not None and self._logins.wait(address, now):
+            raise RateLimitedError(
+                f"more than {LOGIN_RATE} logins per second from this address: try again in a few seconds"
+            )
+        return prove(attempt, bus)
+
+    def _verify_again(self, attempt: Attempt, bus: str, now: float) -> str:
+        """Reauthenticate an open connection.
+
+        A failure means that the client sent another CONNECT. nats-server then reports neither that connection's end nor
+        its traffic, so the user is banned temporarily.
+        """
+        try:
+            if self._reauths.wait(str(attempt.cid), now):
+                raise RateLimitedError("repeated CONNECT on one connection: open a new connection instead")
+            return prove(attempt, bus)
+        except UnibusError:
+            self._pace.keep_out(attempt.claimed, now)
+            raise
+
+
+class LoginAuthorizer:
+    """Decides logins and registers the connections, so that a revocation can find them.
+
+    Args:
+        options: The node's settings.
+        policy: The source of users' current rights.
+        registry: The connections on this server.
+        pace: Holds the temporary bans.
+        log: Where outcomes are reported.
+        revoking: Returns whether a revocation for a user is still in progress.
+        prepare: Called with an admitted user before the login completes; raises to reject it.
+        monotonic: A monotonic clock, in seconds.
+    """
+
+    def __init__(
+        self,
+        options: BrokerOptions,
+        policy: BusPolicy,
+        registry: Registry,
+        pace: Pace,
+        log: LoginLog,
+        revoking: Callable[[str], bool],
+        prepare: Callable[[str], Awaitable[None]],
+        monotonic: Callable[[], float],
+    ) -> None:
+        self._options = options
+        self._policy = policy
+        self._registry = registry
+        self._authenticator = _Authenticator(pace)
+        self._log = log
+        self._revoking = revoking
+        self._prepare = prepare
+        self._monotonic = monotonic
+
+    def restore_login(self, attempt: Attempt) -> Attempt:
+        """Return the attempt with its original credentials and rooms, if its connection was admitted before."""
+        known = self._registry.known(attempt.cid)
+        if known is None or known.rooms is None:
+            return attempt
+        self._registry.asked(attempt.cid, known.user, self._monotonic())
+        return recall(attempt, known)
+
+    async def decide(self, attempt: Attempt) -> Permissions:
+        """Return the permissions of a connection.
+
+        Raises:
+            UnibusError: The login is rejected. This happens only in enforce mode.
+        """
+        if self._options.mode is BusAuth.ENFORCE:
+            return permissions(await self._authorize(attempt), self._options.cluster_node)
+        if self._options.mode is BusAuth.WARN:
+            try:
+                await self._authorize(attempt)
+            except UnibusError as error:
+                self._log.tolerated(attempt, error)
+            else:
+                return EVERYTHING
+        self._register(attempt).rooms = frozenset()
+        return EVERYTHING
+
+    async def _authorize(self, attempt: Attempt) -> Grants:
+        user = self._authenticator.authenticate(attempt, self._policy.bus_id(), self._monotonic())
+        rooms = wished_rooms(attempt)
+        connection = self._register(attempt)
+        if self._registry.held_by(user) > MAX_CONNECTIONS_PER_USER:
+            self._registry.gone(attempt.cid)
+            raise LimitReachedError(f"one user may have {MAX_CONNECTIONS_PER_USER} connections: close some")
+        try:
+            grants = await self._policy.admit(user, rooms)
+            await self._prepare(user)
+        except BaseException:
+            if not connection.alive:  # an open connection stays registered until the server reports its end
+                self._registry.gone(attempt.cid)
+            raise
+        if connection.revoked or self._revoking(user):
+            raise UnknownUserError("this user's rights changed during login: connect again")
+        connection.rooms = frozenset((*grants.write, *grants.read))
+        self._log.accepted(attempt)
+        return grants
+
+    def _register(self, attempt: Attempt) -> Connection:
+        connection = self._registry.asked(attempt.cid, attempt.claimed, self._monotonic())
+        connection.nkey, connection.certificate = attempt.nkey, attempt.certificate
+        return connection

@@ -1,0 +1,173 @@
+"""Serves nats-server's auth callout: queues its requests, has `LoginAuthorizer` decide them, and responds.
+
+Errors and timeouts count as a rejection. Each daemon responds only to its own server, because a lagging node could
+admit a removed member. A login storm does not starve the daemon's other work.
+"""
+
+import asyncio
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import nats.errors
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+
+from unibus.errors import InvalidInputError, LimitReachedError, ServerTimeoutError, UnibusError
+from unibus.server.broker.auth import callout_protocol as core
+from unibus.server.broker.auth.authorizer import LoginAuthorizer
+from unibus.server.broker.auth.login_log import LoginLog
+from unibus.server.broker.auth.login_queue import LoginQueue
+from unibus.server.broker.auth.permissions import Permissions
+from unibus.server.broker.keys import BusKeys
+from unibus.server.broker.process.config import AUTH_TIMEOUT
+from unibus.server.broker.workers import Workers
+from unibus.tasks import end_tasks
+
+MAX_CONCURRENT_LOGINS = 512
+_MAX_REQUEST_BYTES = 65_536
+"""500 rooms take 20,000 bytes; the rest is for the client's TLS certificates."""
+_DECISION_TIMEOUT = AUTH_TIMEOUT * 0.75
+_TIME_SLICE = 0.005
+"""Seconds spent reading requests before other tasks get a turn."""
+
+
+@dataclass(frozen=True, slots=True)
+class CalloutCodec:
+    """Decodes the callout requests of one server run, and encodes the responses.
+
+    Attributes:
+        keys: The daemon's keys.
+        server_id: The server's id (`N…`).
+        lease: Seconds after which a connection must log in again, plus up to 50% jitter; None for no limit.
+        clock: The Unix time, in seconds.
+        random: Returns the given number of random bytes.
+    """
+
+    keys: BusKeys
+    server_id: str
+    lease: int | None = None
+    clock: Callable[[], float] = time.time
+    random: Callable[[int], bytes] = os.urandom
+
+    def decode(self, message: Msg) -> core.Attempt:
+        """Decrypt and verify a request.
+
+        Raises:
+            InvalidInputError: The request is malformed, expired or not from this server.
+        """
+        return core.read_request(message.data, _server_xkey(message), self.keys, self.server_id, int(self.clock()))
+
+    def encode_approval(self, attempt: core.Attempt, granted: Permissions) -> bytes:
+        """Build the encrypted response that admits a connection."""
+        now, expires = int(self.clock()), None
+        if self.lease:
+            expires = now + self.lease + int.from_bytes(self.random(2)) % (self.lease // 2 + 1)
+        return self._encrypt(attempt, core.approval(attempt, granted, self.keys, now, expires))
+
+    def encode_rejection(self, attempt: core.Attempt, code: str) -> bytes:
+        """Build the encrypted response that rejects a connection."""
+        return self._encrypt(attempt, core.refusal(attempt, code, self.keys, int(self.clock())))
+
+    def _encrypt(self, attempt: core.Attempt, response: str) -> bytes:
+        return core.seal(response, attempt.reply_to, self.keys.curve, self.random(24))
+
+
+class Callout:
+    """The auth callout service for one server run. `monotonic` is a monotonic clock, in seconds."""
+
+    def __init__(
+        self, codec: CalloutCodec, authorizer: LoginAuthorizer, log: LoginLog, monotonic: Callable[[], float]
+    ) -> None:
+        self._codec = codec
+        self._authorizer = authorizer
+        self._log = log
+        self._monotonic = monotonic
+        self._workers = Workers("auth callout", MAX_CONCURRENT_LOGINS, log.logger)
+        self._queue: LoginQueue[Msg] = LoginQueue()
+        self._queued = asyncio.Event()
+        self._reader: asyncio.Task[None] | None = None
+
+    async def start(self, connection: Client, server_xkey: str | None = None) -> None:
+        """Start responding. Until then only the daemon can connect.
+
+        Args:
+            connection: The daemon's connection to the AUTH account.
+            server_xkey: In a cluster, our server's curve key (`X…`). Requests from other servers are ignored.
+        """
+
+        async def on_request(message: Msg) -> None:
+            if server_xkey is None or _server_xkey(message) == server_xkey:
+                self._enqueue(message)
+
+        self._reader = asyncio.create_task(self._read_queue(), name="auth callout queue")
+        await connection.subscribe(core.SUBJECT, cb=on_request)
+        await connection.flush()
+
+    async def close(self) -> None:
+        """Stop responding. Pending logins are not admitted."""
+        await end_tasks(self._reader)
+        await self._workers.close()
+
+    def _enqueue(self, message: Msg) -> None:
+        if len(message.data) > _MAX_REQUEST_BYTES:
+            self._log.write("info", "a callout request was too long")
+            return
+        self._queue.join(message, self._monotonic())
+        self._queued.set()
+
+    async def _read_queue(self) -> None:
+        while True:
+            await self._queued.wait()
+            until = self._monotonic() + _TIME_SLICE
+            while (now := self._monotonic()) <= until:
+                message = self._queue.next(now)
+                if message is None:
+                    self._queued.clear()
+                    break
+                try:
+                    await self._dispatch(message)
+                except Exception:
+                    self._log.logger.exception("a callout request could not be read")
+            await asyncio.sleep(0)
+
+    async def _dispatch(self, message: Msg) -> None:
+        try:
+            attempt = self._codec.decode(message)
+        except InvalidInputError as error:
+            self._log.write("warning", "a callout request was not understood", reason=error.message)
+            return
+        attempt = self._authorizer.restore_login(attempt)
+        if self._workers.full:
+            overload = LimitReachedError(f"{MAX_CONCURRENT_LOGINS} logins are already in progress: try again")
+            await self._respond(message, attempt, self._reject(attempt, overload))
+        else:
+            self._workers.run(self._handle(message, attempt))
+
+    async def _handle(self, message: Msg, attempt: core.Attempt) -> None:
+        try:
+            async with asyncio.timeout(_DECISION_TIMEOUT):
+                response = self._codec.encode_approval(attempt, await self._authorizer.decide(attempt))
+        except UnibusError as error:
+            response = self._reject(attempt, error)
+        except TimeoutError:  # expected with a large room or a busy machine, so not logged as an error
+            response = self._reject(attempt, ServerTimeoutError())
+        except Exception:
+            self._log.logger.exception("a connection could not be decided")
+            response = self._reject(attempt, UnibusError())
+        await self._respond(message, attempt, response)
+
+    def _reject(self, attempt: core.Attempt, error: UnibusError) -> bytes:
+        self._log.rejected(attempt, error)
+        return self._codec.encode_rejection(attempt, error.code)
+
+    async def _respond(self, message: Msg, attempt: core.Attempt, response: bytes) -> None:
+        try:
+            await message.respond(response)
+        except nats.errors.Error as error:  # our connection is lost; the client's login will time out
+            self._log.write("warning", "a callout could not be answered", host=attempt.host, reason=str(error))
+
+
+def _server_xkey(message: Msg) -> str:
+    return (message.headers or {}).get(core.XKEY_HEADER, "")

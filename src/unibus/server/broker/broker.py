@@ -1,0 +1,219 @@
+"""The data plane as the daemon sees it: assembles this package, applies membership changes and reports status."""
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Collection, Mapping, Set
+
+import nats.errors
+from nats.aio.client import Client
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import BrokerUnavailableError, UnibusError
+from unibus.model.health import BrokerStatus
+from unibus.model.records import Record
+from unibus.model.subjects import events
+from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
+from unibus.server.broker.cluster.peers import Peers
+from unibus.server.broker.connections.announcements import announcements
+from unibus.server.broker.connections.quota import EXCEEDED
+from unibus.server.broker.keys import BusKeys
+from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.process.embedded import Embedded
+from unibus.server.broker.process.interface import Server
+from unibus.server.broker.session.context import SessionContext
+from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.stream.loss import Marker
+from unibus.server.broker.stream.reserve import TAKEN
+from unibus.server.broker.system_connections import dial_core
+from unibus.server.services.interfaces import BusPolicy, Decided, Scaled, Taken, Undelivered
+
+OTHER_CONFIGURATION = "nats-server runs with another configuration than the daemon made: restart the daemon"
+
+
+async def _unheard(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
+    """Ignores that an operator changes the number of replicas."""
+
+
+class Broker:
+    """Implements `server.services.interfaces.BusEffects`.
+
+    Attributes:
+        supervisor: Starts, restarts and stops nats-server.
+        messages: Purges, exports and imports stored messages.
+        cluster: Changes replica counts and cluster membership.
+    """
+
+    def __init__(
+        self,
+        options: BrokerOptions,
+        policy: BusPolicy,
+        log: FilteringBoundLogger,
+        *,
+        clock: Callable[[], float] = time.time,
+        random: Callable[[int], bytes] = os.urandom,
+        decided: Decided = lambda _user, _host, _error: None,
+        undelivered: Undelivered = lambda _user, _room, _error: None,
+        scaled: Scaled = _unheard,
+        monotonic: Callable[[], float] = time.monotonic,
+        current: Callable[[], str | None] = lambda: None,
+        cut_off: Callable[[str, UnibusError], None] = lambda _user, _error: None,
+        peers: Peers | None = None,
+    ) -> None:
+        self._options = options
+        self._log = log
+        self._peers = peers
+        external = options.external
+        keys = external.keys if external else BusKeys.generate(random)
+        self._server: Server
+        if external:
+            from unibus.server.broker.external.server import ExternalServer
+
+            self._server = ExternalServer(options, external, log, clock=clock, random=random)
+        else:
+            self._server = Embedded(options, keys, log)
+        self._marker = Marker(
+            options.data_dir,
+            log,
+            shared=options.cluster is not None,
+            superseded=options.external is not None and options.store_dir.exists(),
+        )
+        context = SessionContext(
+            options=options,
+            server=self._server,
+            keys=keys,
+            marker=self._marker,
+            policy=policy,
+            clock=clock,
+            random=random,
+            log=log,
+            decided=decided,
+            undelivered=undelivered,
+            scaled=scaled,
+            monotonic=monotonic,
+            current=current,
+            cut_off=cut_off,
+            peers=peers,
+        )
+        self.supervisor = ServerSupervisor(context)
+        self.messages = StreamAdmin(self.supervisor, options, self._marker)
+        self.cluster = ClusterAdmin(self.supervisor, options)
+
+    async def start(self) -> None:
+        """Start nats-server and return when it accepts logins. Raises StartupError, naming what to change."""
+        await self.supervisor.start()
+
+    async def stop(self) -> None:
+        """Shut down. An embedded server has exited when this returns."""
+        await self.supervisor.stop()
+
+    @property
+    def client_port(self) -> int:
+        """The port members connect to; the same through all restarts of the server."""
+        return self._server.port
+
+    @property
+    def private(self) -> bool:
+        """See `BrokerOptions.private`."""
+        return self._options.private
+
+    @property
+    def websocket_port(self) -> int | None:
+        """The port of the WebSocket listener, None if there is none."""
+        return self._server.ws_port if self._options.ws_host is not None else None
+
+    async def renew_certificate(self) -> None:
+        """Take up a changed certificate file without dropping a connection. Raises BrokerUnavailableError if that failed."""
+        if (session := self.supervisor.session) is not None and self._options.descriptors:
+            await session.renew_certificate()
+
+    def status(self) -> BrokerStatus:
+        """The bus's part of `/healthz`: what is read back from the server, or why there is nothing to read."""
+        session, down_reason = self.supervisor.session, self.supervisor.down_reason
+        posture = session.monitor.posture if session and not down_reason else None
+        reason = down_reason or (session.monitor.unavailable_reason if session else "")
+        configured = session is not None and session.monitor.configured
+        cluster = session.monitor.cluster if session else None
+        scrubber = session.scrubber if session and posture else None
+        return BrokerStatus(
+            kind=self._server.kind,
+            up=posture is not None,
+            ready=posture is not None and not reason,
+            reason=self._options.redact_paths(reason),
+            reasons=[
+                *([] if configured or posture is None else [OTHER_CONFIGURATION]),
+                *([refused] if reason and (refused := self._server.refused()) else []),
+                *([short] if (short := self._server.shortage()) else []),
+                *(scrubber.problems if scrubber and not reason else []),
+                *([TAKEN] if self.closed else []),
+                *([EXCEEDED] if session is not None and session.quota is not None and session.quota.exceeded else []),
+            ],
+            auth=self._options.mode.value if configured else "unknown",
+            operator=bool(self._options.operators),
+            restarts=self.supervisor.restarts,
+            version=posture.version if posture else None,
+            listen=posture.listen if posture else None,
+            jetstream=posture is not None and posture.jetstream,
+            durable=posture is not None and posture.durable,
+            sync_interval=posture.sync_interval if posture else None,
+            stored_bytes=posture.stored if posture else None,
+            max_bytes=posture.most_stored if posture else None,
+            reserve=session is not None and session.reserve is not None,
+            tls=posture is not None and posture.tls,
+            tls_not_after=posture.tls_until if posture else None,
+            websocket=posture.websocket if posture else None,
+            cluster=cluster.view if cluster else None,
+            connections=len(session.members.registry) if session else 0,
+            replicas=scrubber.replicas if scrubber else [],
+            data_loss=self._options.redact_paths(self._marker.loss),
+            consumers=len(session.deliveries) if session else 0,
+        )
+
+    @property
+    def closed(self) -> bool:
+        """Whether messages and blobs have taken all room but what is kept for records."""
+        session = self.supervisor.session
+        return session is not None and session.reserve is not None and session.reserve.closed
+
+    async def core_dial(self) -> Client:
+        """A new connection to this node's server in the account of JetStream, for the caller to close.
+
+        It does not reconnect, and breaks when the server goes. Raises BrokerUnavailableError.
+        """
+        session = self.supervisor.running()
+        return await dial_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
+
+    async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
+        """Tell `users` that `record` was appended, with the keys that are `sealed` to them."""
+        session = self.supervisor.session
+        if session is None or session.scope.failed.done():
+            return
+        if self.private and self._options.cluster is None:
+            # A single embedded server knows every connection, and whoever connects later fetches what they missed.
+            users = session.members.registry.connected(users)
+        with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
+            for user, body in announcements(users, record, sealed, private=self.private):
+                await session.links.core.publish(events(user), body)
+
+    async def withdraw(self, user: str, room: str) -> None:
+        """Take `room` from `user`; nothing of it is delivered or taken when this returns."""
+        if (session := self.supervisor.session) is not None:
+            await session.members.cut(user, room)
+
+    async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
+        """See `server.services.interfaces.BusEffects`. A node alone has nobody to ask."""
+        if self._peers is not None:
+            await self._peers.took_effect(log, position, taken)
+
+    async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
+        """Drop what the room no longer keeps; what fails is logged, and comes round again."""
+        try:
+            session = self.supervisor.writable()
+            await session.retention.retain(room, seconds, size, session.context.clock())
+        except BrokerUnavailableError as error:
+            self._log.warning("a room's old messages were not dropped", room=room, reason=error.message)
+
+    async def cut(self, user: str) -> None:
+        """Cut `user` off; none of its connections and deliveries is alive when this returns."""
+        if (session := self.supervisor.session) is not None:
+            await session.members.cut(user, None)

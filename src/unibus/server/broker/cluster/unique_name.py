@@ -1,0 +1,68 @@
+"""Stops a node from joining a cluster under another node's name: the two would share one Raft vote.
+
+Servers with the same name refuse to connect to each other, so a node asks its peers for their routes (ROUTEZ).
+"""
+
+import asyncio
+import contextlib
+from collections import defaultdict
+from collections.abc import Sequence
+
+from pydantic import BaseModel
+
+from unibus.errors import BrokerUnavailableError, StartupError
+from unibus.server.broker.system_connections import SystemConnections
+
+POLL_INTERVAL = 0.5
+_LIVE_SAMPLES = 4
+"""Distinct message counts that prove a route alive. After a power failure, peers keep a node's dead routes for 20 s."""
+
+
+class Route(BaseModel):
+    """One route connection. A server assigns `rid` in ascending order."""
+
+    rid: int
+    remote_id: str
+    remote_name: str
+    in_msgs: int
+
+
+class _Routes(BaseModel):
+    routes: list[Route] = []
+
+
+def older_duplicates(routes: Sequence[Route], server_id: str, name: str) -> list[Route]:
+    """Select a peer's routes to other servers called `name` that connected before `server_id` did."""
+    own = [route.rid for route in routes if route.remote_id == server_id]
+    return [route for route in routes if route.remote_name == name and all(route.rid < rid for rid in own)]
+
+
+async def ensure_unique_name(links: SystemConnections, server_id: str, name: str) -> None:
+    """Wait until the connected peers confirm that no other server had this name first.
+
+    Args:
+        links: The daemon's connections to its server.
+        server_id: That server's id (`N…`).
+        name: This node's name.
+
+    Raises:
+        StartupError: Another running server has the name.
+    """
+    message_counts: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
+    while True:
+        await asyncio.sleep(POLL_INTERVAL)
+        with contextlib.suppress(BrokerUnavailableError):  # a peer is slow or has just left: ask again
+            peers = {route.remote_id for route in await _read_routes(links, server_id)}
+            unique = bool(peers)
+            for peer in peers:
+                for route in older_duplicates(await _read_routes(links, peer), server_id, name):
+                    unique = False
+                    message_counts[peer, route.rid].add(route.in_msgs)
+            if unique:
+                return
+        if any(len(counts) >= _LIVE_SAMPLES for counts in message_counts.values()):
+            raise StartupError(f"the cluster has a node called {name} already: choose another name with --node-name")
+
+
+async def _read_routes(links: SystemConnections, server_id: str) -> list[Route]:
+    return (await links.described("its routes", _Routes, f"{server_id}.ROUTEZ")).routes

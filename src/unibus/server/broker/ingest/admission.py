@@ -1,0 +1,120 @@
+"""Validation, rate limits and error replies of the ingest service. No I/O."""
+
+import hashlib
+import re
+from dataclasses import dataclass
+
+from unibus.crypto.encoding import b64u, dump_json
+from unibus.errors import (
+    BrokerUnavailableError,
+    ForbiddenError,
+    InvalidInputError,
+    QuotaExceededError,
+    RateLimitedError,
+    TooLargeError,
+)
+from unibus.model.rates import Rates
+from unibus.model.subjects import inbox_prefix
+
+FRAME_RATE, FRAME_BURST = 1_500, 10_000
+"""Frames per second that one user may store through one node, and the size of the token bucket."""
+BYTE_RATE = 256 << 20
+BYTE_BURST = 5 * BYTE_RATE
+FLOOD_RATE, FLOOD_BURST = 2_500, 4_000
+"""Rejected frames and control requests per second beyond which a user is disconnected.
+
+A client that honours `RETRY_AFTER` in all 500 rooms of a connection stays below this.
+"""
+RETRY_AFTER = 0.25
+"""Seconds that a rate-limited sender should wait."""
+HEADER_BYTES = 64
+"""Reserved for the deduplication header, which counts towards nats-server's `max_payload`."""
+MAX_REPLY_LENGTH = 256
+_FLOOD_UNIT_BYTES = 128 << 10
+_TRACKED_USERS = 10_000
+_TOKEN = re.compile(r"[\w-]{1,64}", re.ASCII)
+_LITERAL_SUBJECT = re.compile(r"[\w-]+(?:\.[\w-]+)+", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """Why a frame was not acknowledged. Codes 429 and 503 are retryable; all others are final."""
+
+    code: int
+    type: str
+    description: str
+
+    def encode(self) -> bytes:
+        """Return the reply, in the format of a JetStream PubAck error."""
+        error: dict[str, object] = {"code": self.code, "type": self.type, "description": self.description}
+        if self.type == RateLimitedError.code:
+            error["retry_after"] = RETRY_AFTER
+        return dump_json({"error": error})
+
+
+NOT_A_WRITER = Rejection(403, ForbiddenError.code, "no write permission in this room: ask one of its owners")
+
+
+def rate_limited(limit: str) -> Rejection:
+    """Reject a frame because its sender exceeds `limit`."""
+    return Rejection(429, RateLimitedError.code, f"rate limit exceeded: {limit}")
+
+
+def unavailable(reason: str) -> Rejection:
+    """Reject a frame because of a temporary problem on the server."""
+    return Rejection(503, BrokerUnavailableError.code, reason)
+
+
+def over_quota(error: QuotaExceededError) -> Rejection:
+    """Reject a frame because its sender has stored too much."""
+    return Rejection(507, error.code, error.message)
+
+
+def is_valid_reply(reply: str, user: str | None) -> bool:
+    """Return whether `reply` is absent or a literal subject in the inbox of `user`; None allows any inbox."""
+    if not reply:
+        return True
+    prefix = "_INBOX" if user is None else f"{inbox_prefix(user)}."
+    return len(reply) <= MAX_REPLY_LENGTH and reply.startswith(prefix) and bool(_LITERAL_SUBJECT.fullmatch(reply))
+
+
+def is_valid_token(token: str) -> bool:
+    """Return whether `token` is safe in a subject. Without enforced permissions, a client can put anything there."""
+    return bool(_TOKEN.fullmatch(token))
+
+
+def check_frame(room: str, size: int, max_payload: int) -> Rejection | None:
+    """Check the room token and the size in bytes of a frame."""
+    if not is_valid_token(room):
+        return Rejection(400, InvalidInputError.code, "invalid room id in the subject")
+    if size > (limit := max_payload - HEADER_BYTES):
+        return Rejection(413, TooLargeError.code, f"frame of {size} bytes exceeds the limit of {limit} bytes")
+    return None
+
+
+def deduplication_id(subject: str, frame: bytes) -> str:
+    """Derive a frame's `Nats-Msg-Id`. The subject names the sender, so nobody can use up another user's ids."""
+    digest = hashlib.sha256(subject.encode() + b" ")
+    digest.update(frame)
+    return b64u(digest.digest()[:24])
+
+
+class SenderLimits:
+    """Token buckets per user. Sizes are in bytes, and `now` is in seconds of a monotonic clock."""
+
+    def __init__(self) -> None:
+        self._frames = Rates(FRAME_RATE, FRAME_BURST, _TRACKED_USERS)
+        self._kibibytes = Rates(BYTE_RATE >> 10, BYTE_BURST >> 10, _TRACKED_USERS)
+        self._unstored = Rates(FLOOD_RATE, FLOOD_BURST, _TRACKED_USERS)
+
+    def take(self, user: str, size: int, now: float) -> Rejection | None:
+        """Take the tokens for one frame, or return the limit that it exceeds."""
+        if self._frames.wait(user, now):
+            return rate_limited(f"{FRAME_RATE} frames per second per user")
+        if self._kibibytes.wait(user, now, size >> 10):
+            return rate_limited(f"{BYTE_RATE >> 20} MiB per second per user")
+        return None
+
+    def count_unstored(self, user: str, size: int, now: float) -> bool:
+        """Count a rejected frame or a control request, and return whether `user` is flooding."""
+        return self._unstored.wait(user, now, 1 + size // _FLOOD_UNIT_BYTES) > 0

@@ -1,0 +1,39 @@
+"""Forwards readers' flow control responses to their consumers in the JetStream account."""
+
+import asyncio
+import re
+
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
+
+from unibus.model.subjects import FLOW_CONTROL, STREAM
+from unibus.server.broker.cluster_settings import node_local
+
+WINDOW_SECONDS = 0.5
+WINDOW_MESSAGES = 1_000
+_OVERLAP_SECONDS = 0.05
+_SUBJECT = re.compile(rf"(\$JS\.FC\.{STREAM}\.[\w-]{{1,64}}\.[\w-]{{1,64}})(?:\.|\Z)", re.ASCII)
+
+
+async def forward_flow_control(members: Client, core: Client, node: str | None) -> None:
+    """Forward the well-formed responses that are published on `node`, until cancelled.
+
+    A response does not name its sender, so the ingest service cannot tell whom to disconnect for a flood. Each
+    subscription therefore has a message limit, and nats-server discards the excess instead of making the daemon
+    read it. Consumers ignore duplicate responses and ask again for lost ones in their next heartbeat.
+    """
+
+    async def forward(message: Msg) -> None:
+        if match := _SUBJECT.match(message.subject):
+            await core.publish(match[1])
+
+    previous: Subscription | None = None
+    while True:
+        current = await members.subscribe(node_local(FLOW_CONTROL, node), cb=forward)
+        await current.unsubscribe(limit=WINDOW_MESSAGES)
+        await asyncio.sleep(_OVERLAP_SECONDS)
+        if previous is not None:
+            await previous.unsubscribe()
+        previous = current
+        await asyncio.sleep(WINDOW_SECONDS - _OVERLAP_SECONDS)

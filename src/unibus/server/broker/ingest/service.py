@@ -1,0 +1,237 @@
+"""Receives the frames and control requests that members publish on this node, and stores the frames in JetStream.
+
+Members' headers and reply subjects never reach the JetStream account. The service keeps no durable state: it replies
+after JetStream has, and a frame that is retried after a crash is deduplicated.
+"""
+
+import asyncio
+import contextlib
+import json
+import time
+from functools import partial
+from weakref import WeakValueDictionary
+
+import nats.errors
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from structlog.typing import FilteringBoundLogger
+
+from unibus.crypto.encoding import dump_json
+from unibus.errors import BrokerUnavailableError, UnibusError
+from unibus.model import subjects
+from unibus.server.broker.cluster_settings import node_local
+from unibus.server.broker.connections.members import Members
+from unibus.server.broker.connections.quota import Quota
+from unibus.server.broker.consumers.manager import ConsumerManager
+from unibus.server.broker.ingest import admission
+from unibus.server.broker.ingest.admission import Rejection, SenderLimits, unavailable
+from unibus.server.broker.ingest.connections import IngestConnections
+from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
+from unibus.server.broker.options import BrokerOptions, BusAuth
+from unibus.server.broker.stream.loss import Marker
+from unibus.server.broker.workers import Workers
+from unibus.server.services.interfaces import BusPolicy
+
+QUEUE_TIMEOUT = 5.0
+"""Seconds after which a frame that has not been sent to JetStream is rejected."""
+IDLE_TIMEOUT = 30.0
+"""Seconds for which a user's subscriptions are kept after their last login, at least."""
+ACK_TIMEOUT = 2.0
+"""Seconds to wait for JetStream. Short, because frames lost in a leader election stay in flight until then."""
+
+
+class IngestService:
+    """The ingest service for one run of nats-server.
+
+    Args:
+        connections: The daemon's connections in the members' account.
+        replies: One of them, on which replies are published.
+        core: Its connection in the JetStream account.
+        options: The authorization mode, the size limit and the node's name.
+        policy: Decides who may write into a room.
+        members: Disconnects users who flood.
+        deliveries: Handles control requests.
+        quota: Tracks who may store no more; None if quotas are not enforced.
+        marker: Numbers the stored frames.
+        log: Receives the violations that `warn` mode tolerates.
+    """
+
+    def __init__(
+        self,
+        connections: IngestConnections,
+        replies: Client,
+        core: Client,
+        options: BrokerOptions,
+        policy: BusPolicy,
+        members: Members,
+        deliveries: ConsumerManager,
+        quota: Quota | None,
+        marker: Marker,
+        log: FilteringBoundLogger,
+    ) -> None:
+        self._connections = connections
+        self._replies = replies
+        self._idle: set[str] = set()
+        self._core = core
+        self._options = options
+        self._policy = policy
+        self._members = members
+        self._deliveries = deliveries
+        self._quota = quota
+        self._marker = marker
+        self._log = log
+        self._enforced = options.mode is BusAuth.ENFORCE
+        self._limits = SenderLimits()
+        self._queue = FairQueue()
+        self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._workers = Workers("ingest", NODE_IN_FLIGHT.frames, log)
+        self._closed = False
+
+    async def start(self) -> None:
+        """Start the service. Without authentication, senders cannot be told apart and share one subscription."""
+        if self._enforced:
+            self._workers.run(self._release_idle_users())
+        else:
+            await self._subscribe("*")
+
+    async def prepare(self, user: str) -> None:
+        """Make sure that the messages of `user`, who is logging in, will be received.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not accept another connection.
+        """
+        if self._enforced:
+            self._idle.discard(user)
+            await self._subscribe(user)
+
+    async def close(self) -> None:
+        """Abandon the pending frames; their senders retry."""
+        self._closed = True
+        await self._workers.close()
+
+    async def _subscribe(self, user: str) -> None:
+        node = self._options.cluster_node
+        frames = node_local(subjects.room_messages("*", user), node)
+        control = node_local(subjects.control(user, subjects.DELIVER), node)
+        await self._connections.subscribe(user, {frames: self._on_frame, control: self._on_control})
+
+    async def _release_idle_users(self) -> None:
+        users, registry = self._connections.users, self._members.registry
+        while True:
+            self._idle = {user for user in users if not registry.held_by(user)}
+            await asyncio.sleep(IDLE_TIMEOUT)
+            for user in self._idle.intersection(users):
+                self._connections.release(user)
+
+    async def _on_frame(self, message: Msg) -> None:
+        # nats-server's publish permissions have authenticated the user that the subject names.
+        _, room, _, user, *_ = message.subject.split(".")
+        if self._ignores(user):
+            return
+        if not self._accepts_reply(user, message.reply):
+            await self._count_unstored(user, message)
+            return
+        if self._enforced:
+            self._members.pace.exempt(user, len(message.data))
+        if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
+            await self._reply(message.reply, rejection.encode())
+            await self._count_unstored(user, message)
+        else:
+            self._dispatch()
+
+    async def _on_control(self, message: Msg) -> None:
+        user = message.subject.split(".")[1]
+        if self._ignores(user):
+            return
+        if self._accepts_reply(user, message.reply):
+            await self._deliveries.request(user, message.data, partial(self._reply, message.reply))
+        await self._count_unstored(user, message)
+
+    def _ignores(self, user: str) -> bool:
+        return self._closed or not (
+            user in self._connections.users if self._enforced else admission.is_valid_token(user)
+        )
+
+    def _accepts_reply(self, user: str, reply: str) -> bool:
+        return admission.is_valid_reply(reply, user if self._enforced else None)
+
+    async def _count_unstored(self, user: str, message: Msg) -> None:
+        """Ban a user who floods: rejecting their messages costs CPU time that other users need.
+
+        A busy daemon may never reach the flood rate, so the number of unhandled messages counts as well.
+        """
+        if user in self._connections.users and (
+            self._limits.count_unstored(user, len(message.data), time.monotonic())
+            or self._connections.backlog(user) > admission.FLOOD_BURST
+        ):
+            self._connections.release(user)
+            self._workers.run(self._ban(user))
+        await asyncio.sleep(0)  # nats-py would handle this user's whole backlog before any other task runs
+
+    async def _ban(self, user: str) -> None:
+        with contextlib.suppress(BrokerUnavailableError):  # the traffic monitor tries again
+            await self._members.keep_out(user)
+
+    def _enqueue(self, frame: PendingFrame) -> Rejection | None:
+        if rejection := admission.check_frame(frame.room, len(frame.data), self._options.max_payload):
+            return rejection
+        if self._quota is not None and (error := self._quota.exceeded.get(frame.user)):
+            return admission.over_quota(error)
+        if self._enforced and (rejection := self._limits.take(frame.user, len(frame.data), frame.received_at)):
+            return rejection
+        return self._queue.put(frame)
+
+    def _dispatch(self) -> None:
+        while not self._closed and (frame := self._queue.take()):
+            self._workers.run(self._process(frame))
+
+    async def _process(self, frame: PendingFrame) -> None:
+        try:
+            rejection = await self._authorize(frame)
+            await self._reply(frame.reply, rejection.encode() if rejection else await self._store(frame))
+        finally:
+            self._queue.finish(frame)
+            self._dispatch()
+
+    async def _authorize(self, frame: PendingFrame) -> Rejection | None:
+        """Check the write permission at the last moment, so that a removal also applies to queued frames."""
+        remaining = frame.received_at + QUEUE_TIMEOUT - time.monotonic()
+        if remaining <= 0:
+            return unavailable(f"the frame was queued for more than {QUEUE_TIMEOUT:g} s: try again")
+        if self._options.mode is BusAuth.OFF:
+            return None
+        try:
+            # The policy may have to load the room. The lock keeps later frames from overtaking this one meanwhile.
+            async with asyncio.timeout(remaining), self._order_locks.setdefault(frame.user, asyncio.Lock()):
+                allowed = await self._policy.may_write(frame.user, frame.room)
+        except TimeoutError:
+            return unavailable("the room is still being loaded: try again")
+        except UnibusError as error:
+            return unavailable(error.message) if self._enforced else None
+        if not allowed:
+            if self._enforced:
+                return admission.NOT_A_WRITER
+            self._log.warning("enforce would refuse this publish", user=frame.user, room=frame.room)
+        return None
+
+    async def _store(self, frame: PendingFrame) -> bytes:
+        """Publish the frame to JetStream and return the reply for its sender."""
+        subject = subjects.room_messages(frame.room, frame.user)
+        headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
+        last_sequence = self._marker.last_sequence
+        try:
+            reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
+        except (nats.errors.Error, OSError) as error:
+            return unavailable(f"JetStream did not acknowledge the frame ({error}): try again").encode()
+        ack = json.loads(reply.data)
+        if "error" in ack:
+            return reply.data
+        number = self._marker.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
+        if number is None:
+            return unavailable("the message store is recovering from data loss: try again").encode()
+        return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
+
+    async def _reply(self, subject: str, body: bytes) -> None:
+        if subject:
+            with contextlib.suppress(nats.errors.Error, OSError):  # a client retries when a reply is lost
+                await self._replies.publish(subject, body)

@@ -1,0 +1,164 @@
+"""Starts and stops the nats-server process, which must never outlive the daemon, and relays its log.
+
+The log is for display only. Anyone who can reach a port can forge whole lines of it, prefix included, so nothing may be
+decided from its text.
+"""
+
+import asyncio
+import contextlib
+import os
+import re
+import signal
+from collections.abc import Collection
+from pathlib import Path
+
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import BrokerUnavailableError, reason_of
+from unibus.model.rates import address_key
+from unibus.server.broker.process import launch
+from unibus.server.broker.process.listeners import is_listening
+from unibus.server.broker.process.route_log import RouteLog
+from unibus.server.services.log_throttle import Refusals
+
+_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
+_CLIENT = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
+"""What a line about a client begins with, with its address."""
+_POLL_INTERVAL = 0.005
+_LONGEST_LINE = 8192
+_SHOWN, _KIND = 500, 40
+"""Characters of a line that are logged, and characters, without digits, that identify a kind of line."""
+
+
+class NatsProcess:
+    """A nats-server process. `ended` completes with a description of its exit status."""
+
+    def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, routes: RouteLog) -> None:
+        self._process = process
+        self._log = log
+        self._routes = routes
+        self._listening = False
+        self._startup_error = ""
+        self._draining = False
+        self._of_clients, self._own = Refusals(), Refusals()
+        self.ended: asyncio.Task[str] = asyncio.create_task(self._listen(), name="nats-server output")
+
+    @classmethod
+    async def start(
+        cls,
+        binary: Path,
+        config: Path,
+        log: FilteringBoundLogger,
+        descriptors: Collection[int] = (),
+        routes: RouteLog | None = None,
+    ) -> "NatsProcess":
+        """Start `binary` with `config`, in which `logtime` is off; it inherits `descriptors`.
+
+        Raises BrokerUnavailableError if the machine cannot now.
+        """
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *launch.command_prefix(),
+                binary,
+                "-c",
+                config,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=asyncio.subprocess.DEVNULL,
+                stderr=asyncio.subprocess.PIPE,
+                env={},
+                pass_fds=descriptors,
+                start_new_session=True,  # a terminal's ctrl-c is for the daemon, which then ends the server itself
+            )
+        except OSError as error:
+            raise BrokerUnavailableError(f"nats-server cannot be started: {reason_of(error)}") from error
+        return cls(process, log, routes or RouteLog(()))
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def reload(self) -> None:
+        """Make the server load its configuration and certificates again; it does so soon."""
+        if not self.ended.done():
+            with contextlib.suppress(ProcessLookupError):
+                self._process.send_signal(signal.SIGHUP)
+
+    async def wait_listening(self, host: str, port: int) -> None:
+        """Wait until the server accepts clients.
+
+        Args:
+            host: The host of its client listener.
+            port: That listener's port, from `reserve_port`.
+
+        Raises:
+            BrokerUnavailableError: The server exited first.
+        """
+        while not is_listening(host, port):
+            await asyncio.wait([self.ended], timeout=_POLL_INTERVAL)
+            if self.ended.done():
+                raise BrokerUnavailableError(self.ended.result())
+        self._listening = True
+
+    def drain(self) -> None:
+        """Make the server refuse new connections and ask its clients to leave (lame duck mode)."""
+        if not self.ended.done():
+            self._draining = True
+            self._tell(signal.SIGUSR2)
+
+    async def stop(self, grace: float) -> None:
+        """End the server, politely first; by force after `grace` seconds."""
+        try:
+            if not self.ended.done():
+                self._tell(signal.SIGINT if self._draining else signal.SIGTERM)  # who drains takes no SIGTERM
+                await asyncio.wait([self.ended], timeout=grace)
+        finally:
+            await self.kill()
+
+    async def kill(self) -> None:
+        """End the server now, and return when it is gone."""
+        if not self.ended.done():
+            self._tell(signal.SIGKILL)
+        await asyncio.wait([self.ended])
+
+    def _tell(self, number: signal.Signals) -> None:
+        """Send a signal to the server and everything it started: `binary` may be a wrapper script."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.pid, number)
+
+    async def _listen(self) -> str:
+        """Read the server's log until it ends; the reason why it ended."""
+        assert self._process.stderr is not None  # noqa: S101 - asked for at the start; for the type checker
+        rest = b""
+        while chunk := await self._process.stderr.read(_LONGEST_LINE):
+            *lines, rest = (rest + chunk).split(b"\n")
+            for line in lines:
+                self._heard(line.decode("utf-8", "replace"))
+            rest = rest[:_LONGEST_LINE]
+        status = await self._process.wait()
+        how = f"was ended by signal {-status}" if status < 0 else f"ended with status {status}"
+        return f"nats-server {how}" + (f": {self._startup_error}" if self._startup_error else "")
+
+    def _heard(self, line: str) -> None:
+        known = _LINE.fullmatch(line)
+        level, text = known.groups() if known else ("FTL", line.removeprefix("nats-server: "))
+        # The exit reason appears in /healthz, so it quotes nothing that was logged after clients could connect.
+        if level == "FTL" and not self._listening and (known or not self._startup_error):
+            self._startup_error = text[:_SHOWN]
+        if level in {"WRN", "ERR", "FTL"}:
+            self._routes.note(text, asyncio.get_running_loop().time())
+            self._repeat(text)
+        else:
+            self._log.debug("nats-server", line=text)
+
+    def _repeat(self, text: str) -> None:
+        """Log a line of the server, a limited number for each client address and for each kind of other lines.
+
+        Errors that clients cause are ERR lines too, so none of them is logged as more than a warning.
+        """
+        now = asyncio.get_running_loop().time()
+        if client := _CLIENT.match(text):
+            left_out = self._of_clients.note(address_key(client[1]), now)
+        else:
+            left_out = self._own.note(re.sub(r"\d", "", text)[:_KIND], now)
+        if left_out is not None:
+            self._log.warning("nats-server", line=text[:_SHOWN], left_out=left_out)

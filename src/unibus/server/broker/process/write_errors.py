@@ -1,0 +1,57 @@
+"""Detects, through the system account, that JetStream has stopped storing messages after a failed write."""
+
+import asyncio
+import contextlib
+import json
+
+from nats.aio.msg import Msg
+from pydantic import BaseModel
+
+from unibus.errors import BrokerUnavailableError
+from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.stream import disk
+from unibus.server.broker.system_connections import SystemConnections
+
+POLL_INTERVAL = 2.0
+_OUT_OF_STORAGE = "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE"
+_DISK_FULL = "the disk was full"
+
+
+class _HealthError(BaseModel):
+    consumer: str = ""
+    error: str = ""
+
+
+class _Health(BaseModel):
+    errors: list[_HealthError] = []
+
+
+async def wait_for_write_error(links: SystemConnections, options: BrokerOptions) -> str:
+    """Wait until this node's server has a write error that only a restart clears.
+
+    Args:
+        links: The daemon's connections to the server.
+        options: The node's settings.
+
+    Returns:
+        The cause, such as "no space left on device".
+    """
+    out_of_storage = asyncio.Event()
+
+    async def on_advisory(message: Msg) -> None:
+        if json.loads(message.data).get("server") == options.node:
+            out_of_storage.set()
+
+    # After this advisory JetStream is shut down, and HEALTHZ no longer says why.
+    await links.system.subscribe(_OUT_OF_STORAGE, cb=on_advisory)
+    request = {"server_name": options.node, "exact_match": True, "details": True}
+    while True:
+        await asyncio.sleep(POLL_INTERVAL)
+        # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
+        if out_of_storage.is_set() or (options.cluster is not None and disk.shortage(options.store_dir)):
+            return _DISK_FULL
+        with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
+            health = await links.described("its health", _Health, "PING.HEALTHZ", request)
+            for entry in health.errors:
+                if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
+                    return entry.error.rpartition(": ")[2]

@@ -1,0 +1,285 @@
+"""Reads a replica through JetStream's API and compares it with the other replicas.
+
+nats-server verifies a message's checksum when it reads the message, silently skips one that fails, and treats messages
+in a truncated or missing file as deleted. All damage therefore shows up as sequences that a replica cannot deliver.
+
+To tell damage from retention, a peer is read only after it has applied every Raft entry that the inspected replica had
+applied. Deletions are Raft entries, so a message that the peer still delivers was not deleted on purpose.
+"""
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+import nats.errors
+from nats.aio.msg import Msg
+from pydantic import BaseModel, RootModel
+
+from unibus.crypto.encoding import dump_json
+from unibus.errors import BrokerUnavailableError
+from unibus.server.broker.scrub.sequences import SequenceSet
+from unibus.server.broker.system_connections import SystemConnections
+
+_ACCOUNT = "CORE"
+_BATCH_SIZE = 256
+_INFO_TIMEOUT = 2.0
+_READ_TIMEOUT = 10.0
+_CATCH_UP_TIMEOUT = 5.0
+_POLL_INTERVAL = 0.05
+_PLACEMENT_ATTEMPTS = 60
+_CONSUMER_IDLE_NANOSECONDS = 30 * 10**9
+_END_OF_STREAM = {"404", "408"}
+
+
+class _Follower(BaseModel):
+    name: str
+    offline: bool = False
+
+
+class Group(BaseModel):
+    """The servers that hold a stream. `desired` is set while JetStream is changing them."""
+
+    leader: str = ""
+    raft_group: str = ""
+    replicas: list[_Follower] = []
+    desired: dict[str, object] | None = None
+
+
+class _Config(BaseModel):
+    name: str
+    num_replicas: int
+
+
+class Stream(BaseModel):
+    """A stream's placement, from STREAM.INFO. nats-py's `StreamInfo` omits membership changes in progress."""
+
+    config: _Config
+    cluster: Group = Group()
+
+    @property
+    def name(self) -> str:
+        """The stream's name."""
+        return self.config.name
+
+    @property
+    def members(self) -> list[str]:
+        """The servers that hold a replica, leader first."""
+        return [self.cluster.leader, *(follower.name for follower in self.cluster.replicas)]
+
+    @property
+    def under_replicated(self) -> bool:
+        """Whether fewer servers hold the stream than are configured."""
+        return len(self.members) < self.config.num_replicas
+
+
+class _Counters(BaseModel):
+    messages: int
+    last_seq: int
+
+    @property
+    def deleted(self) -> int:
+        return self.last_seq - self.messages
+
+
+class _StreamDetail(BaseModel):
+    name: str
+    state: _Counters
+
+
+class _AccountDetail(BaseModel):
+    stream_detail: list[_StreamDetail] = []
+
+
+class _Jsz(BaseModel):
+    account_details: list[_AccountDetail] = []
+
+
+class _RaftNode(BaseModel):
+    committed: int
+    applied: int
+
+
+_Raftz = RootModel[dict[str, dict[str, _RaftNode]] | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """`lost` is a lower bound on the messages a replica has lost. `complete` is False if a peer could not be read."""
+
+    lost: int
+    complete: bool
+
+
+async def describe(links: SystemConnections, name: str, local_server: str) -> Stream | None:
+    """Return a stream's placement, or None if it does not exist.
+
+    Raises:
+        BrokerUnavailableError: The stream has no leader.
+    """
+    response = await links.js.with_timeout(_INFO_TIMEOUT).request_or_none(f"STREAM.INFO.{name}")
+    if response is None:
+        return None
+    if "name" not in response.get("cluster", {}):  # a standalone server
+        response["cluster"] = {"leader": local_server}
+    stream = Stream.model_validate(response)
+    if not stream.cluster.leader:
+        raise BrokerUnavailableError(f"the stream {name} has no leader")
+    return stream
+
+
+async def inspect(links: SystemConnections, stream: Stream, server: str) -> Inspection:
+    """Check every message in the replica of `stream` on `server`.
+
+    Raises:
+        BrokerUnavailableError: The result would be inconclusive, for example because the replica is catching up.
+    """
+    offline = {follower.name for follower in stream.cluster.replicas if follower.offline}
+    replica = _Replica(links, stream, server)
+    end = (await replica.counters()).last_seq
+    peers = []
+    for name in set(stream.members) - offline - {server}:
+        with contextlib.suppress(BrokerUnavailableError):
+            peer = _Replica(links, stream, name)
+            last = (await peer.counters()).last_seq
+            await replica.catch_up_with(peer)
+            peers.append(peer)
+            end = max(end, last)
+    readable, lost = await replica.scan(end)
+    compared = 0
+    for peer in peers:
+        with contextlib.suppress(BrokerUnavailableError):
+            if len(readable) < end:  # without gaps there is nothing a peer could add
+                await peer.catch_up_with(replica)
+                expected, _ = await peer.scan(end)
+                lost = max(lost, expected.count_missing_from(readable))
+            compared += 1
+    if stream.cluster.replicas and not compared:
+        raise BrokerUnavailableError(f"{stream.name} on {server} cannot be compared with another replica yet")
+    if lost and stream.cluster.desired is not None:
+        raise BrokerUnavailableError(f"{stream.name} is being copied between servers")
+    return Inspection(lost, complete=compared == len(stream.cluster.replicas))
+
+
+@dataclass(frozen=True, slots=True)
+class _Replica:
+    links: SystemConnections
+    stream: Stream
+    server: str
+
+    @property
+    def _selector(self) -> dict[str, object]:
+        return {"server_name": self.server, "exact_match": True, "account": _ACCOUNT}
+
+    def _unavailable(self, problem: str) -> BrokerUnavailableError:
+        return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
+
+    async def counters(self) -> _Counters:
+        report = await self.links.described("its streams", _Jsz, "PING.JSZ", {**self._selector, "streams": True})
+        for account in report.account_details:
+            for detail in account.stream_detail:
+                if detail.name == self.stream.name:
+                    return detail.state
+        raise self._unavailable("is not loaded")
+
+    async def raft_node(self) -> _RaftNode:
+        group = self.stream.cluster.raft_group
+        report = await self.links.described("its Raft groups", _Raftz, "PING.RAFTZ", {**self._selector, "group": group})
+        node = (report.root or {}).get(_ACCOUNT, {}).get(group)
+        if node is None or not node.committed:
+            raise self._unavailable("is not replicating")
+        return node
+
+    async def catch_up_with(self, other: "_Replica") -> None:
+        target = (await other.raft_node()).committed
+        try:
+            async with asyncio.timeout(_CATCH_UP_TIMEOUT):
+                while (await self.raft_node()).applied < target:  # noqa: ASYNC110 - the server has no event for this
+                    await asyncio.sleep(_POLL_INTERVAL)
+        except TimeoutError as error:
+            raise self._unavailable("is catching up") from error
+
+    async def scan(self, end: int) -> tuple[SequenceSet, int]:
+        """Return the readable sequences up to `end`, and how many messages the server counts but cannot read."""
+        readable, delivered = SequenceSet(), 0
+        before = await self.counters()
+        if not before.messages:
+            return readable, 0
+        async with self._consumer() as consumer:
+            done = False
+            while not done:
+                batch = await self._fetch(consumer)
+                done = not batch
+                for message in batch:
+                    sequence = message.metadata.sequence
+                    done = sequence.stream >= before.last_seq
+                    if sequence.stream > before.last_seq:
+                        break
+                    delivered += 1
+                    if sequence.consumer != delivered:
+                        raise self._unavailable("dropped a delivery during the scrub")
+                    # Each server expires messages by its own clock, so replicas may disagree about these.
+                    if sequence.stream <= end and "Nats-TTL" not in (message.headers or {}):
+                        readable.add(sequence.stream)
+        deleted_meanwhile = (await self.counters()).deleted - before.deleted
+        return readable, max(0, before.messages - deleted_meanwhile - delivered)
+
+    async def _fetch(self, consumer: str) -> list[Msg]:
+        # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
+        client, batch = self.links.core, list[Msg]()
+        finished = asyncio.Event()
+
+        async def collect(message: Msg) -> None:
+            if message.reply:
+                batch.append(message)
+            elif (message.headers or {}).get("Status") in _END_OF_STREAM:
+                finished.set()
+            if len(batch) == _BATCH_SIZE:
+                finished.set()
+
+        try:
+            async with asyncio.timeout(_READ_TIMEOUT):
+                inbox = await client.subscribe(client.new_inbox(), cb=collect)
+                try:
+                    subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream.name}.{consumer}"
+                    await client.publish(subject, dump_json({"batch": _BATCH_SIZE, "no_wait": True}), inbox.subject)
+                    await finished.wait()
+                finally:
+                    with contextlib.suppress(nats.errors.Error):
+                        await inbox.unsubscribe()
+        except (OSError, nats.errors.Error) as error:
+            raise self._unavailable("stopped responding during the scrub") from error
+        return batch
+
+    @contextlib.asynccontextmanager
+    async def _consumer(self) -> AsyncIterator[str]:
+        """Create a consumer on this server. JetStream picks a replica at random, so retry until it picks this one."""
+        js, stream = self.links.js, self.stream.name
+        config = {
+            "ack_policy": "none",
+            "headers_only": True,
+            "mem_storage": True,
+            "num_replicas": 1,
+            "inactive_threshold": _CONSUMER_IDLE_NANOSECONDS,
+        }
+        for _ in range(_PLACEMENT_ATTEMPTS):
+            name = f"scrub-{secrets.token_hex(6)}"
+            request = {"stream_name": stream, "config": {**config, "name": name}}
+            placed_here = self._hosts(await js.request(f"CONSUMER.CREATE.{stream}.{name}", request))
+            if placed_here:
+                yield name  # after an error the consumer expires by itself
+                if not self._hosts(await js.request(f"CONSUMER.INFO.{stream}.{name}")):
+                    raise self._unavailable("was moved during the scrub")
+            await js.delete_consumer(stream, name)
+            if placed_here:
+                return
+        raise self._unavailable("accepts no consumer")
+
+    def _hosts(self, consumer_info: dict[str, object]) -> bool:
+        return not self.stream.cluster.replicas or consumer_host(consumer_info) == self.server
+
+
+def consumer_host(consumer_info: dict[str, object]) -> str:
+    """Return the name of the server whose replica feeds a consumer, or "" on a standalone server."""
+    return Group.model_validate(consumer_info.get("cluster", {})).leader

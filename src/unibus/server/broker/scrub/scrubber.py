@@ -1,0 +1,335 @@
+"""Scrubs this node's replicas at start and periodically, keeps readers off damaged ones, and has them rebuilt.
+
+Each daemon is the authority on its own replicas and reports their status to the others on request. Nothing is
+persisted: after a restart a replica is unverified until it has been read again.
+"""
+
+import asyncio
+import contextlib
+import random
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+
+import nats.errors
+from nats.aio.msg import Msg
+from pydantic import BaseModel, ValidationError
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import BrokerUnavailableError
+from unibus.model.replicas import ReplicaState, ReplicaStatus
+from unibus.model.subjects import STREAM
+from unibus.server.broker.cluster.monitor import BLOBS, RECORDS
+from unibus.server.broker.consumers.listing import consumers, end_deliveries
+from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.scrub import rebuild
+from unibus.server.broker.scrub.inspection import Stream, describe, inspect
+from unibus.server.broker.system_connections import SystemConnections
+
+CONTENTS = {STREAM: "messages", RECORDS: "records", BLOBS: "blobs"}
+_STATUS_SUBJECT = "unibus.scrub.status.{}"
+_SCRUB_SUBJECT = "unibus.scrub.now.{}"
+_STATUS_TIMEOUT = 1.0
+_POLL_INTERVAL = 1.0
+_MEMBERSHIP_INTERVAL = 5.0
+_MIN_RETRY_DELAY = 0.25
+_RETRY_DELAY_FRACTION = 0.1
+"""Unfinished work is retried after this fraction of the time for which it has been unfinished."""
+_MAX_RETRY_DELAY = 600.0
+
+
+class _Report(BaseModel):
+    replicas: dict[str, ReplicaStatus]
+    evacuating: bool = False
+
+
+class Scrubber:
+    """Looks after the replicas on one nats-server, for as long as that server runs.
+
+    Args:
+        links: The daemon's connections to the server.
+        options: The node's settings.
+        server: The server's name.
+        peers: Returns the names of the other servers that are up.
+        log: Receives changes of status.
+    """
+
+    def __init__(
+        self,
+        links: SystemConnections,
+        options: BrokerOptions,
+        server: str,
+        peers: Callable[[], Sequence[str]],
+        log: FilteringBoundLogger,
+    ) -> None:
+        self._links = links
+        self._cluster = options.cluster
+        self._interval = options.scrub_interval
+        self._server = server
+        self._peers = peers
+        self._log = log
+        self._own = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
+        self._peer_reports: dict[str, _Report] = {}
+        self._scrub_errors: dict[str, str] = {}
+        self._rebuild_error = ""
+        self._unfinished_since: float | None = None
+        self._wake = asyncio.Event()
+
+    @property
+    def replicas(self) -> list[ReplicaStatus]:
+        """The latest status of the replicas on this node and on every node that responds."""
+        return [status for report in (self._own, *self._peer_reports.values()) for status in report.replicas.values()]
+
+    @property
+    def problems(self) -> list[str]:
+        """Reasons for `/healthz` to report this node as degraded."""
+        problems = [str(status) for status in self.replicas if status.damaged]
+        messages = self._own.replicas.get(STREAM)
+        if self._cluster is not None and messages is not None and messages.state == "unverified":
+            problems.append(str(messages))
+        if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
+            problems += [f"cannot scrub the {CONTENTS[name]}: {error}" for name, error in self._scrub_errors.items()]
+        return [*problems, self._rebuild_error] if self._rebuild_error else problems
+
+    async def run(self) -> None:
+        """Scrub and exchange status reports until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            if self._cluster is not None:
+                await self._links.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
+                await self._links.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
+                tasks.create_task(self._poll_peers(), name="replica status")
+                tasks.create_task(self._watch_membership(), name="replica membership")
+            tasks.create_task(self._scrub_periodically(), name="scrub")
+
+    async def check_readable(self, server: str) -> None:
+        """Check that stored messages may be read from the replica on `server`.
+
+        Raises:
+            BrokerUnavailableError: The replica is not known to be intact, and another one may be.
+        """
+        if self._cluster is None:
+            return
+        report = await self._report_of(server)
+        status = _status(STREAM, server, "unverified") if report is None else report.replicas.get(STREAM)
+        # A replica without a status was copied from the leader after the last scrub.
+        if status is not None and status.state != "intact":
+            stream = await describe(self._links, STREAM, self._server)
+            if stream is not None and self._alternatives(stream, server):
+                raise BrokerUnavailableError(f"{status}; retry to read from another replica")
+
+    async def verify(self) -> list[ReplicaStatus]:
+        """Read every replica of the replicated streams now, and return those that are not confirmed intact.
+
+        Raises:
+            BrokerUnavailableError: A stream has no leader.
+        """
+        streams = [stream for stream in await self._streams() if stream.cluster.replicas]
+        results = [await self._verify(stream, server) for stream in streams for server in stream.members]
+        results += [status for status in self.replicas if status.state == "rebuilding"]
+        return [status for status in results if status.state != "intact"]
+
+    @contextlib.asynccontextmanager
+    async def verified_leaders(self, *, allow_message_loss: bool) -> AsyncIterator[None]:
+        """Guard a backup, which reads from the stream leaders, by verifying their replicas.
+
+        Args:
+            allow_message_loss: Accept a damaged messages replica if all the others are damaged too.
+
+        Raises:
+            BrokerUnavailableError: A leader's replica is not intact, or a leader changed during the block.
+        """
+        streams = [stream for stream in await self._streams() if stream.cluster.replicas]
+        for stream in streams:
+            if allow_message_loss and stream.name == STREAM and not self._alternatives(stream, stream.cluster.leader):
+                continue
+            status = await self._verify(stream, stream.cluster.leader)
+            if status.state != "intact":
+                raise BrokerUnavailableError(f"cannot back up while {status} (see /healthz)")
+        yield
+        leaders = {stream.name: stream.cluster.leader for stream in await self._streams()}
+        if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
+            raise BrokerUnavailableError("a stream changed its leader during the backup: try again")
+
+    async def _verify(self, stream: Stream, server: str) -> ReplicaStatus:
+        try:
+            lost = (await inspect(self._links, stream, server)).lost
+        except BrokerUnavailableError as error:
+            return _status(stream.name, server, "unverified", error.message)
+        if not lost:
+            return _status(stream.name, server, "intact")
+        if server == self._server:
+            self._wake.set()
+        else:
+            with contextlib.suppress(nats.errors.Error):
+                await self._links.core.publish(_SCRUB_SUBJECT.format(server))
+        return _status(stream.name, server, "damaged", _describe_loss(lost))
+
+    async def _scrub_periodically(self) -> None:
+        now = time.monotonic
+        pending, next_scrub = set[str](), now()
+        while True:
+            if self._wake.is_set() or now() >= next_scrub:
+                pending, next_scrub = set(CONTENTS), now() + self._interval
+                self._wake.clear()
+            pending = {name for name in CONTENTS if name in pending and not await self._scrub(name)}
+            if await self._rebuild_if_damaged():
+                pending, self._unfinished_since = set(CONTENTS), None
+            delay = next_scrub - now()
+            self._unfinished_since = (self._unfinished_since or now()) if pending else None
+            if self._unfinished_since is not None:
+                backoff = _MIN_RETRY_DELAY + (now() - self._unfinished_since) * _RETRY_DELAY_FRACTION
+                delay = min(delay, _MAX_RETRY_DELAY, backoff * random.uniform(0.5, 1.5))  # noqa: S311 - jitter
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(max(delay, _MIN_RETRY_DELAY)):
+                    await self._wake.wait()
+
+    async def _scrub(self, name: str) -> bool:
+        """Update the status of one local replica. Return False if it needs another attempt soon."""
+        self._scrub_errors.pop(name, None)
+        try:
+            stream = await describe(self._links, name, self._server)
+            if stream is not None and self._server in stream.members:
+                return await self._scrub_replica(stream)
+            if stream is not None and self._cluster is not None and stream.under_replicated:
+                self._set(name, "rebuilding")
+                if stream.cluster.desired is None:
+                    await rebuild.rejoin(self._links, stream, self._cluster.name)
+                return False
+        except BrokerUnavailableError as error:
+            self._scrub_errors[name] = error.message
+            if self._state(name) == "unverified":
+                self._set(name, "unverified", error.message)
+            return False
+        if stream is None and name == STREAM:
+            return False  # it is about to be created or loaded, and must not be read before it is verified
+        self._own.replicas.pop(name, None)
+        return True
+
+    async def _scrub_replica(self, stream: Stream) -> bool:
+        name, previous = stream.name, self._state(stream.name)
+        if previous == "rebuilding" and stream.cluster.desired is not None:
+            return False
+        result = await inspect(self._links, stream, self._server)
+        if result.lost and previous != "damaged":
+            # Stop reads at once, but raise the alarm only if a second reading agrees.
+            self._set(name, "unverified")
+            result = await inspect(self._links, stream, self._server)
+        if result.lost:
+            self._set(name, "damaged", _describe_loss(result.lost))
+            await self._isolate(stream)
+            return not stream.cluster.replicas
+        if result.complete or previous != "damaged":  # the unreachable peer may be the one that proved the damage
+            self._set(name, "intact")
+        return result.complete and stream.cluster.desired is None
+
+    async def _isolate(self, stream: Stream) -> None:
+        """Move leadership and open consumers away from the local replica."""
+        alternatives = self._alternatives(stream, self._server)
+        if self._cluster is None or not alternatives:
+            return
+        reachable = [server for server in alternatives if server in self._peer_reports]
+        if stream.cluster.leader == self._server and reachable:
+            await rebuild.transfer_leadership(self._links, stream, reachable[0])
+        if stream.name == STREAM:
+            listed, _ = await consumers(self._links)
+            readers = [consumer for consumer in listed if consumer.config.deliver_subject]
+            local = [reader.name for reader in readers if reader.cluster.get("leader") == self._server]
+            await end_deliveries(self._links, local)
+
+    async def _rebuild_if_damaged(self) -> bool:
+        if all(self._state(name) != "damaged" for name in CONTENTS):
+            self._rebuild_error = ""
+            return False
+        if self._cluster is None:
+            self._rebuild_error = "a single node cannot repair damage: restore a backup"
+            return False
+        # Raise the flag before reading the others' flags: two nodes may both back off, but never both proceed.
+        self._own.evacuating = True
+        try:
+            await self._check_can_rebuild()
+            streams = await self._streams()
+            await rebuild.evacuate(self._links, streams, self._server)
+        except BrokerUnavailableError as error:
+            self._rebuild_error = f"the replicas on {self._server} cannot be rebuilt yet: {error.message}"
+            return False
+        else:
+            self._rebuild_error = ""
+            for stream in streams:
+                self._set(stream.name, "rebuilding")
+            return True
+        finally:
+            self._own.evacuating = False
+
+    async def _check_can_rebuild(self) -> None:
+        streams = await self._streams()
+        for stream in streams:
+            if not self._alternatives(stream, self._server):
+                raise BrokerUnavailableError(f"no other replica of {stream.name} is intact")
+        for server in {member for stream in streams for member in stream.members} - {self._server}:
+            report = await self._report_of(server)
+            if report is None:
+                raise BrokerUnavailableError(f"{server} does not respond")
+            if report.evacuating or any(status.state == "rebuilding" for status in report.replicas.values()):
+                raise BrokerUnavailableError(f"waiting for {server} to rebuild first")
+
+    def _alternatives(self, stream: Stream, server: str) -> list[str]:
+        """List the other servers whose replica of `stream` is not known to be damaged."""
+        content = CONTENTS[stream.name]
+        damaged = {status.node for status in self.replicas if status.damaged and status.content == content}
+        return [member for member in stream.members if member != server and member not in damaged]
+
+    async def _streams(self) -> list[Stream]:
+        return [stream for name in CONTENTS if (stream := await describe(self._links, name, self._server))]
+
+    def _state(self, name: str) -> ReplicaState | None:
+        return self._own.replicas[name].state if name in self._own.replicas else None
+
+    def _set(self, name: str, state: ReplicaState, detail: str = "") -> None:
+        previous, status = self._state(name), _status(name, self._server, state, detail)
+        self._own.replicas[name] = status
+        if state != previous and (status.damaged or previous in {"damaged", "rebuilding"}):
+            log = self._log.error if state == "damaged" else self._log.info
+            log(f"replica {state}", content=status.content, detail=detail or None)
+
+    async def _watch_membership(self) -> None:
+        """Scrub early when this server has gained a replica, or has left a stream and must rejoin it."""
+        while True:
+            await asyncio.sleep(_MEMBERSHIP_INTERVAL)
+            with contextlib.suppress(BrokerUnavailableError):
+                for stream in await self._streams():
+                    state, member = self._state(stream.name), self._server in stream.members
+                    joined = member and state is None
+                    left = not member and stream.under_replicated and state != "rebuilding"
+                    if joined or left:
+                        self._wake.set()
+
+    async def _poll_peers(self) -> None:
+        while True:
+            reports = {peer: report for peer in self._peers() if (report := await self._report_of(peer))}
+            if self._unfinished_since is not None and reports.keys() - self._peer_reports.keys():
+                self._unfinished_since = None  # the returning peer may be what was missing
+                self._wake.set()
+            self._peer_reports = reports
+            await asyncio.sleep(_POLL_INTERVAL)
+
+    async def _report_of(self, server: str) -> _Report | None:
+        if server == self._server:
+            return self._own
+        try:
+            response = await self._links.core.request(_STATUS_SUBJECT.format(server), timeout=_STATUS_TIMEOUT)
+            return _Report.model_validate_json(response.data)
+        except (OSError, nats.errors.Error, ValidationError):
+            return None
+
+    async def _on_status_request(self, request: Msg) -> None:
+        await request.respond(self._own.model_dump_json().encode())
+
+    async def _on_scrub_request(self, _request: Msg) -> None:
+        self._wake.set()
+
+
+def _status(stream: str, server: str, state: ReplicaState, detail: str = "") -> ReplicaStatus:
+    return ReplicaStatus(node=server, content=CONTENTS[stream], state=state, detail=detail)
+
+
+def _describe_loss(lost: int) -> str:
+    return f"it has lost at least {lost} of its entries"

@@ -1,0 +1,99 @@
+"""The lifetime of one run of nats-server: its background tasks, its cleanup, and the reason it failed.
+
+A server that does not carry out a revocation must stop serving, because removed members could still be connected.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import TypeVar
+
+import nats.errors
+
+from unibus.errors import BrokerUnavailableError, StartupError
+from unibus.server.broker.process.interface import Server
+from unibus.server.broker.system_connections import SystemConnections
+from unibus.tasks import end_tasks, settle
+
+READY_WITHIN = 120.0
+STOP_GRACE = 5.0
+_EXIT_STATUS_DELAY = 0.2
+
+T = TypeVar("T")
+
+
+class SessionScope:
+    """Owns everything that ends with one run of `server`.
+
+    Attributes:
+        failed: Resolves to the reason once the run cannot continue. The owner then calls `close`.
+        fatal: Set if a restart would not help.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._cleanup = contextlib.AsyncExitStack()
+        self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.fatal: StartupError | None = None
+
+    async def start_server(self) -> None:
+        """Start the server; `close` stops it. Raises BrokerUnavailableError, StartupError."""
+        self.on_close(self._stop_server)
+        await self._server.start(self._fail)
+
+    def on_close(self, callback: Callable[[], Awaitable[object]]) -> None:
+        """Register a cleanup callback. Callbacks run in reverse order."""
+        self._cleanup.push_async_callback(callback)
+
+    async def close(self) -> None:
+        """Run the cleanup callbacks. An embedded server has exited when this returns."""
+        await self._cleanup.aclose()
+
+    def spawn(self, work: Coroutine[object, object, None], name: str) -> None:
+        """Run `work` until the scope closes. If it raises, the run fails."""
+        task = asyncio.create_task(work, name=name)
+        task.add_done_callback(self._on_task_done)
+        self._cleanup.push_async_callback(end_tasks, task)
+
+    def adopt(self, links: SystemConnections) -> None:
+        """Close `links` with the scope, and fail the run if one of them breaks."""
+        self.on_close(links.close)
+        links.lost.add_done_callback(self._on_connection_lost)
+
+    async def guard(self, work: Coroutine[object, object, T]) -> T:
+        """Await `work`. Raises BrokerUnavailableError if the run fails first, or after READY_WITHIN seconds."""
+        task = asyncio.create_task(work, name="nats-server start")
+        try:
+            racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, self.failed]
+            await asyncio.wait(racing, timeout=READY_WITHIN, return_when=asyncio.FIRST_COMPLETED)
+            if self.failed.done():
+                raise BrokerUnavailableError(self.failed.result())
+            if not task.done():
+                raise BrokerUnavailableError(f"nats-server was not ready within {READY_WITHIN:.0f} s")
+            return task.result()
+        except (nats.errors.Error, OSError) as error:  # its links have broken, of which `failed` tells a moment later
+            raise BrokerUnavailableError(f"nats-server broke off while it started: {error}") from error
+        finally:
+            await end_tasks(task)
+
+    async def kill_server(self, error: BrokerUnavailableError) -> None:
+        """Fail the run and stop a server that did not carry out a revocation."""
+        self._fail(f"a revocation did not get through: {error.message}")
+        await self._server.subdue()
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            if isinstance(error, StartupError):
+                self.fatal = error
+            self._fail(f"the check of nats-server failed: {error}")
+
+    def _on_connection_lost(self, lost: asyncio.Future[str]) -> None:
+        # A dying server drops its connections first. Its exit status, a moment later, is the better reason.
+        if not lost.cancelled():
+            asyncio.get_running_loop().call_later(_EXIT_STATUS_DELAY, self._fail, lost.result())
+
+    async def _stop_server(self) -> None:
+        await self._server.stop(0.0 if self.failed.done() else STOP_GRACE)
+
+    def _fail(self, reason: str) -> None:
+        settle(self.failed, reason)

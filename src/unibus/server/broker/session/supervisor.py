@@ -1,0 +1,120 @@
+"""Keeps nats-server running: starts a session, and replaces it with backoff whenever it fails."""
+
+import asyncio
+import random
+import time
+
+from unibus.errors import BrokerUnavailableError, StartupError
+from unibus.server.broker.process.backoff import Backoff
+from unibus.server.broker.session.context import SessionContext
+from unibus.server.broker.session.scope import SessionScope
+from unibus.server.broker.session.services import ServerSession, open_session
+from unibus.tasks import end_tasks
+
+GIVE_UP_AFTER = 5
+"""Failed attempts to start an unsuitable program, after which the daemon ends: an upgrade is finished by then."""
+_SESSION_CLOSE_TIMEOUT = 60.0
+
+
+class ServerSupervisor:
+    """Call `start` once, and then `stop` once.
+
+    Attributes:
+        session: The latest session, which may have failed. None while the next one is being opened.
+        down_reason: Why the server is down; empty while it runs.
+        restarts: How many restarts have been attempted.
+        failed: Gets an exception when the supervisor gives up. The daemon should then exit.
+    """
+
+    def __init__(self, context: SessionContext) -> None:
+        self._context = context
+        self._log = context.log
+        self._task: asyncio.Task[None] | None = None
+        self.session: ServerSession | None = None
+        self.down_reason = "not started"
+        self.restarts = 0
+        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    async def start(self) -> None:
+        """Start nats-server and return when it accepts logins. Raises StartupError, naming what to change."""
+        server, mode = self._context.server, self._context.options.mode
+        await server.prepare()
+        try:
+            session = await self._start_session()
+        except BrokerUnavailableError as error:
+            raise StartupError(f"the bus cannot start: {error.message}") from error
+        self._log.info("bus ready", version=session.monitor.posture.version, port=server.port, auth=mode.value)
+        self._task = asyncio.create_task(self._supervise(), name="nats-server supervisor")
+        self._task.add_done_callback(self._on_task_done)
+
+    async def stop(self) -> None:
+        """Shut down gracefully. An embedded server has exited when this returns."""
+        await end_tasks(self._task, again=_SESSION_CLOSE_TIMEOUT)
+        if (session := self.session) is not None:
+            try:
+                await session.drain()
+            finally:
+                await session.scope.close()
+            self.session = None
+        self.failed.cancel()
+        self.down_reason = "stopped"
+
+    def running(self) -> ServerSession:
+        """Return the live session, whose cluster may lack a quorum. Raises BrokerUnavailableError if there is none."""
+        if self.session is None or self.session.scope.failed.done():
+            raise BrokerUnavailableError(f"nats-server is not there: {self.down_reason or 'it is restarting'}")
+        return self.session
+
+    def writable(self) -> ServerSession:
+        """Return the live session if it can store and delete messages. Raises BrokerUnavailableError otherwise."""
+        session = self.running()
+        if reason := session.monitor.unavailable_reason:
+            raise BrokerUnavailableError(reason)
+        return session
+
+    async def _start_session(self) -> ServerSession:
+        self.session = None
+        scope = SessionScope(self._context.server)
+        try:
+            await scope.start_server()
+            # Published before the first login, so that no revocation can miss a connection.
+            self.session = session = await scope.guard(open_session(self._context, scope))
+            await scope.guard(session.accept_logins())
+        except BaseException:
+            self.session = None
+            await scope.close()
+            raise
+        self.down_reason = ""
+        return session
+
+    async def _supervise(self) -> None:
+        backoff = Backoff()
+        started = time.monotonic()
+        while True:
+            if self.session is not None:
+                await self._close_on_failure(self.session.scope)
+            backoff = backoff.after(time.monotonic() - started)
+            await asyncio.sleep(backoff.wait(random.random()))  # noqa: S311 - jitter, not a secret
+            started = time.monotonic()
+            self.restarts += 1
+            try:
+                await self._start_session()
+                self._log.info("nats-server is back", restarts=self.restarts)
+            except (BrokerUnavailableError, StartupError) as error:
+                if isinstance(error, StartupError) and backoff.failures >= GIVE_UP_AFTER:
+                    raise
+                self.down_reason = error.message
+                self._log.error("nats-server does not come back", reason=error.message)
+
+    async def _close_on_failure(self, scope: SessionScope) -> None:
+        self.down_reason = await asyncio.shield(scope.failed)
+        self._log.error("nats-server is down", reason=self.down_reason)
+        await scope.close()
+        if scope.fatal is not None:
+            raise scope.fatal
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.down_reason = "the bus itself failed: restart the daemon"
+            if not self.failed.done():
+                self.failed.set_exception(error)

@@ -1,0 +1,198 @@
+"""Detects that nats-server has lost messages, by remembering on disk how many there were.
+
+nats-server treats a damaged store as a shorter one: it skips what it cannot read, gives the sequence numbers of lost
+messages to new ones, and reports no problem. So at each start its numbers are compared with those in this file. A loss
+must never stop the bus: it is reported until an operator has restored a backup or removed the file. On a single node
+it also adds a jump to the frame numbering, so that saved positions stay valid.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import BrokerUnavailableError
+from unibus.files import replace
+from unibus.model.numbering import NO_JUMPS
+from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.system_connections import SystemConnections
+from unibus.server.services.interfaces import StreamState
+
+MARK = "messages-mark"
+"""The file's name in the data directory."""
+_LOST = "acknowledged messages are lost"
+_TRUNCATED = "the message store was truncated while in use"
+LATE_PURGE_SECONDS = 60.0
+"""How long a purge that timed out or was cancelled may still take effect."""
+MIN_SAVE_INTERVAL = 0.25
+"""Seconds between updates of the file while frames are being stored."""
+
+
+class Mark(BaseModel):
+    """The last known state. `messages` is None while some were being deleted on purpose; `lost` describes a loss."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    last: int = 0
+    messages: int | None = None
+    lost: str | None = None
+
+
+def after(mark: Mark, held: StreamState) -> Mark:
+    """The mark for a stream that now has `held`."""
+    return Mark(last=held.last, messages=held.messages, lost=_describe_loss(mark, held) or mark.lost)
+
+
+def _describe_loss(mark: Mark, held: StreamState) -> str | None:
+    if held.last < mark.last:
+        return f"{_LOST}: the store ends at {held.last}, and {mark.last} was stored before"
+    added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
+    if mark.messages is not None and held.messages < mark.messages + added:
+        return f"{_LOST}: the store has {held.messages}, and had {mark.messages + added} before"
+    return None
+
+
+def describe_unreadable(before: StreamState, current: StreamState, restored: StreamState) -> str | None:
+    """Describe the frames that a snapshot lacks, if any. nats-server silently omits those with a bad checksum.
+
+    Args:
+        before: The stream when the snapshot began.
+        current: The stream after the snapshot. Frames that retention deleted in between do not count.
+        restored: The result of restoring the snapshot.
+    """
+    expected = min(before.messages, current.messages - (current.last - before.last))
+    if restored.messages >= expected:
+        return None
+    return f"{expected - restored.messages} of {expected} stored frames cannot be read"
+
+
+class Marker:
+    """Keeps the mark in one data directory, through all runs of its server."""
+
+    def __init__(
+        self, data_dir: Path, log: FilteringBoundLogger, *, shared: bool = False, superseded: bool = False
+    ) -> None:
+        self._superseded = superseded  # an external server replaces messages in the data directory, as after a restore
+        self._shared = shared  # other nodes of a cluster drop messages too, and do not tell
+        self._path = data_dir / MARK
+        self._log = log
+        self._mark = Mark()
+        self._looking = asyncio.Lock()
+        self._numbering = NO_JUMPS
+        self._uncounted_until = 0.0
+        self._outdated = asyncio.Event()
+        self._truncated_at: int | None = None
+        """The last surviving sequence, if the running server has lost the end of the stream."""
+
+    @property
+    def last_sequence(self) -> int:
+        """A sequence that is known to have been used."""
+        return self._mark.last
+
+    def acknowledge(self, sequence: int, must_exceed: int) -> int | None:
+        """Record that JetStream has stored a frame.
+
+        Args:
+            sequence: From JetStream's acknowledgement.
+            must_exceed: `last_sequence` from before the frame was published, or 0 for a duplicate.
+
+        Returns:
+            The frame's number, or None if sequences are being reused and the sender has to retry.
+        """
+        self._outdated.set()
+        self._check_truncation(sequence - 1, must_exceed)
+        return self._numbering.number(sequence) if self._truncated_at is None else None
+
+    def _check_truncation(self, last: int, expected: int) -> None:
+        if last < expected and not self._shared and self._truncated_at is None:
+            self._truncated_at = last
+
+    async def follow(self, links: SystemConnections) -> None:
+        """Update the file soon after each acknowledgement, until cancelled.
+
+        Raises:
+            BrokerUnavailableError: The stream was truncated. Restarting the server ends all consumers and runs `begin`.
+        """
+        while self._truncated_at is None:
+            await self._outdated.wait()
+            self._outdated.clear()
+            with contextlib.suppress(BrokerUnavailableError):  # the regular health check deals with a silent server
+                await self.note(links)
+            await asyncio.sleep(MIN_SAVE_INTERVAL)
+        raise BrokerUnavailableError(_TRUNCATED)
+
+    @property
+    def loss(self) -> str | None:
+        """What is lost and what to do about it, for people; None if nothing is known to be lost."""
+        if self._mark.lost is None:
+            return None
+        return f"{self._mark.lost}: restore a backup, or remove {self._path} to go on without them"
+
+    async def begin(self, links: SystemConnections) -> None:
+        """Compare the stream with the mark, once at each start of the server. Raises BrokerUnavailableError."""
+        async with self._looking:
+            self._mark = await asyncio.to_thread(_read, self._path)
+            before = self._mark.model_copy(update={"messages": None}) if self._shared else self._mark
+            held = await rooms_stream.state(links)
+            self._numbering, mark = held.numbering, after(before, held)
+            survived, new_loss = held.last, _describe_loss(before, held)
+            if self._truncated_at is not None:
+                survived, new_loss = min(survived, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
+                mark = mark.model_copy(update={"lost": new_loss})
+            starts_over = self._superseded and held.numbering.end(held.last) == 0
+            if (new_loss or starts_over) and not self._shared:  # in a cluster, other replicas may have the frames
+                self._numbering = held.numbering.with_jump(survived, time.time(), before.last)
+                await rooms_stream.set_numbering(links, self._numbering)
+            self._truncated_at = None
+            await self._keep(mark)
+        if self.loss is not None:
+            self._log.error("messages are lost", reason=self.loss)
+
+    async def note(self, links: SystemConnections) -> None:
+        """Record what the stream holds now. A loss is forgotten if the file was removed. Raises BrokerUnavailableError."""
+        async with self._looking:
+            held = await rooms_stream.state(links)
+            self._numbering = held.numbering
+            self._check_truncation(held.last, self._mark.last)
+            if self._truncated_at is not None:
+                raise BrokerUnavailableError(_TRUNCATED)
+            lost = self._mark.lost if self._path.exists() else None
+            before = Mark(lost=lost) if self._shared else self._mark.model_copy(update={"lost": lost})
+            await self._keep(after(before, held))
+
+    @contextlib.asynccontextmanager
+    async def dropping(self) -> AsyncIterator[None]:
+        """Enter this to delete messages on purpose, so that they do not count as lost."""
+        async with self._looking:
+            await self._keep(self._mark.model_copy(update={"messages": None}))
+            try:
+                yield
+            except BaseException:
+                self._uncounted_until = time.monotonic() + LATE_PURGE_SECONDS
+                raise
+
+    async def _keep(self, mark: Mark) -> None:
+        if time.monotonic() < self._uncounted_until:
+            mark = mark.model_copy(update={"messages": None})
+        if mark == self._mark and self._path.exists():
+            return
+        self._mark = mark
+        try:
+            await asyncio.to_thread(replace, self._path, mark.model_dump_json().encode())
+        except OSError as error:
+            self._log.warning("how much the bus holds could not be noted", reason=error.strerror)
+
+
+def _read(path: Path) -> Mark:
+    try:
+        return Mark.model_validate_json(path.read_bytes())
+    except FileNotFoundError:
+        return Mark()
+    except (OSError, ValidationError) as error:
+        raise BrokerUnavailableError(
+            f"{path} cannot be read: remove it, and see that no messages are missing"
+        ) from error

@@ -1,0 +1,257 @@
+"""The daemon's own connections to its nats-server, one for each account.
+
+If one breaks, the run of the server is over (`lost`), because a server that the daemon cannot command could keep a
+removed member connected. Only the connection to AUTH is re-established: strangers cause its traffic, and could overload
+it; while it is gone, nobody can log in. Must never wait without a time-out.
+"""
+
+import asyncio
+import contextlib
+import json
+import ssl
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+import nats.errors
+from nats.aio.client import Client
+from nats.js.errors import APIError
+from pydantic import BaseModel, ValidationError
+from structlog.typing import FilteringBoundLogger
+
+from unibus import nats_compat
+from unibus.crypto.encoding import dump_json
+from unibus.crypto.nkeys import SigningKey
+from unibus.errors import BrokerUnavailableError
+from unibus.server.broker.keys import BusKeys, login_seed
+from unibus.server.services.log_throttle import Allowance
+from unibus.server.store.jetstream import JetStream
+from unibus.tasks import end_tasks
+
+JETSTREAM_TIMEOUT = 5.0
+SERVER_TIMEOUT = 2.0
+"""Seconds; what the server itself is asked needs no disk, and a revocation waits for it."""
+_PING_EVERY = 5
+_AGAIN = 0.01
+_MADE_AGAIN = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
+"""Options that make nats-py reconnect, set after the first connect."""
+_KICKED_AT_ONCE = 32
+_COMPLAINTS, _LONGEST_COMPLAINT = 60, 300
+"""How many errors are logged, at once and then in an hour, and how much of each: members can cause them."""
+_SILENT = "nats-server does not answer its daemon"
+
+T = TypeVar("T")
+M = TypeVar("M", bound=BaseModel)
+
+
+@dataclass(frozen=True)
+class SessionJetStream(JetStream):
+    """A JetStream client whose requests raise BrokerUnavailableError for any failure, and at once when `lost` is done."""
+
+    lost: asyncio.Future[str]
+
+    async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
+        run_once = super()._run
+        return await _run_request(lambda: run_once(operation), self.lost, self.timeout)
+
+
+@dataclass(frozen=True, slots=True)
+class SystemConnections:
+    """Connections to the accounts CORE, AUTH and SYS. `lost` is done, with the reason, once one has broken for good."""
+
+    core: nats_compat.Client
+    auth: nats_compat.Client
+    system: Client
+    lost: asyncio.Future[str]
+    _closed: tuple[asyncio.Event, ...]
+
+    @classmethod
+    async def connect(
+        cls,
+        address: str,
+        keys: BusKeys,
+        log: FilteringBoundLogger,
+        tls: ssl.SSLContext | None = None,
+        advice: str = "",
+    ) -> "SystemConnections":
+        """Connect to all three accounts, over TLS with `tls`. Raises BrokerUnavailableError, with `advice` in its message."""
+        lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        made: list[tuple[nats_compat.Client, asyncio.Event]] = []
+        try:
+            for key in (keys.core, keys.auth, keys.system):
+                made.append(await _connect(address, key, lost, log, tls))
+        except (OSError, TimeoutError, nats.errors.Error) as error:
+            for client, _ in made:
+                await nats_compat.close(client)
+            raise BrokerUnavailableError(f"nats-server does not let its daemon in ({error}){advice}") from error
+        (core, auth, system), closed = zip(*made, strict=True)
+        auth.options |= _MADE_AGAIN
+        return cls(core, auth, system, lost, closed)
+
+    async def close(self) -> None:
+        """Close all three, also when the server is already gone."""
+        if not self.lost.done():
+            self.lost.cancel()
+        # One that was just breaking is being closed by nats-py itself, which close() does not wait for. And on one that
+        # breaks at this moment close() can wait for ever.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(nats_compat.CLOSE_WITHIN):
+                for client in (self.core, self.auth, self.system):
+                    await client.close()
+                for closed in self._closed:
+                    await closed.wait()
+
+    def expect(self, tls: ssl.SSLContext | None) -> None:
+        """The server has a new certificate, which `tls` accepts."""
+        self.auth.options["tls"] = tls  # the only one that is made again
+
+    @property
+    def js(self) -> SessionJetStream:
+        """The JetStream client of the CORE account."""
+        return SessionJetStream(self.core, JETSTREAM_TIMEOUT, self.lost)
+
+    @property
+    def system_js(self) -> SessionJetStream:
+        """The JetStream client of the system account, for cluster administration."""
+        return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
+
+    async def whoami(self, client: Client) -> dict[str, object]:
+        """What the server says about this connection: its account and server. Raises BrokerUnavailableError."""
+        return await self._ask(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
+
+    @property
+    def curve(self) -> str:
+        """The curve key (`X…`) of the server that these links go to."""
+        return str(self.auth.server_info.get("xkey", ""))
+
+    async def unless_lost(self, asked: Awaitable[T]) -> T:
+        """The result of `asked`; TimeoutError as soon as a connection breaks, where nats-py would go on waiting."""
+        return await _unless_lost(asked, self.lost)
+
+    async def server(self, target: str, body: object = None) -> dict[str, object]:
+        """The server's answer to the system request `target`, such as `<id>.VARZ`. Raises BrokerUnavailableError."""
+        return await self._ask(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
+
+    async def described(self, what: str, model: type[M], target: str, body: object = None) -> M:
+        """How the server describes `what`, asked by the system request `target`. Raises BrokerUnavailableError."""
+        answer = await self.server(target, body)
+        try:
+            return model.model_validate(answer.get("data"))
+        except ValidationError as error:
+            raise BrokerUnavailableError(f"nats-server's description of {what} is not understood") from error
+
+    async def kick(self, server: str, cids: Sequence[int]) -> None:
+        """Disconnect these connections at the server with the id `server`; it closes them right after it has answered.
+
+        One that is gone already is no error. Raises BrokerUnavailableError.
+        """
+        for start in range(0, len(cids), _KICKED_AT_ONCE):
+            kicks = (self.server(f"{server}.KICK", {"cid": cid}) for cid in cids[start : start + _KICKED_AT_ONCE])
+            await asyncio.gather(*kicks)
+
+    async def _ask(self, client: Client, subject: str, body: object, within: float) -> dict[str, object]:
+        """The server's answer. Raises BrokerUnavailableError, at once if the server is gone: the next one owes no answer."""
+        data = b"" if body is None else dump_json(body)
+        reply = await _run_request(lambda: client.request(subject, data, timeout=within), self.lost, within)
+        try:
+            return dict(json.loads(reply.data))
+        except (ValueError, TypeError) as error:
+            raise BrokerUnavailableError(f"nats-server's response to {subject} is not a JSON object") from error
+
+
+async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
+    """Another connection to CORE, which the caller closes and which does not reconnect. Raises BrokerUnavailableError."""
+    try:
+        client, _ = await _connect(address, keys.core, asyncio.get_running_loop().create_future(), log, tls)
+    except (OSError, TimeoutError, nats.errors.Error) as error:
+        raise BrokerUnavailableError(f"nats-server does not let its daemon in: {error}") from error
+    return client
+
+
+async def dial_ingest(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
+    """Connect to the members' account. The caller closes the connection.
+
+    It reconnects by itself, so that members who overload it cannot restart the server.
+
+    Raises:
+        BrokerUnavailableError: The server cannot be reached or rejects the login.
+    """
+    try:
+        client, _ = await _connect(address, keys.ingest, asyncio.get_running_loop().create_future(), log, tls)
+    except (OSError, TimeoutError, nats.errors.Error) as error:
+        raise BrokerUnavailableError(f"the ingest service cannot log in to nats-server: {error}") from error
+    client.options |= _MADE_AGAIN
+    return client
+
+
+async def _connect(
+    address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
+) -> tuple[nats_compat.Client, asyncio.Event]:
+    """The client, and an event that is set once nats-py has finished closing it."""
+    closed, complaints = asyncio.Event(), Allowance(_COMPLAINTS)
+
+    async def broken() -> None:
+        if not lost.done():
+            silent = isinstance(client.last_error, nats.errors.StaleConnectionError)
+            lost.set_result(_SILENT if silent else "the daemon's connection to nats-server broke")
+        closed.set()
+
+    async def complain(error: Exception) -> None:
+        # Also what a handler of ours raised arrives here.
+        if isinstance(error, OSError) and not client.is_connected:
+            return  # that it broke was said, and a server that is gone is for others to tell
+        left_out = complaints.note(asyncio.get_running_loop().time())
+        if left_out is not None:
+            said = repr(error)[:_LONGEST_COMPLAINT]
+            log.warning("the daemon's connection to nats-server reports", error=said, left_out=left_out)
+
+    client = nats_compat.Client()
+    try:
+        await client.connect(
+            address,
+            nkeys_seed_str=login_seed(key),
+            allow_reconnect=False,
+            max_reconnect_attempts=1,  # without this the first connect tries for two minutes
+            connect_timeout=5,
+            flush_timeout=SERVER_TIMEOUT,  # or whoever publishes megabytes waits for ever if the connection breaks
+            ping_interval=_PING_EVERY,
+            closed_cb=broken,
+            error_cb=complain,
+            tls=tls,
+            tls_handshake_first=tls is not None,
+        )
+    except BaseException:
+        await nats_compat.close(client)  # nats-py leaves the socket of a failed connect open
+        raise
+    return client, closed
+
+
+async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], seconds: float) -> T:
+    """Send a request to the server and turn any failure into BrokerUnavailableError.
+
+    There are no responders while the server reloads its configuration. Nothing was done then, so retrying is safe.
+    """
+    try:
+        async with asyncio.timeout(seconds):
+            while True:
+                with contextlib.suppress(nats.errors.NoRespondersError):
+                    return await _unless_lost(request(), lost)
+                await asyncio.sleep(_AGAIN)
+    except APIError as error:
+        raise BrokerUnavailableError(
+            f"JetStream rejected a request: {error.description} (error {error.err_code})"
+        ) from error
+    except (OSError, nats.errors.Error) as error:
+        raise BrokerUnavailableError(_SILENT) from error
+
+
+async def _unless_lost(request: Awaitable[T], lost: asyncio.Future[str]) -> T:
+    task = asyncio.ensure_future(request)
+    racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, lost]
+    try:
+        await asyncio.wait(racing, return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
+            raise TimeoutError
+        return task.result()
+    finally:
+        await end_tasks(task)

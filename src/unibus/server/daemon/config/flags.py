@@ -1,0 +1,282 @@
+"""The flags of `unibus-membershipd` as typed models, and the click command built from them.
+
+The field `http_bind` is the flag `--http-bind` and the variable `UNIBUS_HTTP_BIND`. Only this module reads the
+environment.
+"""
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated, Any
+
+import click
+from click.core import ParameterSource
+from pydantic import BaseModel, ConfigDict, Field
+from pydantic.fields import FieldInfo
+
+from unibus.errors import InvalidInputError
+from unibus.model.sizes import parse_size
+from unibus.server.broker.options import SCRUB_INTERVAL
+from unibus.server.http.limits import Limits
+from unibus.server.services.abandoned import GRACE
+
+DEFAULT_NODE_NAME = "unibus"
+DEFAULT_NATS_CONNECTIONS = 10_000
+DEFAULT_ROUTE_PORT = 6250
+ROUTES_EXAMPLE = "nats://host:6250,nats://host:6250"
+SECONDS_PER_DAY = 86_400
+
+_LIMITS = Limits()
+_MAX_BODY_BYTES = 1 << 30
+_MAX_LINE_BYTES = 1 << 20
+_MAX_TIMEOUT_SECONDS = 3600.0
+_PATH = click.Path(path_type=Path)
+_NON_NEGATIVE = click.IntRange(min=0)
+
+
+@dataclass(frozen=True, slots=True)
+class Flag:
+    """Field annotation that tells click how to parse and describe a flag. See `click.Option`."""
+
+    help: str
+    type: click.ParamType[Any] = click.STRING
+    metavar: str | None = None
+    show_default: str | bool = True
+    callback: Callable[[click.Context, click.Parameter, Any], object] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Secret:
+    """A secret flag value. If it was `on_command_line`, anyone who can list processes can read it."""
+
+    text: str = field(repr=False)
+    on_command_line: bool
+
+
+def _to_secret(context: click.Context, parameter: click.Parameter, value: str | None) -> Secret | None:
+    if value is None:
+        return None
+    return Secret(value, context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE)
+
+
+class SizeRange(click.ParamType[int]):
+    """A size such as 500M, converted to bytes and checked against inclusive bounds."""
+
+    name = "size"
+
+    def __init__(self, minimum: int, maximum: int) -> None:
+        self._minimum = minimum
+        self._maximum = maximum
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the size in bytes."""
+        try:
+            size = parse_size(str(value))
+        except InvalidInputError as error:
+            self.fail(error.message, param, ctx)
+        if not self._minimum <= size <= self._maximum:
+            bounds = f"{_format_size(self._minimum)} and {_format_size(self._maximum)}"
+            self.fail(f"{value} is not between {bounds}", param, ctx)
+        return size
+
+
+def _format_size(size: int) -> str:
+    for suffix, unit in (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)):
+        if size % unit == 0:
+            return f"{size // unit}{suffix}"
+    return str(size)
+
+
+class _Section(BaseModel):
+    model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
+
+
+class NodeFlags(_Section):
+    """Listeners, TLS and storage."""
+
+    http_bind: Annotated[str, Flag("Listen address of the HTTP control plane.", metavar="HOST:PORT")] = "0.0.0.0:8470"
+    data_dir: Annotated[
+        Path, Flag("Directory for all state; one daemon at a time.", click.Path(path_type=Path, file_okay=False))
+    ] = Path("local_files")
+    node_name: Annotated[str, Flag("This node's name, shown in /healthz.")] = DEFAULT_NODE_NAME
+    tls_cert: Annotated[Path | None, Flag("PEM certificate chain. Enables TLS on all listeners.", _PATH)] = None
+    tls_key: Annotated[Path | None, Flag("Private key for --tls-cert (mode 600).", _PATH)] = None
+    tls_ca: Annotated[Path | None, Flag("Require client certificates issued by these CAs (PEM).", _PATH)] = None
+    bus_auth: Annotated[
+        str,
+        Flag(
+            "enforce: admit only users, to their own rooms. warn: log violations but allow them. off: admit anyone.",
+            click.Choice(["off", "warn", "enforce"]),
+        ),
+    ] = "enforce"
+    blob_max: Annotated[str, Flag("Maximum blob size. K, M, G and T are powers of 1024.", metavar="SIZE")] = "10G"
+    blob_quota_user: Annotated[str, Flag("Blob storage per user.", metavar="SIZE")] = "10G"
+    blob_quota_total: Annotated[str, Flag("Blob storage for all users together.", metavar="SIZE")] = "100G"
+    abandoned_days: Annotated[
+        int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
+    ] = int(GRACE // SECONDS_PER_DAY)
+    scrub_interval: Annotated[
+        int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
+    ] = SCRUB_INTERVAL
+    store: Annotated[str, Flag("Record store. A cluster needs kv.", click.Choice(["sqlite", "kv"]))] = "sqlite"
+
+
+class EmbeddedNatsFlags(_Section):
+    """The nats-server that the daemon runs. None of these can be combined with `--nats-url`."""
+
+    nats_bind: Annotated[str, Flag("Listen address of the NATS data plane.", metavar="HOST:PORT")] = "0.0.0.0:4250"
+    nats_ws_bind: Annotated[str | None, Flag("Also serve NATS over WebSocket here.", metavar="HOST:PORT")] = None
+    nats_server: Annotated[Path | None, Flag("Run this nats-server binary instead of the bundled one.", _PATH)] = None
+    nats_max_store: Annotated[
+        str | None, Flag("Storage limit for messages.", metavar="SIZE", show_default="leave 10% of the disk free")
+    ] = None
+    max_nats_connections: Annotated[int, Flag("Maximum concurrent NATS connections.", click.IntRange(min=16))] = (
+        DEFAULT_NATS_CONNECTIONS
+    )
+    nats_operator: Annotated[
+        tuple[str, ...], Flag("Public key allowed to inspect streams and raise replica counts.", metavar="NKEY")
+    ] = ()
+
+
+class ExternalNatsFlags(_Section):
+    """A nats-server that someone else runs."""
+
+    nats_url: Annotated[str | None, Flag("Use this nats-server; see `unibus nats-config`.", metavar="URL")] = None
+    nats_ca: Annotated[Path | None, Flag("CAs (PEM) to trust for --nats-url instead of the system's.", _PATH)] = None
+
+
+class RouteFlags(_Section):
+    """Cluster membership and the routes between nodes."""
+
+    cluster_name: Annotated[str | None, Flag("Join the cluster with this name.", metavar="NAME")] = None
+    cluster_bind: Annotated[
+        str | None,
+        Flag("Listen address for routes.", metavar="HOST:PORT", show_default=f"0.0.0.0:{DEFAULT_ROUTE_PORT}"),
+    ] = None
+    routes: Annotated[
+        str | None,
+        Flag(f"The other nodes, comma-separated: {ROUTES_EXAMPLE}", metavar="URLS"),
+        Field(repr=False),  # the URLs may contain the secret
+    ] = None
+    route_tls_cert: Annotated[Path | None, Flag("This node's PEM certificate chain for routes.", _PATH)] = None
+    route_tls_key: Annotated[Path | None, Flag("Private key for --route-tls-cert (mode 600).", _PATH)] = None
+    route_tls_ca: Annotated[Path | None, Flag("CAs (PEM) that issue route certificates and no others.", _PATH)] = None
+    cluster_pass_file: Annotated[Path | None, Flag("File containing the cluster secret (mode 600).", _PATH)] = None
+    cluster_pass: Annotated[
+        Secret | None,
+        Flag("The cluster secret. Avoid: it shows in the process list.", metavar="SECRET", callback=_to_secret),
+    ] = None
+
+
+class ClusterFlags(RouteFlags):
+    """Routes, replication and node discovery."""
+
+    kv_replicas: Annotated[
+        int | None,
+        Flag("Initial replica count for records and messages.", click.INT, show_default="3 in a cluster, else 1"),
+    ] = None
+    public_url: Annotated[str | None, Flag("This node's URL, advertised to clients.", metavar="URL")] = None
+
+
+class LimitFlags(_Section):
+    """HTTP limits. Clients rely on the default sizes and timeouts, so those can only be raised."""
+
+    rate_per_user: Annotated[
+        int, Flag("HTTP requests per second per user, with bursts of ten times that. 0: no limit.", _NON_NEGATIVE)
+    ] = _LIMITS.rate_per_user
+    appends_per_user: Annotated[
+        int, Flag("Records appended per second per user, with bursts of 2,000. 0: no limit.", _NON_NEGATIVE)
+    ] = _LIMITS.appends_per_user
+    rate_per_address: Annotated[
+        int,
+        Flag(
+            "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt. "
+            "0: no limit, for use behind a proxy on another host.",
+            _NON_NEGATIVE,
+        ),
+    ] = _LIMITS.rate_per_address
+    max_connections: Annotated[int, Flag("Maximum concurrent HTTP connections.", click.IntRange(min=1))] = (
+        _LIMITS.connections
+    )
+    max_record_body: Annotated[
+        int, Flag("Maximum request body with a record.", SizeRange(_LIMITS.record_body, _MAX_BODY_BYTES))
+    ] = _LIMITS.record_body
+    max_sealed_body: Annotated[
+        int, Flag("Maximum request body with sealed keys.", SizeRange(_LIMITS.sealed_body, _MAX_BODY_BYTES))
+    ] = _LIMITS.sealed_body
+    max_held_bodies: Annotated[
+        int, Flag("Request bytes in flight per user, except blobs.", SizeRange(_LIMITS.held_bodies, _MAX_BODY_BYTES))
+    ] = _LIMITS.held_bodies
+    body_seconds: Annotated[
+        float, Flag("Base timeout for reading a body.", click.FloatRange(_LIMITS.body_seconds, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.body_seconds
+    request_seconds: Annotated[
+        float, Flag("Request timeout, except blobs.", click.FloatRange(_LIMITS.request_seconds, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.request_seconds
+    idle_seconds: Annotated[
+        float, Flag("Timeout for idle connections.", click.FloatRange(_LIMITS.idle_seconds, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.idle_seconds
+    max_headers: Annotated[int, Flag("Maximum headers per request.", click.IntRange(_LIMITS.headers, 1000))] = (
+        _LIMITS.headers
+    )
+    max_header_size: Annotated[
+        int, Flag("Maximum size of a header name or value.", SizeRange(_LIMITS.header, _MAX_LINE_BYTES))
+    ] = _LIMITS.header
+    max_target_size: Annotated[
+        int, Flag("Maximum size of a request's path and query.", SizeRange(_LIMITS.target, _MAX_LINE_BYTES))
+    ] = _LIMITS.target
+
+
+class Flags(LimitFlags, ClusterFlags, ExternalNatsFlags, EmbeddedNatsFlags, NodeFlags):
+    """All flags, parsed but not yet checked against each other. Pydantic lists the last base's fields first."""
+
+
+def changed_flags(flags: BaseModel, section: type[BaseModel]) -> list[str]:
+    """Return the flags of `section`, such as `--nats-bind`, whose values differ from their defaults."""
+    return [_flag_name(name) for name, info in section.model_fields.items() if getattr(flags, name) != info.default]
+
+
+def click_options() -> list[click.Parameter]:
+    """Build one click option per field of `Flags`."""
+    return [_click_option(name, info) for name, info in Flags.model_fields.items()]
+
+
+def _click_option(name: str, info: FieldInfo) -> click.Option:
+    flag = next(item for item in info.metadata if isinstance(item, Flag))
+    return click.Option(
+        [_flag_name(name)],
+        envvar=f"UNIBUS_{name.upper()}",
+        type=flag.type,
+        default=_format_size(info.default) if isinstance(flag.type, SizeRange) else info.default,
+        multiple=isinstance(info.default, tuple),
+        callback=flag.callback,
+        help=flag.help,
+        metavar=flag.metavar,
+        show_default=flag.show_default,
+    )
+
+
+def _flag_name(field_name: str) -> str:
+    return "--" + field_name.replace("_", "-")
+
+
+class SectionedCommand(click.Command):
+    """A command whose help lists the cluster flags and the limits under their own headings."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the options, section by section."""
+        titles = dict.fromkeys(ClusterFlags.model_fields, "Cluster") | dict.fromkeys(LimitFlags.model_fields, "Limits")
+        sections: dict[str, list[tuple[str, str]]] = {"Options": [], "Cluster": [], "Limits": []}
+        for param in self.get_params(ctx):
+            if (row := param.get_help_record(ctx)) is not None:
+                sections[titles.get(param.name or "", "Options")].append(row)
+        for title, rows in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+def service_manager() -> dict[str, str]:
+    """Return the sd_notify(3) variables that a service manager has set for this process."""
+    names = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
+    return {name: os.environ[name] for name in names if name in os.environ}

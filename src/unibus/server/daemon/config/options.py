@@ -1,0 +1,142 @@
+"""The daemon's validated settings, resolved from its flags.
+
+An option that has no effect with the others is refused, and never ignored.
+"""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from unibus.errors import InvalidInputError, StartupError
+from unibus.model.names import NODE
+from unibus.model.sizes import parse_size
+from unibus.server.broker.options import SCRUB_INTERVAL
+from unibus.server.daemon.config import broker, cluster
+from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
+from unibus.server.daemon.config.cluster import ClusterOptions
+from unibus.server.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
+from unibus.server.daemon.tls.files import TlsFiles
+from unibus.server.http.limits import Limits
+from unibus.server.services.abandoned import GRACE
+from unibus.server.services.blob_quota import BlobLimits
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The daemon's settings, checked."""
+
+    http_host: str
+    http_port: int
+    nats_host: str
+    nats_port: int
+    data_dir: Path
+    bus_auth: str
+    nats_server: Path | None
+    node_name: str
+    blobs: BlobLimits = field(default_factory=BlobLimits)
+    limits: Limits = field(default_factory=Limits)
+    tls: TlsFiles | None = None
+    ws_bind: tuple[str, int] | None = None
+    nats_url: NatsUrl | None = None
+    nats_limits: NatsLimits = field(default_factory=NatsLimits)
+    store: str = "sqlite"
+    replicas: int = 1
+    cluster: ClusterOptions | None = None
+    public_url: str | None = None
+    abandoned_seconds: float = GRACE
+    scrub_interval: float = SCRUB_INTERVAL
+    nats_operators: tuple[str, ...] = ()
+
+
+def _size(text: str, flag: str) -> int:
+    try:
+        return parse_size(text)
+    except InvalidInputError as error:
+        raise StartupError(f"{flag}: {error.message}") from error
+
+
+def check_node_name(name: str) -> str:
+    """`name` if it can name a node. Raises StartupError."""
+    if not NODE.fullmatch(name):
+        raise StartupError(f"--node-name takes 1 to 63 of a-z 0-9 - and begins with a letter, not {name!r}")
+    return name
+
+
+def parse_bind(text: str, flag: str) -> tuple[str, int]:
+    """Host and port of `HOST:PORT`; an IPv6 host stands in brackets; port 0 takes a free one. Raises StartupError."""
+    host, colon, port = text.rpartition(":")
+    host = host.removeprefix("[").removesuffix("]")
+    if not colon or not host or not (port.isascii() and port.isdigit()) or int(port) > 65535:
+        raise StartupError(f"{flag} takes HOST:PORT, such as 0.0.0.0:8470, not {text!r}")
+    return host, int(port)
+
+
+def resolve(flags: Flags) -> Options:
+    """Check the flags against each other and read the cluster secret.
+
+    Raises:
+        StartupError: A value or a combination is invalid. The message names the flag to change.
+    """
+    http_host, http_port = parse_bind(flags.http_bind, "--http-bind")
+    external = broker.external_server(flags)
+    nats_host, nats_port = (external.host, external.port) if external else parse_bind(flags.nats_bind, "--nats-bind")
+    cluster_options = cluster.read(
+        flags, node=flags.node_name, bus_auth=flags.bus_auth, store=flags.store, external=external is not None
+    )
+    clustered = cluster_options is not None
+    return Options(
+        http_host=http_host,
+        http_port=http_port,
+        nats_host=nats_host,
+        nats_port=nats_port,
+        data_dir=flags.data_dir,
+        bus_auth=flags.bus_auth,
+        nats_server=flags.nats_server,
+        node_name=check_node_name(flags.node_name),
+        blobs=BlobLimits(
+            blob=_size(flags.blob_max, "--blob-max"),
+            user=_size(flags.blob_quota_user, "--blob-quota-user"),
+            total=_size(flags.blob_quota_total, "--blob-quota-total"),
+        ),
+        limits=_limits(flags),
+        tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
+        ws_bind=parse_bind(flags.nats_ws_bind, "--nats-ws-bind") if flags.nats_ws_bind else None,
+        nats_url=external,
+        nats_limits=broker.nats_limits(flags.max_nats_connections, flags.nats_max_store),
+        store=flags.store,
+        replicas=cluster.replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
+        cluster=cluster_options,
+        public_url=cluster.public_url(flags.public_url, clustered=clustered),
+        abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
+        scrub_interval=flags.scrub_interval,
+        nats_operators=broker.operators(flags.nats_operator),
+    )
+
+
+def _limits(flags: LimitFlags) -> Limits:
+    if flags.max_held_bodies < flags.max_sealed_body:
+        raise StartupError(f"--max-held-bodies must be at least --max-sealed-body ({flags.max_sealed_body} bytes)")
+    return Limits(
+        rate_per_user=flags.rate_per_user,
+        appends_per_user=flags.appends_per_user,
+        rate_per_address=flags.rate_per_address,
+        connections=flags.max_connections,
+        record_body=flags.max_record_body,
+        sealed_body=flags.max_sealed_body,
+        held_bodies=flags.max_held_bodies,
+        body_seconds=flags.body_seconds,
+        request_seconds=flags.request_seconds,
+        idle_seconds=flags.idle_seconds,
+        headers=flags.max_headers,
+        header=flags.max_header_size,
+        target=flags.max_target_size,
+    )
+
+
+def _tls(chain: Path | None, key: Path | None, authorities: Path | None) -> TlsFiles | None:
+    if chain is not None and key is not None:
+        return TlsFiles(chain, key, authorities)
+    if chain is not None or key is not None:
+        raise StartupError("--tls-cert and --tls-key go together: name both")
+    if authorities is not None:
+        raise StartupError("--tls-ca asks clients for certificates over TLS: name --tls-cert and --tls-key too")
+    return None

@@ -1,0 +1,54 @@
+"""All certificates of a node: those for clients, and those for the routes to other nodes.
+
+A node may have either, both or none.
+"""
+
+import os
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+
+from structlog.typing import FilteringBoundLogger
+
+from unibus.model.health import TlsStatus
+from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles
+from unibus.server.daemon.tls.listeners import Certificates
+from unibus.server.daemon.tls.routes import RouteCertificates
+
+
+class NodeCertificates:
+    """Loads both certificates and keeps them until `stack` closes. Raises StartupError for unusable files."""
+
+    def __init__(
+        self, listeners: TlsFiles | None, routes: RouteTlsFiles | None, stack: AsyncExitStack, log: FilteringBoundLogger
+    ) -> None:
+        self._log = log
+        self.served: Certificates | None = None
+        self.routes: RouteCertificates | None = None
+        if listeners is not None:
+            self.served = stack.enter_context(Certificates(listeners, log, clock=time.time, random=os.urandom))
+        if routes is not None:
+            self.routes = stack.enter_context(RouteCertificates(routes, listeners, log, clock=time.time))
+
+    @property
+    def route_trouble(self) -> str:
+        """Why the routes' certificate that was last offered was not taken up; empty when it was."""
+        return self.routes.trouble if self.routes is not None else ""
+
+    async def look(self, host: str, port: int) -> None:
+        """Note what the control plane on `port` really serves. Raises StartupError."""
+        if self.served is not None:
+            await self.served.look(host, port)
+
+    def status(self) -> TlsStatus | None:
+        """What `/healthz` is told of what clients see; None without TLS."""
+        return self.served.status() if self.served is not None else None
+
+    async def renew(self, host: str, port: int, renew_bus: Callable[[], Awaitable[None]]) -> None:
+        """Take up what was renewed on disk; connections and routes stay. What fails is logged."""
+        if self.served is None and self.routes is None:
+            self._log.info("nothing to renew: there is no certificate")
+        if self.served is not None:
+            await self.served.renew(host, port, renew_bus)
+        if self.routes is not None:
+            await self.routes.renew(renew_bus)

@@ -1,0 +1,116 @@
+"""ETags, conditional requests, range requests and gzip (RFC 9110 sections 8.8, 12.5.3, 13 and 14).
+
+The tag is a hash of the answer, so it changes with it. If-None-Match and Accept-Encoding are not signed: whoever could
+change them could as well drop the answer. The tag is compared only after the handler has authenticated the request.
+
+A compressed answer must never hold a secret beside something that a stranger chooses (the BREACH attack). Records and
+sealed keys are no secrets, and these answers repeat nothing from the request.
+
+Only a single range of bytes is supported. Any other Range header is ignored, as the RFC allows, because many or
+overlapping ranges can be used to overload a server.
+"""
+
+import asyncio
+import gzip
+import re
+from dataclasses import dataclass
+from functools import wraps
+from hashlib import sha256
+
+from aiohttp import hdrs, web
+
+from unibus.crypto.encoding import b64u
+from unibus.server.http.operations import Handler
+
+WORTH_IT = 1024
+"""Bytes from which on an answer is compressed."""
+LEVEL = 5
+
+_RANGE = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
+_TAG = re.compile(r'(?:W/)?("[^"]*")')
+_GZIP = re.compile(r"(?:^|,)\s*(?:gzip|\*)\s*(?:;\s*q=(?P<weight>[0-9.]+)\s*)?(?=,|$)", re.IGNORECASE)
+
+
+def takes_gzip(accepted: str) -> bool:
+    """Whether an Accept-Encoding header lets an answer be compressed."""
+    found = _GZIP.search(accepted)
+    return found is not None and (found["weight"] or "1").strip("0.") != ""
+
+
+def _tag(body: bytes) -> str:
+    return f'"{b64u(sha256(body).digest())}"'
+
+
+def _compressed_tag(tag: str) -> str:
+    # RFC 9110 section 8.8.3.3: other bytes, other strong tag.
+    return f'{tag[:-1]}-gzip"'
+
+
+def conditional(handler: Handler) -> Handler:
+    """Wraps `handler`: its 200 answers get an ETag, become 304 for who has them, and are compressed if large enough."""
+
+    @wraps(handler)
+    async def tagged(request: web.Request) -> web.StreamResponse:
+        response = await handler(request)
+        if not isinstance(response, web.Response) or response.status != 200 or not isinstance(response.body, bytes):
+            return response
+        body = response.body
+        tag = _tag(body)
+        compress = len(body) >= WORTH_IT and takes_gzip(request.headers.get(hdrs.ACCEPT_ENCODING, ""))
+        unchanged = tag_matches(request.headers.get(hdrs.IF_NONE_MATCH), tag, _compressed_tag(tag))
+        if unchanged:
+            response = web.Response(status=304)
+        elif compress:
+            response.body = await asyncio.to_thread(gzip.compress, body, LEVEL, mtime=0)
+            response.headers[hdrs.CONTENT_ENCODING] = "gzip"
+        response.headers[hdrs.VARY] = hdrs.ACCEPT_ENCODING
+        response.headers[hdrs.CACHE_CONTROL] = "private, no-cache"
+        response.headers[hdrs.ETAG] = _compressed_tag(tag) if compress else tag
+        return response
+
+    return tagged
+
+
+@dataclass(frozen=True, slots=True)
+class Slice:
+    """Send the bytes from `start` up to, but not including, `stop`; `partial` if a range was requested."""
+
+    start: int
+    stop: int
+    partial: bool
+
+
+class NotModified:
+    """The client has it: 304."""
+
+
+class Unsatisfiable:
+    """The range is outside of the content: 416."""
+
+
+def tag_matches(if_none_match: str | None, *tags: str) -> bool:
+    """Whether an If-None-Match header names one of `tags`, which include their quotes."""
+    found = if_none_match or ""
+    return found.strip() == "*" or not set(tags).isdisjoint(_TAG.findall(found))
+
+
+def choose(
+    size: int, etag: str, *, wanted: str | None, if_none_match: str | None, if_range: str | None
+) -> Slice | NotModified | Unsatisfiable:
+    """What to answer for content of `size` bytes with the strong `etag`. A header is None if it is absent."""
+    if tag_matches(if_none_match, etag):
+        return NotModified()
+    whole = Slice(0, size, partial=False)
+    if wanted is None or if_range not in {None, etag}:
+        return whole
+    found = _RANGE.fullmatch(wanted)
+    if found is None or found.group(1, 2) == ("", ""):
+        return whole
+    first, last = found.groups()
+    if not first:
+        start, stop = max(0, size - int(last)), size
+    else:
+        start, stop = int(first), min(size, int(last) + 1) if last else size
+        if last and int(last) < start:
+            return whole
+    return Slice(start, stop, partial=True) if start < stop else Unsatisfiable()

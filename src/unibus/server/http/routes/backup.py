@@ -1,0 +1,116 @@
+"""The routes that back up and verify a node, for admins."""
+
+import asyncio
+import json
+from contextlib import aclosing
+
+from aiohttp import hdrs, web
+
+from unibus.errors import (
+    BrokerUnavailableError,
+    DataDamagedError,
+    ForbiddenError,
+    LimitReachedError,
+    NotFoundError,
+    StorageUnavailableError,
+    UnibusError,
+)
+from unibus.model.damage import VerifyEvent
+from unibus.server.backup.export import Backups
+from unibus.server.http.auth import Authenticator
+from unibus.server.http.body import send_block
+from unibus.server.http.operations import Answer, Asker, Operation, Parameter
+from unibus.server.http.parameters import number
+from unibus.tasks import end_tasks
+
+PROGRESS_INTERVAL = 0.25
+CLEANUP_TIMEOUT = 120.0
+ALLOW_MESSAGE_LOSS = Parameter(
+    "allow_message_loss",
+    "query",
+    "1 to make the backup even if messages are lost",
+    {"type": "integer", "minimum": 0, "maximum": 1, "default": 0},
+)
+
+
+class BackupApi:
+    """The handler."""
+
+    def __init__(self, authenticator: Authenticator, backups: Backups) -> None:
+        self._authenticator = authenticator
+        self._backups = backups
+
+    def operations(self) -> list[Operation]:
+        """The operations."""
+        return [
+            Operation(
+                "GET",
+                "/v1/backup",
+                self.backup,
+                Asker.USER,
+                [Answer(200, "the backup, still without the signature of who fetches it", "application/x-tar")],
+                parameters=(ALLOW_MESSAGE_LOSS,),
+                problems=(
+                    ForbiddenError,
+                    NotFoundError,
+                    LimitReachedError,
+                    StorageUnavailableError,
+                    BrokerUnavailableError,
+                    DataDamagedError,
+                ),
+                moves_blobs=True,
+            ),
+            Operation(
+                "POST",
+                "/v1/verify",
+                self.verify,
+                Asker.USER,
+                [Answer(200, "progress and findings, one JSON object per line", "application/x-ndjson")],
+                problems=(ForbiddenError, LimitReachedError),
+                moves_blobs=True,
+            ),
+        ]
+
+    async def backup(self, request: web.Request) -> web.StreamResponse:
+        """All that the node keeps, as one file, for admins. The answer begins when all copies are put aside."""
+        caller = await self._authenticator.authenticate(request)
+        allow_loss = bool(number(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
+        async with self._backups.prepare(caller.user, allow_message_loss=allow_loss) as prepared:
+            response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
+            response.content_type = "application/x-tar"
+            response.content_length = prepared.size
+            await response.prepare(request)
+            async with aclosing(prepared.blocks) as blocks:
+                async for block in blocks:
+                    await send_block(response, block)
+        return response
+
+    async def verify(self, request: web.Request) -> web.StreamResponse:
+        """Check everything that the node stores, and update its health. For admins."""
+        caller = await self._authenticator.authenticate(request)
+        response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
+        response.content_type = "application/x-ndjson"
+        latest = VerifyEvent()
+
+        def progress(stage: str, done: int, total: int | None) -> None:
+            nonlocal latest
+            latest = VerifyEvent(stage=stage, done=done, total=total)
+
+        async def send(event: VerifyEvent) -> None:
+            await send_block(response, json.dumps(event.model_dump(exclude_defaults=True)).encode() + b"\n")
+
+        async with self._backups.reserve(caller.user, "verify"):
+            await response.prepare(request)
+            scan = asyncio.create_task(self._backups.find_damage(progress))
+            try:
+                while not scan.done():
+                    await asyncio.wait([scan], timeout=PROGRESS_INTERVAL)
+                    await send(latest)
+                results = [*(VerifyEvent(damage=damage) for damage in scan.result()), VerifyEvent(complete=True)]
+            except UnibusError as error:
+                results = [VerifyEvent(error=error.message)]
+            finally:
+                await end_tasks(scan, again=CLEANUP_TIMEOUT)
+        for event in results:
+            await send(event)
+        return response

@@ -1,0 +1,136 @@
+"""The routes by which a bus is moved into this cluster, one for each step. They take the bootstrap token.
+
+What is sent is written as it arrives; the service verifies everything before it counts.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator
+
+from aiohttp import web
+
+from unibus.errors import (
+    BootstrapTokenError,
+    BrokerUnavailableError,
+    ConstraintError,
+    DigestMismatchError,
+    NotFoundError,
+    RequestTimeoutError,
+    StorageUnavailableError,
+    UploadConflictError,
+)
+from unibus.model.blobs import MAX_PART, MAX_SIZE
+from unibus.model.migration import MoveView
+from unibus.model.wire import UploadView
+from unibus.server.backup.migration_target import Moving
+from unibus.server.http.auth import bootstrap_token
+from unibus.server.http.body import answer, read_pieces
+from unibus.server.http.operations import Answer, Asker, Operation
+from unibus.server.http.parameters import BLOB, OFFSET, ROOM, number
+from unibus.server.http.routes.blobs import blob_place, upload_answer
+
+STALL_SECONDS = 60.0
+"""Seconds to wait for the next piece of a body."""
+
+
+async def _body(request: web.Request) -> AsyncGenerator[bytes, None]:
+    """A body of any size, as it arrives. Raises RequestTimeoutError if the sender stops sending."""
+    pieces = read_pieces(request, MAX_SIZE)
+    try:
+        while True:
+            async with asyncio.timeout(STALL_SECONDS):
+                piece = await anext(pieces, None)
+            if piece is None:
+                return
+            yield piece
+    except TimeoutError as error:
+        raise RequestTimeoutError(f"nothing came for {STALL_SECONDS:g} s; begin again, what is here is kept") from error
+
+
+class MovingApi:
+    """The handlers."""
+
+    def __init__(self, moving: Moving) -> None:
+        self._moving = moving
+
+    def operations(self) -> list[Operation]:
+        """All operations, each beside what it is described by."""
+        view, offset = Answer(200, "how far the move is", MoveView), Answer(200, "how much of it is here", UploadView)
+        refusals = (BootstrapTokenError, ConstraintError, StorageUnavailableError, BrokerUnavailableError)
+        blob, octets = "/v1/move/rooms/{room}/blobs/{blob}", "application/octet-stream"
+        blobs = (*refusals, NotFoundError, UploadConflictError)
+        return [
+            Operation("GET", "/v1/move", self.move, Asker.FOUNDER, [view], problems=refusals),
+            Operation(
+                "PUT",
+                "/v1/move/manifest",
+                self.move_manifest,
+                Asker.FOUNDER,
+                [view],
+                takes=octets,
+                problems=refusals,
+                moves_blobs=True,
+            ),
+            Operation(
+                "PUT",
+                "/v1/move/records",
+                self.move_records,
+                Asker.FOUNDER,
+                [view],
+                takes=octets,
+                problems=refusals,
+                moves_blobs=True,
+            ),
+            Operation("GET", blob, self.moved_blob, Asker.FOUNDER, [offset], parameters=(ROOM, BLOB), problems=blobs),
+            Operation(
+                "PUT",
+                blob,
+                self.move_blob,
+                Asker.FOUNDER,
+                [offset],
+                takes=octets,
+                parameters=(ROOM, BLOB, OFFSET),
+                problems=(*blobs, DigestMismatchError),
+                moves_blobs=True,
+            ),
+            Operation(
+                "PUT",
+                "/v1/move/messages",
+                self.move_messages,
+                Asker.FOUNDER,
+                [view],
+                takes=octets,
+                problems=refusals,
+                moves_blobs=True,
+            ),
+            Operation("POST", "/v1/move", self.finish_move, Asker.FOUNDER, [view], problems=refusals, moves_blobs=True),
+        ]
+
+    async def move(self, request: web.Request) -> web.Response:
+        """How far the move of a bus into this cluster is."""
+        return answer(await self._moving.look(bootstrap_token(request)))
+
+    async def move_manifest(self, request: web.Request) -> web.Response:
+        """Send what names all parts of the bus to be moved. Begins again, and keeps what is here."""
+        return answer(await self._moving.take_manifest(bootstrap_token(request), _body(request)))
+
+    async def move_records(self, request: web.Request) -> web.Response:
+        """Send the copy of the records; once they are verified no node serves until the move is through."""
+        return answer(await self._moving.take_records(bootstrap_token(request), _body(request)))
+
+    async def moved_blob(self, request: web.Request) -> web.Response:
+        """How much of a blob is here."""
+        return upload_answer(await self._moving.upload(bootstrap_token(request), *blob_place(request)))
+
+    async def move_blob(self, request: web.Request) -> web.Response:
+        """Send the part of a blob that begins at `offset`, at most 8 MiB. The last one makes it a blob."""
+        token, offset = bootstrap_token(request), number(request.query, "offset", None, 2**53)
+        body = read_pieces(request, MAX_PART)
+        return upload_answer(await self._moving.receive(token, *blob_place(request), offset, body))
+
+    async def move_messages(self, request: web.Request) -> web.Response:
+        """Send the snapshot of the messages."""
+        return answer(await self._moving.take_messages(bootstrap_token(request), _body(request)))
+
+    async def finish_move(self, request: web.Request) -> web.Response:
+        """Copy the records, compare all with what was sent, and serve the bus."""
+        return answer(await self._moving.finish(bootstrap_token(request)))

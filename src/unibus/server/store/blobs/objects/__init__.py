@@ -1,0 +1,1 @@
+"""The blob engine of a cluster, on JetStream's object store."""

@@ -1,0 +1,259 @@
+"""The store of a cluster: one JetStream KV bucket, and on each node a SQLite replica of it, from which that node reads.
+
+Implements `unibus.server.store.interface.Store`. A write returns once a majority of the bucket's replicas has acknowledged it and
+this node can read it. Must never answer from a replica that is not proven current, nor report a write as failed that
+may have been done.
+"""
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import nats.errors
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import StorageUnavailableError
+from unibus.model.health import StoreStatus
+from unibus.server.store.interface import Append, Counts, Entry
+from unibus.server.store.kv.claims import KvClaims
+from unibus.server.store.kv.entry import node_key
+from unibus.server.store.kv.follower import Applied, NodeBeat
+from unibus.server.store.kv.node import Dial, KvNode
+from unibus.server.store.kv.parts import PartSweep
+from unibus.server.store.kv.posture import describe
+from unibus.server.store.kv.replica import open_replica
+from unibus.server.store.kv.writer import UNKNOWN, KvWriter, check_names, told
+from unibus.server.store.sqlite.errors import CLOSED
+from unibus.server.store.sqlite.plan import Adds
+from unibus.tasks import look_at
+
+LEASE = 5.0
+_POSTURE_WITHIN = 1.0
+
+T = TypeVar("T")
+Heard = Callable[[str, int, bytes], None]
+"""Called with an entry's log, position and value."""
+
+
+def boottime() -> float:
+    """Seconds on a clock that cannot be set, and that goes on while the machine is suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class KvStore:
+    """Implements `unibus.server.store.interface.Store` on a cluster. Made by `open`; `close` it."""
+
+    def __init__(
+        self,
+        node: KvNode,
+        clock: Callable[[], float],
+        durable: Callable[[], Awaitable[bool]],
+        random: Callable[[int], bytes],
+    ) -> None:
+        self._node = node
+        self._node.heard = self._heard
+        self._writer = KvWriter(node, random)
+        self._parts = PartSweep(node)
+        self._claims = KvClaims(node, self._writer, clock)
+        self._durable = durable
+        self._begun: set[asyncio.Task[Any]] = set()
+        self._closing: asyncio.Task[None] | None = None
+        self._callbacks: list[Heard] = []
+
+    @classmethod
+    async def open(
+        cls,
+        replica: Path,
+        dial: Dial,
+        *,
+        node: str,
+        replicas: int,
+        log: FilteringBoundLogger,
+        clock: Callable[[], float],
+        beat: Callable[[], bytes],
+        durable: Callable[[], Awaitable[bool]],
+        lease: float = LEASE,
+        bucket: str = "unibus",
+        monotonic: Callable[[], float] = boottime,
+        random: Callable[[int], bytes] = os.urandom,
+    ) -> "KvStore":
+        """The store, with its replica in the file `replica`. Does not wait for the cluster: see `wait_current`.
+
+        `dial` makes one attempt to connect to the node's own server, in the account that has JetStream. The bucket is
+        created with `replicas` if there is none. `beat` gives what this node, called `node`, publishes about itself
+        every second; `durable` tells whether the server syncs to disk before it acknowledges. A proof that the replica
+        is current holds for `lease` seconds of `monotonic`; `clock` gives Unix seconds. Raises StartupError, or
+        StorageUnavailableError when the file cannot be used.
+        """
+        made = KvNode(
+            await open_replica(replica, log),
+            replica,
+            dial,
+            bucket=bucket,
+            node=node,
+            replicas=replicas,
+            log=log,
+            monotonic=monotonic,
+            lease=lease,
+            beat=beat,
+        )
+        return cls(made, clock, durable, random)
+
+    def check_current(self) -> None:
+        """See `Store.check_current`."""
+        if (error := self._node.refusal()) is not None:
+            raise error
+
+    def current(self) -> str | None:
+        """None if what can be read here is current; why not otherwise."""
+        refusal = self._node.refusal()
+        return None if refusal is None else refusal.message
+
+    async def wait_current(self) -> None:
+        """Return once what can be read here is current."""
+        while self._node.refusal() is not None:
+            self._require_open()
+            await self._node.progress.proof()
+
+    def heard(self, callback: Heard) -> None:
+        """Call `callback` for each entry that becomes readable here from now on, in order. It must not raise."""
+        self._callbacks.append(callback)
+
+    def nodes(self) -> Mapping[str, NodeBeat]:
+        """What each node last said about itself."""
+        return dict(self._node.nodes)
+
+    async def forget_node(self, name: str) -> None:
+        """Remove a node that will not come back from what `nodes` lists, on all nodes. Raises StorageUnavailableError."""
+        self._require_current()
+        async with told(UNKNOWN):
+            await self._node.bucket.delete(node_key(name))
+
+    async def sweep_parts(self, before: float) -> int:
+        """Delete unused parts of large entries that were stored before the Unix time `before`; of how many entries.
+
+        Raises StorageUnavailableError.
+        """
+        self._require_open()
+        self._require_current()
+        return await self._parts.sweep(before)
+
+    async def append(self, *changes: Append) -> None:
+        """See `Store.append`."""
+        check_names(changes)
+        await self._finish(self._writer.append(Adds(changes)))
+
+    async def last(self, log: str) -> Entry | None:
+        """See `Store.last`."""
+        return await self._read(lambda: self._node.replica.last(log))
+
+    async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
+        """See `Store.entries`."""
+        return await self._read(lambda: self._node.replica.entries(log, after, limit))
+
+    async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
+        """See `Store.logs`."""
+        return await self._read(lambda: self._node.replica.logs(prefix, after, limit))
+
+    async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
+        """See `Store.attachments`."""
+        return await self._read(lambda: self._node.replica.attachments(log, name, after, limit))
+
+    async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
+        """See `Store.marks`."""
+        return await self._read(lambda: self._node.replica.marks(prefix, after, limit))
+
+    async def snapshot(self, path: Path) -> None:
+        """See `Store.snapshot`."""
+        await self._read(lambda: self._node.replica.snapshot(path))
+
+    async def counts(self, prefix: str) -> Counts:
+        """See `Store.counts`."""
+        return await self._read(lambda: self._node.replica.counts(prefix))
+
+    async def claim(self, name: str, expires_at: int) -> bool:
+        """See `Store.claim`."""
+        return await self._finish(self._claims.claim(name, expires_at))
+
+    async def forget_claims(self, now: int) -> int:
+        """See `Store.forget_claims`."""
+        return await self._finish(self._claims.forget(now))
+
+    async def forgotten(self) -> int:
+        """See `Store.forgotten`."""
+        self._require_open()
+        self._require_current()
+        return self._claims.forgotten
+
+    async def sync(self) -> None:
+        """See `Store.sync`. Raises StorageUnavailableError when the cluster does not answer within 2 s."""
+        self._require_open()
+        async with told("this node did not catch up with the cluster in time: try again"):
+            await self._node.sync()
+
+    async def posture(self) -> StoreStatus:
+        """See `Store.posture`, and `server.store.kv.posture.describe` for the keys."""
+        self._require_open()
+        info = None
+        with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
+            info = await self._node.bucket.info(_POSTURE_WITHIN)
+        durable = await self._durable()
+        return describe(
+            info,
+            self.current(),
+            self._node.progress.applied,
+            durable=durable,
+            pruned_until=self._claims.forgotten or None,
+        )
+
+    async def close(self) -> None:
+        """See `Store.close`."""
+        if self._closing is None:
+            self._closing = asyncio.create_task(self._close())
+        await asyncio.shield(self._closing)
+
+    async def _close(self) -> None:
+        if self._begun:
+            await asyncio.wait(self._begun)
+        await self._node.close()
+
+    async def _finish(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run `work` to its end, even if the caller is cancelled or the store is closed meanwhile."""
+        try:
+            self._require_open()
+            self._require_current()
+        except StorageUnavailableError:
+            work.close()
+            raise
+        task = asyncio.create_task(work)
+        self._begun.add(task)
+        task.add_done_callback(self._begun.discard)
+        task.add_done_callback(look_at)
+        return await asyncio.shield(task)
+
+    async def _read(self, question: Callable[[], Awaitable[T]]) -> T:
+        self._require_open()
+        self._require_current()
+        try:
+            return await question()
+        finally:
+            # A process that was stopped while it read finds out here, before it answers.
+            self._require_current()
+
+    def _require_open(self) -> None:
+        if self._closing is not None:
+            raise StorageUnavailableError(CLOSED)
+
+    def _require_current(self) -> None:
+        if (refusal := self._node.refusal()) is not None:
+            raise refusal
+
+    def _heard(self, entries: Sequence[Applied]) -> None:
+        self._writer.heard(entries)
+        for append, position, _ in entries:
+            for callback in self._callbacks:
+                callback(append.log, position, append.value)

@@ -1,0 +1,88 @@
+"""Nodes in this process and daemons in their own, each on free ports and in a directory of its own, all ended after."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.daemon import Begin, Daemon, fork
+from tests.support.people import Place
+from tests.support.processes import nats_servers, no_nats_server
+from unibus.deploy.ports import free_ports
+from unibus.server.daemon.config.options import Options
+from unibus.server.daemon.node import Node, open_node
+
+StartNode = Callable[..., Awaitable[Node]]
+StartDaemon = Callable[..., Awaitable[Daemon]]
+
+
+def options(data_dir: Path, bus_auth: str = "enforce") -> Options:
+    """What the daemon would be told, on free ports."""
+    http_port, nats_port = free_ports(2)
+    return Options(
+        http_host="127.0.0.1",
+        http_port=http_port,
+        nats_host="127.0.0.1",
+        nats_port=nats_port,
+        data_dir=data_dir,
+        bus_auth=bus_auth,
+        nats_server=None,
+        node_name="here",
+    )
+
+
+@pytest.fixture
+def data_dir(tmp_path: Path) -> Path:
+    """The data directory, which no daemon has made yet."""
+    return tmp_path / "data"
+
+
+@pytest.fixture
+async def node_stack(data_dir: Path) -> AsyncIterator[AsyncExitStack]:
+    """Owns the nodes from `start_node`. Close it to stop them before the test ends."""
+    async with AsyncExitStack() as stack:
+        yield stack
+    assert nats_servers(data_dir) == []
+
+
+@pytest.fixture
+def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
+    """Starts a node in this process; `bus_auth` may be given."""
+
+    async def start(bus_auth: str = "enforce") -> Node:
+        return await node_stack.enter_async_context(open_node(options(data_dir, bus_auth)))
+
+    return start
+
+
+@pytest.fixture
+async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
+    """Starts a daemon process; flags and another way to `begin` it may be given. Those that still run are killed."""
+    started: list[Daemon] = []
+
+    async def start(*flags: str, begin: Begin = fork) -> Daemon:
+        daemon = Daemon(await begin(data_dir, *flags), data_dir)
+        started.append(daemon)
+        await daemon.ready()
+        return daemon
+
+    yield start
+    for daemon in started:
+        if daemon.process.returncode is None:
+            await daemon.kill()
+    if started:
+        await no_nats_server(data_dir)
+
+
+@pytest.fixture
+async def node(start_node: StartNode, data_dir: Path) -> tuple[Node, Place]:
+    """A node in this process, and where it serves."""
+    node = await start_node()
+    return node, Place(f"http://127.0.0.1:{node.http_port}", data_dir)
+
+
+@pytest.fixture
+def place(node: tuple[Node, Place]) -> Place:
+    """Where a node in this process serves."""
+    return node[1]

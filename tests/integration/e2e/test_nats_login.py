@@ -1,0 +1,85 @@
+"""A malicious server can make a stock NATS client sign anything. With the login key, it gains nothing by that."""
+
+import asyncio
+import base64
+import json
+from pathlib import Path
+from typing import Any
+
+import nats
+import nkeys  # type: ignore[import-untyped]  # it ships no type hints
+import pytest
+
+from tests.integration.server.broker.stage import BUS, Member, login_of, shake_hands
+from tests.support.builders import Story, identity
+from tests.support.people import Place
+from unibus import new_identity
+from unibus.crypto.encoding import b64u, dump_json, unb64u
+from unibus.crypto.nkeys import encode_seed
+from unibus.errors import MalformedRecordError, UnknownUserError
+from unibus.model.directory import Directory
+from unibus.model.records import read_record
+from unibus.server.daemon.node import Node
+
+ADA = identity("ada")
+
+
+async def extract_signature(message: str, **credentials: Any) -> bytes:
+    """Present `message` as the nonce to an unmodified nats-py client, and return what it signs."""
+    signatures = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        info = {"server_id": "N", "version": "2.15.1", "max_payload": 1024, "auth_required": True, "nonce": message}
+        writer.write(f"INFO {json.dumps(info)}\r\n".encode())
+        try:
+            async for line in reader:
+                if line.startswith(b"CONNECT "):
+                    signatures.append(base64.b64decode(json.loads(line.removeprefix(b"CONNECT "))["sig"]))
+                elif line.startswith(b"PING"):
+                    writer.write(b"PONG\r\n")
+        finally:
+            writer.close()
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        client = await nats.connect(url, allow_reconnect=False, **credentials)
+        await client.close()
+    return signatures[0]
+
+
+async def test_a_server_cannot_obtain_a_signed_admin_record() -> None:
+    story = Story()
+    story.admit("mallory", role="admin")
+    *history, wanted = story.records
+    directory = Directory()
+    for record in history:
+        directory.apply(read_record(record))
+    assert directory.bus is not None
+    login = ADA.nats_login(directory.bus)
+    header, payload, _ = wanted.decode().split(".")
+
+    async def forge(signer: str, seed: str) -> None:
+        signing_input = f"{b64u(dump_json({**json.loads(unb64u(header)), 'kid': signer}))}.{payload}"
+        signature = await extract_signature(signing_input, nkeys_seed_str=seed, token=login.token())
+        directory.check(read_record(f"{signing_input}.{b64u(signature)}".encode()))
+
+    await forge(ADA.user, encode_seed("U", ADA.signing.seed))  # control: with the identity key the attack works
+    with pytest.raises(MalformedRecordError):
+        await forge(ADA.user, login.seed)
+    with pytest.raises(UnknownUserError):
+        await forge(login.key.public, login.seed)
+
+
+async def test_a_stock_client_cannot_load_an_identity_file(tmp_path: Path) -> None:
+    new_identity(tmp_path / "identity")
+    with pytest.raises(nkeys.ErrInvalidSeed):
+        await extract_signature("nonce", nkeys_seed=str(tmp_path / "identity"))
+
+
+async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, Place]) -> None:
+    running, place = node
+    bus, port = await place.found(), running.bus.client_port
+    here, elsewhere = Member(ADA.signing, bus), Member(ADA.signing, BUS)
+    assert await shake_hands(port, login_of(here)) == "PONG"
+    assert "Authorization" in await shake_hands(port, login_of(elsewhere))
+    assert "Authorization" in await shake_hands(port, login_of(elsewhere, auth_token=here.login.token()))

@@ -1,0 +1,79 @@
+"""What one member cannot take of nats-server's memory, which is everybody's."""
+
+import asyncio
+import json
+from pathlib import Path
+
+from tests.integration.server.broker.stage import ROOM, Stage, can_connect, eventually
+from tests.integration.server.broker.test_limits import log_in
+from tests.integration.server.broker.watched import watched
+from unibus.model.subjects import inbox_prefix, room_signals
+from unibus.server.broker.connections.registry import Registry
+from unibus.server.broker.connections.traffic import HELD, OF_ROOM, OF_SUBSCRIPTION, SUBJECTS, hoarders
+from unibus.server.broker.process.config import MAX_CLOSED, MAX_PARTS, MAX_SUBSCRIPTIONS
+from unibus.server.services.authorizer import ROOMS_A_CONNECTION
+
+
+async def test_a_subscription_has_few_parts(stage: Stage) -> None:
+    """Each takes some of nats-server's memory, and a line has room for thousands."""
+    async with stage.connect(stage.member(ROOM)) as mallory:
+        inbox = inbox_prefix(mallory.member.user)
+        await mallory.client.subscribe(inbox + MAX_PARTS * ".a")
+        assert "too many tokens" in await mallory.refused()
+        await mallory.client.subscribe(inbox + (MAX_PARTS - 1) * ".a")
+        await mallory.client.flush()
+        assert mallory.complaints.empty()
+
+
+async def test_what_waits_and_what_is_subscribed_to_has_a_limit(stage: Stage) -> None:
+    """By subscriptions, and by what is sent to connections that take nothing, over all of them together."""
+    mallory, bob = stage.member(ROOM), stage.member(ROOM)
+    port, inbox = stage.plane.client_port, inbox_prefix(mallory.user)
+    hear, hold = f"SUB {room_signals(ROOM)} 0\r\n".encode(), HELD // OF_SUBSCRIPTION // MAX_SUBSCRIPTIONS
+    many = "".join(f"SUB {inbox}.{number} {number}\r\n" for number in range(MAX_SUBSCRIPTIONS)).encode()
+    held = [await log_in(port, mallory) for _ in range(hold + 2)]
+    try:
+        for reader, writer in held[:hold]:
+            writer.write(many + b"PING\r\n")
+            await reader.readuntil(b"PONG\r\n")
+        for _, writer in held[hold:]:
+            writer.write(hear)
+        async with asyncio.timeout(10), stage.connect(bob) as b:
+            while await can_connect(stage, mallory):
+                await b.client.publish(room_signals(ROOM, bob.user), bytes(1_000_000))
+            await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
+            assert not b.closed.is_set()
+    finally:
+        for _, writer in held:
+            writer.transport.abort()
+
+
+def test_the_rooms_that_connections_carry_count() -> None:
+    registry, rooms = Registry(), frozenset(map(str, range(ROOMS_A_CONNECTION)))
+    for cid in range(HELD // OF_ROOM // len(rooms)):
+        registry.asked(cid, "a", 0.0).rooms = rooms
+    assert hoarders(registry, []) == []
+    registry.asked(-1, "a", 0.0).rooms = rooms
+    assert hoarders(registry, []) == ["a"]
+    registry.revoke("a")
+    assert hoarders(registry, []) == []
+
+
+def test_what_was_published_to_counts_once_the_server_has_grown() -> None:
+    """A member once had it take a gigabyte with a hundred connections, and subjects as long as a line."""
+    registry = Registry()
+    for cid in range(HELD // OF_SUBSCRIPTION // SUBJECTS + 1):
+        registry.asked(cid, "a", 0.0).published = 10 * SUBJECTS
+        registry.asked(-1 - cid, "b", 0.0).published = SUBJECTS // 2
+    assert hoarders(registry, []) == []
+    assert hoarders(registry, [], grown=True) == ["a"]
+
+
+async def test_connections_that_have_ended_are_forgotten(tmp_path: Path) -> None:
+    async with watched(tmp_path) as bus, bus.inside(bus.keys.system) as system:
+        mallory = bus.stage.member(ROOM)
+        for _ in range(3):
+            assert await can_connect(bus.stage, mallory)
+        await eventually(lambda: bus.stage.plane.status().connections == 0)
+        ended = json.loads((await system.request("$SYS.REQ.SERVER.PING.CONNZ", b'{"state":1}')).data)
+        assert len(ended["data"]["connections"]) == MAX_CLOSED

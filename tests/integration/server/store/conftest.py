@@ -1,0 +1,30 @@
+"""Real nats-servers for the tests of one module: one alone, and three that are a cluster."""
+
+from collections.abc import AsyncIterator, Iterator
+from uuid import uuid4
+
+import pytest
+
+from tests.integration.server.store.kv_servers import Server, jetstream, running
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    """One server, alone."""
+    with running(tmp_path_factory.mktemp("server"), 1) as (one,):
+        yield one
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
+    """A cluster of three."""
+    with running(tmp_path_factory.mktemp("servers"), 3) as three:
+        yield three
+
+
+@pytest.fixture
+async def bucket(server: Server) -> AsyncIterator[str]:
+    """The name of a KV bucket on `server`, which goes after the test."""
+    name = uuid4().hex
+    yield name
+    await jetstream(server, f"STREAM.DELETE.KV_{name}")

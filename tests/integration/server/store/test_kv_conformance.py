@@ -1,0 +1,46 @@
+"""The KV engine under the store's specification: on one server, and on three where every handle is another node."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from uuid import uuid4
+
+import pytest
+
+from tests.integration.server.store.conformance import StoreConformance
+from tests.integration.server.store.kv_servers import Server, jetstream, node
+from tests.integration.server.store.racing_conformance import OpenStore
+from unibus.server.store.interface import Store
+
+
+async def opened(servers: list[Server], directory: Path) -> AsyncIterator[OpenStore]:
+    """Opens a store on each server in turn, each with a copy of its own, in a bucket of this test's own."""
+    bucket = uuid4().hex
+    async with AsyncExitStack() as ending:
+        ending.push_async_callback(jetstream, servers[0], f"STREAM.DELETE.KV_{bucket}")
+        count = 0
+
+        async def open_store() -> Store:
+            nonlocal count
+            server = servers[count % len(servers)]
+            count += 1
+            replica = directory / f"replica-{count}"
+            return await ending.enter_async_context(
+                node(server, replica, bucket, name=f"node {count}", replicas=len(servers))
+            )
+
+        yield open_store
+
+
+class TestOne(StoreConformance):
+    @pytest.fixture
+    async def open_store(self, server: Server, tmp_path: Path) -> AsyncIterator[OpenStore]:
+        async for open_store in opened([server], tmp_path):
+            yield open_store
+
+
+class TestThree(StoreConformance):
+    @pytest.fixture
+    async def open_store(self, servers: list[Server], tmp_path: Path) -> AsyncIterator[OpenStore]:
+        async for open_store in opened(servers, tmp_path):
+            yield open_store

@@ -1,0 +1,33 @@
+"""A leader's files are damaged while clients keep working."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.support.disk_damage import first_block, flip_bit, truncate
+from tests.system.chaos.conftest import WELL_WITHIN, Stage
+
+pytestmark = [pytest.mark.chaos, pytest.mark.timeout(300)]
+
+FAULTS: dict[str, Callable[[Path], None]] = {"truncated": truncate, "corrupted": flip_bit, "deleted": Path.unlink}
+
+
+@pytest.mark.parametrize(
+    ("content", "fault"), [("messages", "truncated"), ("messages", "corrupted"), ("records", "deleted")]
+)
+async def test_a_damaged_replica_is_rebuilt(stage: Stage, content: str, fault: str) -> None:
+    await stage.cluster.start()
+    node = await stage.cluster.leader(content)
+
+    async def damage() -> None:
+        await stage.cluster.until(lambda _: first_block(node.data_dir, content).stat().st_size > 4096, [node])
+        await node.stop()
+        await asyncio.to_thread(FAULTS[fault], first_block(node.data_dir, content))
+
+    async def restart() -> None:
+        await node.start()
+        await stage.cluster.until(lambda _: "replica intact" in node.running.said, [node], WELL_WITHIN)
+
+    await stage.play(f"a file of one node's {content} is {fault}", damage, restart, started=True)

@@ -1,0 +1,180 @@
+"""Disk damage is detected, reported, kept from readers and backups, and repaired only from an intact replica."""
+
+import asyncio
+import json
+import os
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.support.cluster import WAIT, Cluster, ClusterNode, Health, cluster
+from tests.support.disk_damage import first_block, flip_bit, truncate
+from unibus.deploy.health import damage_refusal, judge
+from unibus.errors import BrokerUnavailableError, ConstraintError
+
+pytestmark = pytest.mark.timeout(240)
+
+MESSAGES = [f"message {number}".encode() for number in range(200)]
+BLOB = os.urandom(600_000)
+
+
+@pytest.fixture
+async def nodes(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
+    """Three nodes with 200 messages and a blob. The optional parameter is the scrub interval."""
+    async with cluster(tmp_path / "cluster") as running:
+        for node in running.nodes:
+            node.variables["UNIBUS_SCRUB_INTERVAL"] = str(getattr(request, "param", 3600))
+        await running.start()
+        await running.found()
+        (tmp_path / "blob").write_bytes(BLOB)
+        async with running.enter("ada") as ada:
+            room = await ada.create_room("ops")
+            for message in MESSAGES:
+                await room.send(message)
+            await (await ada.create_room("files")).put_blob(tmp_path / "blob", "blob")
+        yield running
+        for node in running.nodes:
+            (tmp_path / f"{node.name}.log").write_text("".join(life.said for life in node.lives))
+
+
+def states(health: Health) -> dict[tuple[str, str], str]:
+    return {(replica["node"], replica["content"]): replica["state"] for replica in health["broker"]["replicas"]}
+
+
+def logged(node: ClusterNode, event: str) -> set[object]:
+    return {entry["content"] for entry in node.running.log if entry["event"] == event}
+
+
+async def wait_intact(nodes: Cluster) -> None:
+    await nodes.until(
+        lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9, within=2 * WAIT
+    )
+
+
+async def assert_complete_reads(nodes: Cluster) -> None:
+    """Read often enough that JetStream picks every replica."""
+    async with nodes.enter("ada") as ada:
+        room = await ada.room("ops")
+
+        async def read() -> list[bytes]:
+            return [message.data async for message in room.messages("start", follow=False)]
+
+        assert await asyncio.gather(*(read() for _ in range(12))) == [MESSAGES] * 12
+        files, target = await ada.room("files"), nodes.base / "download"
+        (blob,) = await files.blobs()
+        for _ in range(6):
+            await files.get_blob(blob, target)
+            assert target.read_bytes() == BLOB
+            target.unlink()
+
+
+async def test_damage_found_at_start_is_hidden_from_readers_and_repaired(nodes: Cluster) -> None:
+    victim = nodes["n3"]
+    await victim.stop()
+    truncate(first_block(victim.data_dir, "messages"))
+    flip_bit(first_block(victim.data_dir, "records"), b".log.")
+    first_block(victim.data_dir, "blobs").unlink()
+    await victim.start()
+    await assert_complete_reads(nodes)
+    await wait_intact(nodes)
+    assert logged(victim, "replica damaged")
+    assert logged(victim, "replica intact") == {"messages", "records", "blobs"}
+    assert not any(logged(node, "replica damaged") for node in nodes.others("n3"))
+    await nodes["n1"].stop()
+    await assert_complete_reads(nodes)
+
+
+@pytest.mark.slow
+async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) -> None:
+    victim = nodes["n2"]
+    await victim.stop()
+    await nodes["n3"].stop()
+    flip_bit(first_block(victim.data_dir, "messages"))
+    flip_bit(first_block(victim.data_dir, "records"), b".log.", occurrence=1)
+    flip_bit(first_block(victim.data_dir, "blobs"), b"-blobs.C.", occurrence=1)
+    await victim.start()
+    reports = await nodes.until(lambda health: list(states(health).values()).count("damaged") == 3, nodes.others("n3"))
+    for health in reports.values():
+        assert "the messages replica on n2 is damaged: it has lost at least 1 of its entries" in health["reasons"]
+    async with aiohttp.ClientSession() as session, session.get(f"{victim.url}/metrics", ssl=nodes.tls) as response:
+        assert 'unibus_replica_damaged{content="blobs",node="n2"} 1.0' in await response.text()
+    await assert_complete_reads(nodes)
+    async with nodes.enter("ada") as ada:
+        with pytest.raises(ConstraintError, match="replica on n2 is damaged"):
+            await ada.remove_node("n3")
+        damaged = {item.name for item in await ada.verify_storage() if "is damaged" in item.detail}
+        assert damaged == {"n2/messages", "n2/records", "n2/blobs"}
+        await ada.backup(nodes.base / "backup")
+    assert "n2 is damaged" in damage_refusal({"n1": judge(503, json.dumps(reports["n1"]).encode())})
+    assert not logged(victim, "replica rebuilding")
+    await nodes["n3"].start()
+    await wait_intact(nodes)
+
+
+@pytest.mark.slow
+async def test_two_nodes_with_the_same_damage_are_rebuilt_from_the_third(nodes: Cluster) -> None:
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    for node in nodes.others("n3"):
+        truncate(first_block(node.data_dir, "messages"))
+    await asyncio.gather(*(node.start() for node in nodes.nodes))
+    await wait_intact(nodes)
+    await assert_complete_reads(nodes)
+
+
+@pytest.mark.slow
+async def test_nothing_is_discarded_without_an_intact_replica(nodes: Cluster) -> None:
+    await asyncio.gather(*(node.stop() for node in nodes.nodes))
+    for number, node in enumerate(nodes.nodes):
+        flip_bit(first_block(node.data_dir, "messages"), occurrence=number)
+    await asyncio.gather(*(node.start() for node in nodes.nodes))
+    await nodes.until(lambda health: "no other replica of ROOMS is intact" in str(health["reasons"]))
+    assert not any(logged(node, "replica rebuilding") for node in nodes.nodes)
+    async with nodes.enter("ada") as ada:
+        with pytest.raises(BrokerUnavailableError, match="cannot back up while the messages replica"):
+            await ada.backup(nodes.base / "backup")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [15], indirect=True)  # longer than nats-server caches a file
+@pytest.mark.parametrize("fault", ["truncated", "deleted"])
+async def test_periodic_scrub_repairs_a_running_leader(nodes: Cluster, fault: str) -> None:
+    await wait_intact(nodes)
+    victim = await nodes.leader("messages")
+    block = first_block(victim.data_dir, "messages")
+    truncate(block)  # deletion alone does no harm until nats-server closes the file
+    if fault == "deleted":
+        shutil.rmtree(block.parent)
+    await nodes.until(lambda _: bool(logged(victim, "replica damaged")), [victim], within=2 * WAIT)
+    await wait_intact(nodes)
+    await assert_complete_reads(nodes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [1], indirect=True)
+async def test_retention_and_deletion_are_not_damage(nodes: Cluster, tmp_path: Path) -> None:
+    async with nodes.enter("ada") as ada:
+        room = await ada.create_room("short-lived")
+        for round_number in range(12):
+            if round_number == 4:
+                await nodes["n3"].stop()
+            if round_number == 7:
+                await nodes["n3"].start()
+            await room.send(os.urandom(30_000))
+            await room.set_retention(max_age=None, max_bytes=70_000 + round_number)
+            await room.delete_blob(await room.put_blob(tmp_path / "blob", "blob"))
+            await asyncio.sleep(0.2)
+        assert len([message async for message in room.messages("start", follow=False)]) < 12
+    await wait_intact(nodes)
+    assert not any("replica damaged" in life.said for node in nodes.nodes for life in node.lives)
+
+    # Truncation also removes the markers of deleted messages. Their return must not discredit the other replicas.
+    await nodes["n3"].stop()
+    for content in ("messages", "records", "blobs"):
+        truncate(first_block(nodes["n3"].data_dir, content))
+    await nodes["n3"].start()
+    await wait_intact(nodes)
+    assert not any(logged(node, "replica damaged") for node in nodes.others("n3"))
+    await assert_complete_reads(nodes)

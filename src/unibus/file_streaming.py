@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Awaitable, Callable
-from functools import cache
 
 GATHER = 2**21
 """Bytes that are worked on at once."""
@@ -22,17 +21,6 @@ def start_writing(descriptor: int, start: int, size: int) -> None:
         # Linux begins to write what has changed there; what it is then told to forget it keeps, being not written yet.
         with contextlib.suppress(OSError):  # only advice: the sync that follows says what is wrong
             os.posix_fadvise(descriptor, start, size, os.POSIX_FADV_DONTNEED)
-
-
-@cache
-def keep_memory(size: int) -> None:
-    """Have the C library keep up to `size` bytes that an upload or download has used, for its next step or the next.
-
-    glibc gives free memory back to the system beyond twice the largest block that was ever freed (mallopt(3)). Without
-    a large one it does so with every step, and the next one waits for the system to clear new pages: an eighth of all
-    that a node does for an upload, a quarter of what a client does for a short one.
-    """
-    bytearray(size // 2)
 
 
 class OneAhead:

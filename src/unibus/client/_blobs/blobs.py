@@ -28,12 +28,8 @@ from unibus.crypto.blobs import opened_size
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import OtherKey, read_envelope
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, UnibusError, VerificationError
-from unibus.file_streaming import keep_memory
 from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name, check_media_type, manifest_purpose
 from unibus.model.wire import BlobComplete, BlobsPage, BlobView
-
-_KEPT = 32 * 2**20
-"""Bytes of memory that stay with a process for its next blob: as many as sending one takes."""
 
 
 def silent(_done: int, _all: int) -> None:
@@ -60,7 +56,6 @@ class RoomBlobs:
         check_blob_name(name)
         if media_type is not None:
             check_media_type(media_type)
-        keep_memory(_KEPT)
         source = Path(source) if isinstance(source, str) else source
         if not isinstance(source, Path) and not isinstance(getattr(source, "read", str)(0), bytes):
             what = type(source).__name__
@@ -84,7 +79,6 @@ class RoomBlobs:
 
     async def get(self, blob: Blob | str, path: Path, progress: Progress = silent) -> Blob:
         """Fetch a blob into a new file; see `Room.get_blob`."""
-        keep_memory(_KEPT)
         found = await self.find(blob)
         await fetch(self._context.api, self._room.id, found, path, _as_opened(progress))
         return found

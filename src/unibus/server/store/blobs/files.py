@@ -27,7 +27,7 @@ from unibus.errors import (
     is_disk_full,
     reason_of,
 )
-from unibus.file_streaming import GATHER, OneAhead, keep_memory
+from unibus.file_streaming import OneAhead
 from unibus.server.store.blobs.interface import GONE, MIXED_UP, Held, Place, Upload
 from unibus.server.store.blobs.layout import BLOCK, BlobLayout, descriptor_of, hash_data, read_at_hand, write_pieces
 from unibus.server.store.blobs.order import PartOrder
@@ -106,7 +106,6 @@ class FileBlobs:
     @classmethod
     async def open(cls, path: Path, damage: DamageTracker | None = None) -> "FileBlobs":
         """The blobs below `path`, which is created if needed. Raises StartupError."""
-        keep_memory(8 * GATHER)
         layout = BlobLayout(path, damage)
         try:
             await _to_its_end(asyncio.to_thread(layout.prepare))

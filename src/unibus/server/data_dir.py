@@ -16,8 +16,13 @@ from typing import Self
 
 from unibus.errors import StartupError, StorageUnavailableError, reason_of
 from unibus.files import sync, write_new
+from unibus.model.records import DIRECTORY
 from unibus.server.broker.stream.loss import MARK
-from unibus.server.store.damage import DAMAGE_FILE
+from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.store.blobs.interface import BlobStore
+from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
+from unibus.server.store.interface import Store
+from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import COMPANIONS
 
 TOKEN = "bootstrap-token"  # noqa: S105 - a file's name
@@ -33,6 +38,9 @@ MOVED = "moved"
 """The file that says where the bus of this directory lives now."""
 RESTORING, RESTORED = "restoring", "restored"
 """Where a restore puts together what it verifies, and the name of that once all of it holds."""
+COMMITTED_BLOBS = Path(BLOBS) / "held"
+_TOGETHER = Path(MESSAGES) / "jetstream" / "SYS" / "_js_" / "_meta_"
+"""Where nats-server stores a cluster's Raft metadata."""
 _LOOK_EVERY = 1.0  # seconds
 
 _REMEDIES = {
@@ -181,3 +189,23 @@ class DataDir:
     def spend_token(self) -> None:
         """Remove the token: the bus is founded."""
         self.token_path.unlink(missing_ok=True)
+
+
+async def open_sqlite(
+    data_dir: Path, stack: contextlib.AsyncExitStack, damage: DamageTracker
+) -> tuple[Store, BlobStore]:
+    """The records and blobs of a node on sqlite, until `stack` is closed. Raises StartupError, StorageUnavailableError."""
+    store = await SqliteStore.open(data_dir / STORE)
+    stack.push_async_callback(store.close)
+    held = data_dir / COMMITTED_BLOBS
+    if not held.exists() and await store.last(DIRECTORY) is not None:  # it was there when the bus was founded
+        raise StartupError(
+            f"the blobs of this bus are not in {held.parent}: mount their disk, or put them back; "
+            f"if they are lost, make an empty directory {held} to go on without them"
+        )
+    return store, await FileBlobs.open(data_dir / BLOBS, damage)
+
+
+def clustered(data_dir: Path) -> bool:
+    """Whether the nats-server of this directory has ever been in a cluster."""
+    return (data_dir / _TOGETHER).exists()

@@ -143,12 +143,12 @@ async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: D
 
 
 CUTS = (
-    ("PUT /v1/move/manifest", None),
-    ("PUT /v1/move/records", 2000),
-    ("PUT /v1/move/records", None),
-    ("PUT /v1/move/rooms", 30_000),
-    ("PUT /v1/move/messages", None),
-    ("POST /v1/move", None),
+    ("PUT /v1/migration/manifest", None),
+    ("PUT /v1/migration/records", 2000),
+    ("PUT /v1/migration/records", None),
+    ("PUT /v1/migration/rooms", 30_000),
+    ("PUT /v1/migration/messages", None),
+    ("POST /v1/migration", None),
 )
 """Where a move is broken off: after so many bytes of a request, or after all of it, its answer unheard."""
 
@@ -168,7 +168,7 @@ async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, 
     await goes_on(kept, node.url, tmp_path / "members")
 
 
-@pytest.mark.parametrize(("line", "some"), [CUTS[2], ("POST /v1/move", 1000)])
+@pytest.mark.parametrize(("line", "some"), [CUTS[2], ("POST /v1/migration", 1000)])
 async def test_a_move_whose_node_is_killed_goes_on(
     kept: Kept, begin: Start, node: Daemon, tmp_path: Path, line: str, some: int | None
 ) -> None:

@@ -67,7 +67,7 @@ class MoveTarget:
 
     async def look(self) -> MoveView:
         """How far a move is. Raises BootstrapTokenError, and whatever keeps a bus from being moved there."""
-        return await self._ask(MoveView, "GET", URL("/v1/move"))
+        return await self._ask(MoveView, "GET", URL("/v1/migration"))
 
     async def send(self, what: str, path: Path, progress: Callable[[int], object]) -> MoveView:
         """Send the manifest, the records or the messages; `progress` is told how many bytes are out."""
@@ -78,7 +78,7 @@ class MoveTarget:
                     yield block
                     progress(file.tell())
 
-            return await self._ask(MoveView, "PUT", URL("/v1/move") / what, blocks())
+            return await self._ask(MoveView, "PUT", URL("/v1/migration") / what, blocks())
 
     async def uploaded(self, room: str, blob: str) -> UploadView:
         """How much of a blob is there."""
@@ -90,7 +90,7 @@ class MoveTarget:
 
     async def finish(self) -> MoveView:
         """Have all records copied and compared, and the bus served."""
-        return await self._ask(MoveView, "POST", URL("/v1/move"))
+        return await self._ask(MoveView, "POST", URL("/v1/migration"))
 
     async def _ask(
         self,
@@ -120,7 +120,7 @@ class MoveTarget:
 
 
 def _blob(room: str, blob: str) -> URL:
-    return URL("/v1/move/rooms") / room / "blobs" / blob
+    return URL("/v1/migration/rooms") / room / "blobs" / blob
 
 
 @asynccontextmanager

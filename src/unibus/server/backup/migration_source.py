@@ -25,8 +25,7 @@ from unibus.server.backup.verify import verify
 from unibus.server.broker.key_file import NAME as BUS_KEYS
 from unibus.server.broker.options import BrokerOptions
 from unibus.server.broker.process.temporary import SILENT, Private, private_server
-from unibus.server.daemon.engines import clustered, open_sqlite
-from unibus.server.data_dir import MESSAGES, MOVING, REPLICA, STORE, DataDir
+from unibus.server.data_dir import MESSAGES, MOVING, REPLICA, STORE, DataDir, clustered, open_sqlite
 from unibus.server.store.blobs.interface import BlobStore, Held
 from unibus.server.store.blobs.objects.connection import CoreLink
 from unibus.server.store.blobs.objects.engine import ObjectBlobs

@@ -9,34 +9,26 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.model.records import DIRECTORY
 from unibus.server.backup.migration_marker import check_not_moved
 from unibus.server.broker.cluster.monitor import RECORDS
 from unibus.server.daemon.config.options import Options
-from unibus.server.data_dir import BLOBS, MESSAGES, REPLICA, STORE
-from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.data_dir import COMMITTED_BLOBS, MESSAGES, REPLICA, STORE, clustered, open_sqlite
 from unibus.server.store.blobs.interface import BlobStore
+from unibus.server.store.blobs.objects.connection import CoreLink
+from unibus.server.store.blobs.objects.engine import ObjectBlobs
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Store
-from unibus.server.store.sqlite.engine import SqliteStore
-
-if TYPE_CHECKING:
-    from unibus.server.store.blobs.objects.connection import CoreLink
-    from unibus.server.store.kv.engine import KvStore
-    from unibus.server.store.kv.node import Dial
+from unibus.server.store.kv.engine import KvStore
+from unibus.server.store.kv.node import Dial
 
 _ALONE = Path(MESSAGES) / "jetstream" / "CORE" / "streams" / "KV_unibus"
 """Where a nats-server keeps a bucket that it made while it was in no cluster."""
-_HELD = Path(BLOBS) / "held"
-_BESIDE = (Path(MESSAGES) / "jetstream" / "CORE" / "streams" / "ROOMS", _HELD)
+_BESIDE = (Path(MESSAGES) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
 """What is made after the store of a node on sqlite, and never without it."""
-_TOGETHER = Path(MESSAGES) / "jetstream" / "SYS" / "_js_" / "_meta_"
-"""Where it keeps what the servers of a cluster have agreed on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +37,8 @@ class Engine:
 
     store: Store
     blobs: BlobStore
-    kv: "KvStore | None" = None
-    link: "CoreLink | None" = None
+    kv: KvStore | None = None
+    link: CoreLink | None = None
 
 
 async def open_engine(
@@ -54,7 +46,7 @@ async def open_engine(
     stack: AsyncExitStack,
     log: FilteringBoundLogger,
     *,
-    dial: "Dial",
+    dial: Dial,
     beat: Callable[[], bytes],
     durable: Callable[[], Awaitable[bool]],
     full: Callable[[], bool],
@@ -69,12 +61,6 @@ async def open_engine(
     try:
         if options.store == "sqlite":
             return Engine(*await open_sqlite(options.data_dir, stack, damage))
-        from unibus.server.store.blobs.objects.connection import CoreLink
-        from unibus.server.store.blobs.objects.engine import (
-            ObjectBlobs,  # here: a node alone is a megabyte smaller without
-        )
-        from unibus.server.store.kv.engine import KvStore
-
         kv = await KvStore.open(
             options.data_dir / REPLICA,
             dial,
@@ -91,19 +77,6 @@ async def open_engine(
     link = CoreLink(dial)
     blobs = ObjectBlobs(link.client, replicas=options.replicas, clock=time.time, beside=RECORDS, full=full)
     return Engine(kv, blobs, kv, link)
-
-
-async def open_sqlite(data_dir: Path, stack: AsyncExitStack, damage: DamageTracker) -> tuple[Store, BlobStore]:
-    """The records and blobs of a node on sqlite, until `stack` is closed. Raises StartupError, StorageUnavailableError."""
-    store = await SqliteStore.open(data_dir / STORE)
-    stack.push_async_callback(store.close)
-    held = data_dir / _HELD
-    if not held.exists() and await store.last(DIRECTORY) is not None:  # it was there when the bus was founded
-        raise StartupError(
-            f"the blobs of this bus are not in {held.parent}: mount their disk, or put them back; "
-            f"if they are lost, make an empty directory {held} to go on without them"
-        )
-    return store, await FileBlobs.open(data_dir / BLOBS, damage)
 
 
 def check_data(data_dir: Path, store: str, *, in_cluster: bool) -> None:
@@ -134,8 +107,3 @@ def check_data(data_dir: Path, store: str, *, in_cluster: bool) -> None:
         raise StartupError(
             f"{data_dir} belongs to a node of a cluster: start it with --cluster-name, --routes and the rest, as before"
         )
-
-
-def clustered(data_dir: Path) -> bool:
-    """Whether the nats-server of this directory has ever been in a cluster."""
-    return (data_dir / _TOGETHER).exists()

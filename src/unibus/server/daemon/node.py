@@ -15,12 +15,13 @@ from unibus.server.backup.export import Backups
 from unibus.server.backup.migration_target import Moving
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.cluster.peers import Peers
+from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.background import BackgroundTasks, start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BusTrail, bus_options, nats_place
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import NodeHealth
 from unibus.server.daemon.http_setup import Parts, serve
-from unibus.server.daemon.state import DeferredBroker, NodeState, open_state
+from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.certificates import NodeCertificates
 from unibus.server.data_dir import BACKUP, MOVING
 from unibus.server.http.metrics import Metrics

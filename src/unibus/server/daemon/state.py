@@ -1,15 +1,13 @@
 """A node's stored state: its data directory, its stores, and the services that depend only on those."""
 
-import asyncio
 import time
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError, StartupError, StorageUnavailableError
+from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.backup.restore_log import floor
-from unibus.server.broker.broker import Broker
+from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.cluster_join import Joining
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.engines import Engine, open_engine
@@ -21,39 +19,6 @@ from unibus.server.services.claims import Claims
 from unibus.server.services.follower import Followed
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
-
-if TYPE_CHECKING:
-    from nats.aio.client import Client
-
-
-class DeferredBroker:
-    """Gives the JetStream stores access to a broker that is created after them.
-
-    The dependency is circular: the broker authorizes logins from the stored records, which in a cluster it also holds.
-    """
-
-    def __init__(self) -> None:
-        self._bus: asyncio.Future[Broker] = asyncio.get_running_loop().create_future()
-
-    def bind(self, bus: Broker) -> None:
-        """Provide the broker. Call once."""
-        self._bus.set_result(bus)
-
-    async def dial(self) -> "Client":
-        """Wait for `bind`, then open a connection to the JetStream account. Raises StorageUnavailableError."""
-        bus = await asyncio.shield(self._bus)
-        try:
-            return await bus.core_dial()
-        except BrokerUnavailableError as error:
-            raise StorageUnavailableError(error.message) from error
-
-    async def is_durable(self) -> bool:
-        """Return whether the broker is known to sync writes before it acknowledges them."""
-        return self._bus.done() and self._bus.result().status().durable
-
-    def is_full(self) -> bool:
-        """Return whether only the space reserved for records is left."""
-        return self._bus.done() and self._bus.result().closed
 
 
 class NodeState:

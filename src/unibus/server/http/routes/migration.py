@@ -56,13 +56,13 @@ class MovingApi:
         """All operations, each beside what it is described by."""
         view, offset = Answer(200, "how far the move is", MoveView), Answer(200, "how much of it is here", UploadView)
         refusals = (BootstrapTokenError, ConstraintError, StorageUnavailableError, BrokerUnavailableError)
-        blob, octets = "/v1/move/rooms/{room}/blobs/{blob}", "application/octet-stream"
+        blob, octets = "/v1/migration/rooms/{room}/blobs/{blob}", "application/octet-stream"
         blobs = (*refusals, NotFoundError, UploadConflictError)
         return [
-            Operation("GET", "/v1/move", self.move, Asker.FOUNDER, [view], problems=refusals),
+            Operation("GET", "/v1/migration", self.move, Asker.FOUNDER, [view], problems=refusals),
             Operation(
                 "PUT",
-                "/v1/move/manifest",
+                "/v1/migration/manifest",
                 self.move_manifest,
                 Asker.FOUNDER,
                 [view],
@@ -72,7 +72,7 @@ class MovingApi:
             ),
             Operation(
                 "PUT",
-                "/v1/move/records",
+                "/v1/migration/records",
                 self.move_records,
                 Asker.FOUNDER,
                 [view],
@@ -94,7 +94,7 @@ class MovingApi:
             ),
             Operation(
                 "PUT",
-                "/v1/move/messages",
+                "/v1/migration/messages",
                 self.move_messages,
                 Asker.FOUNDER,
                 [view],
@@ -102,7 +102,9 @@ class MovingApi:
                 problems=refusals,
                 moves_blobs=True,
             ),
-            Operation("POST", "/v1/move", self.finish_move, Asker.FOUNDER, [view], problems=refusals, moves_blobs=True),
+            Operation(
+                "POST", "/v1/migration", self.finish_move, Asker.FOUNDER, [view], problems=refusals, moves_blobs=True
+            ),
         ]
 
     async def move(self, request: web.Request) -> web.Response:

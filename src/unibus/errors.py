@@ -1,10 +1,9 @@
-"""All errors that unibus raises on purpose, one class for each cause.
+"""The unibus exception hierarchy.
 
-Each class has a stable `code` (the end of the problem type, `urn:unibus:problem:<code>`), an HTTP `status` and a short
-`title`. The message is shown to people, so it says what is wrong and what to do. The daemon converts an error to
-problem details (RFC 9457), and the client converts that back to the same class, both with `BY_CODE`.
+The daemon serializes these errors as problem details (RFC 9457), and the client maps them back to the same classes
+through `BY_CODE`. Messages are shown to users, so they say what failed and what to do.
 
-This module must never import anything of the project, because every layer uses it.
+Every layer uses this module, so it must not import other unibus modules.
 """
 
 import errno
@@ -19,361 +18,420 @@ PROBLEM_PREFIX = "urn:unibus:problem:"
 
 
 class UnibusError(Exception):
-    """Base of all errors that unibus raises on purpose. `extra` holds further public members of the problem."""
+    """Base class for all unibus errors.
+
+    Attributes:
+        code: Stable identifier; the problem type is `urn:unibus:problem:<code>`.
+        status: HTTP status code.
+        title: Short summary of the problem type.
+        default_message: Used when the error is raised without a message. Falls back to `title`.
+        extra: Extension members of the problem details. They are visible to the client.
+    """
 
     code: ClassVar[str] = "internal"
     status: ClassVar[int] = 500
-    title: ClassVar[str] = "the server made a mistake"
+    title: ClassVar[str] = "Internal Server Error"
+    default_message: ClassVar[str] = ""
 
     def __init__(self, message: str = "", /, **extra: object) -> None:
-        super().__init__(message or self.title)
+        super().__init__(message or self.default_message or self.title)
         self.extra: Mapping[str, object] = extra
-        self.noted = False  # whether the audit trail has it already
+        self.noted = False  # already written to the audit log
 
     @property
     def message(self) -> str:
+        """The human-readable description."""
         return str(self.args[0])
 
 
-# What was sent is not of the right form.
+# Malformed requests
 
 
 class InvalidInputError(UnibusError):
-    """A value is outside its grammar: a handle, a name, a key, a parameter."""
+    """A value is malformed, such as a handle, name, key or parameter."""
 
-    code, status, title = "invalid-input", 400, "a value is not of the required form"
+    code, status, title = "invalid-input", 400, "Invalid Input"
 
 
 class ListTooLongError(InvalidInputError):
-    """More entries were sent, or asked for in one answer, than a list takes."""
+    """A request contains, or asks for, more entries than the limit allows."""
 
-    code, status, title = "list-too-long", 400, "a list has more entries than are taken"
+    code, status, title = "list-too-long", 400, "List Too Long"
 
 
 class MalformedRecordError(UnibusError):
-    """Bytes that are not a record: not a JWS, wrong header, bad signature, unknown type, fields amiss."""
+    """A record has an invalid JWS encoding, header, signature, type or field."""
 
-    code, status, title = "malformed-record", 400, "this is not a well-formed signed record"
+    code, status, title = "malformed-record", 400, "Malformed Record"
 
 
 class NameInvalidError(MalformedRecordError):
-    """A handle or a room's name that is too long, too short or outside its grammar."""
+    """A handle or room name has an invalid length or contains invalid characters."""
 
-    code, status, title = "name-invalid", 400, "a handle or a room's name is not of the required form"
+    code, status, title = "name-invalid", 400, "Invalid Name"
 
 
 class TooLargeError(UnibusError):
-    """Something is larger than its limit."""
+    """A payload exceeds its size limit."""
 
-    code, status, title = "too-large", 413, "this is larger than the limit"
+    code, status, title = "too-large", 413, "Content Too Large"
 
 
 class UriTooLongError(UnibusError):
-    code, status, title = "uri-too-long", 414, "the request's address is longer than the limit"
+    """The request target exceeds the length limit."""
+
+    code, status, title = "uri-too-long", 414, "URI Too Long"
 
 
 class HeadersTooLargeError(UnibusError):
-    code, status, title = "headers-too-large", 431, "the request's headers are larger or more than the limit"
+    """The request headers exceed the size or count limit."""
+
+    code, status, title = "headers-too-large", 431, "Request Header Fields Too Large"
 
 
 class RequestTimeoutError(UnibusError):
-    """The sender took too long to send what it had announced."""
+    """The client did not finish sending its request in time."""
 
-    code, status, title = "request-timeout", 408, "the request did not arrive in time"
+    code, status, title = "request-timeout", 408, "Request Timeout"
 
 
-# Who is asking, and may they.
+# Authentication and authorization
 
 
 class SignatureMissingError(UnibusError):
-    code, status, title = "signature-missing", 401, "this request must be signed"
+    """The request is unsigned, but the route requires a signature."""
+
+    code, status, title = "signature-missing", 401, "Signature Required"
 
 
 class SignatureInvalidError(UnibusError):
-    code, status, title = "signature-invalid", 401, "the request's signature does not hold"
+    """The request signature is malformed or does not verify."""
+
+    code, status, title = "signature-invalid", 401, "Invalid Signature"
 
 
 class SignatureStaleError(UnibusError):
-    """The signature's `created` is outside the window around the server's clock."""
+    """The signature's `created` time is too far from the server's clock, in either direction."""
 
-    code, status, title = "signature-stale", 401, "the signature is too old or from the future"
+    code, status, title = "signature-stale", 401, "Stale Signature"
 
 
 class NonceReplayedError(UnibusError):
-    code, status, title = "nonce-replayed", 401, "this signed request was already used"
+    """The request is a replay of an earlier signed request."""
+
+    code, status, title = "nonce-replayed", 401, "Nonce Already Used"
 
 
 class NonceUnknownError(UnibusError):
-    """The request names a node's nonce that is not one of this node's newest. It may be signed again."""
+    """The request uses a server nonce that this node did not issue recently. Sign it again and retry."""
 
-    code, status, title = "nonce-unknown", 401, "the request names a nonce that this node does not know"
+    code, status, title = "nonce-unknown", 401, "Unknown Nonce"
 
 
 class UnknownUserError(UnibusError):
-    """The signer is not in the directory, or no longer."""
+    """The signer is not in the directory or has been revoked."""
 
-    code, status, title = "unknown-user", 403, "this identity is not an active user of the bus; ask an admin to add it"
+    code, status, title = "unknown-user", 403, "Unknown User"
+    default_message = "this identity is not an active user of the bus; ask an admin to add it"
 
 
 class WrongBusError(UnibusError):
-    """Something that belongs to another bus: a signature, a record, a newcomer's expectation."""
+    """A signature, record or expected bus ID refers to a different bus."""
 
-    code, status, title = "wrong-bus", 403, "this belongs to another bus"
+    code, status, title = "wrong-bus", 403, "Wrong Bus"
 
 
 class ForbiddenError(UnibusError):
-    """The signer is known and may not do this."""
+    """The signer is authenticated but lacks the required permission."""
 
-    code, status, title = "forbidden", 403, "this is not allowed"
+    code, status, title = "forbidden", 403, "Forbidden"
 
 
 class BootstrapTokenError(UnibusError):
-    code, status, title = "bootstrap-token-invalid", 403, "the bootstrap token is wrong or was already used"
+    """The bootstrap token is wrong or has already been used."""
+
+    code, status, title = "bootstrap-token-invalid", 403, "Invalid Bootstrap Token"
+    default_message = "the bootstrap token is wrong or was already used"
 
 
-# The state does not allow it.
+# Conflicts with the current state
 
 
 class NotFoundError(UnibusError):
-    code, status, title = "not-found", 404, "there is nothing here for you"
+    """The resource does not exist, or the caller is not allowed to see it."""
+
+    code, status, title = "not-found", 404, "Not Found"
 
 
 class HeadConflictError(UnibusError):
-    """The record does not extend the log's head. `extra` carries the head: `sequence` and `hash`."""
+    """The record does not extend the log's current head, whose `sequence` and `hash` are in `extra`."""
 
-    code, status, title = "head-conflict", 409, "the log has moved on"
+    code, status, title = "head-conflict", 409, "Head Conflict"
 
 
 class UploadConflictError(UnibusError):
-    """A part of an upload that does not begin where the one before ended. `extra` carries the `offset` to go on at."""
+    """An upload part does not start where the previous one ended. `extra` has the `offset` to resume from."""
 
-    code, status, title = "upload-conflict", 409, "the upload does not go on here"
+    code, status, title = "upload-conflict", 409, "Upload Offset Conflict"
 
 
 class ConstraintError(UnibusError):
-    """A well-formed record that the log's rules refuse, whoever signs it: a handle taken, a member twice."""
+    """A well-formed record violates a log rule regardless of its signer, such as a duplicate handle or member."""
 
-    code, status, title = "constraint-violated", 422, "the log's rules do not allow this record"
+    code, status, title = "constraint-violated", 422, "Constraint Violated"
 
 
 class InviteUnknownError(UnibusError):
-    code, status, title = "invite-unknown", 404, "this bus knows no such invite"
+    """The invite does not exist on this bus."""
+
+    code, status, title = "invite-unknown", 404, "Unknown Invite"
 
 
 class InviteUsedError(UnibusError):
-    code, status, title = "invite-used", 409, "this invite was used already: ask for another"
+    """The invite has already been redeemed."""
+
+    code, status, title = "invite-used", 409, "Invite Already Used"
 
 
 class InviteExpiredError(UnibusError):
-    code, status, title = "invite-expired", 410, "this invite has expired: ask for another"
+    """The invite has expired."""
+
+    code, status, title = "invite-expired", 410, "Invite Expired"
 
 
 class InviteRevokedError(UnibusError):
-    code, status, title = "invite-revoked", 410, "this invite was withdrawn: ask for another"
+    """The invite has been revoked."""
+
+    code, status, title = "invite-revoked", 410, "Invite Revoked"
 
 
 class LimitReachedError(UnibusError):
-    code, status, title = "limit-reached", 422, "a limit is reached"
+    """A count limit has been reached, such as members per room."""
+
+    code, status, title = "limit-reached", 422, "Limit Reached"
 
 
 class QuotaExceededError(UnibusError):
-    """No room is left for this in what the user, or the whole bus, may keep."""
+    """The storage quota of the user or the bus is exhausted."""
 
-    code, status, title = "quota-exceeded", 413, "no more may be stored"
+    code, status, title = "quota-exceeded", 413, "Quota Exceeded"
 
 
 class DigestMismatchError(UnibusError):
-    """Bytes whose hash is not the one that they were announced under."""
+    """The content does not match its declared digest."""
 
-    code, status, title = "digest-mismatch", 422, "the bytes do not have the announced digest"
+    code, status, title = "digest-mismatch", 422, "Digest Mismatch"
 
 
-# The node cannot serve now.
+# Availability
 
 
 class StorageUnavailableError(UnibusError):
-    """The store cannot read or write now: disk full, disk error, closed."""
+    """The store cannot be read or written, for example because the disk is full or the store is closed."""
 
-    code, status, title = "storage-unavailable", 503, "the store cannot be read or written now"
+    code, status, title = "storage-unavailable", 503, "Storage Unavailable"
 
 
 class NoQuorumError(StorageUnavailableError):
-    """No majority of the cluster's nodes can be reached, or they are just choosing a leader. Nothing was done."""
+    """A majority of nodes is unreachable or a leader election is in progress. Nothing was changed."""
 
-    code, status, title = "no-quorum", 503, "the cluster has no quorum now"
+    code, status, title = "no-quorum", 503, "No Quorum"
 
 
 class DataDamagedError(UnibusError):
     """Stored data failed verification. Retrying does not help; `unibus verify` lists what is damaged."""
 
-    code, status, title = "data-damaged", 500, "stored data is damaged"
+    code, status, title = "data-damaged", 500, "Data Damaged"
 
 
 class BrokerUnavailableError(UnibusError):
-    """nats-server does not answer now."""
+    """nats-server is not responding."""
 
-    code, status, title = "broker-unavailable", 503, "the message bus does not answer now"
+    code, status, title = "broker-unavailable", 503, "Broker Unavailable"
 
 
 class ServerTimeoutError(UnibusError):
-    """The node took too long to do what was asked. It may have been done: read before asking for something else."""
+    """The node timed out handling the request. It may still have taken effect, so read the state to find out."""
 
-    code, status, title = "server-timeout", 504, "the node did not finish in time"
+    code, status, title = "server-timeout", 504, "Server Timeout"
 
 
 class TooManyConnectionsError(UnibusError):
-    code, status, title = "too-many-connections", 503, "the node has as many connections as it takes"
+    """The node has reached its connection limit."""
+
+    code, status, title = "too-many-connections", 503, "Too Many Connections"
 
 
 class RestoreCooldownError(UnibusError):
-    """The bus was put back from a backup a moment ago. `extra` carries `retry_after`, in seconds."""
+    """The bus was just restored and is not accepting requests yet. `extra` has `retry_after`, in seconds."""
 
-    code, status, title = "restore-cooldown", 503, "the bus was restored a moment ago and takes no requests yet"
+    code, status, title = "restore-cooldown", 503, "Restore Cooldown"
 
 
 class RateLimitedError(UnibusError):
-    """More requests than an identity, or an address, may send. `extra` carries `retry_after`, in seconds."""
+    """An identity or address exceeded its rate limit. `extra` has `retry_after`, in seconds."""
 
-    code, status, title = "rate-limited", 429, "too many requests came at once"
+    code, status, title = "rate-limited", 429, "Too Many Requests"
 
 
-# Only on the client's side: the server, or somebody on it, is not to be trusted. Never sent over HTTP.
+# Client-side verification failures, never sent over HTTP
 
 
 class VerificationError(UnibusError):
-    """Base of everything that only a faulty or lying server or sender can cause."""
+    """Base class for errors that only a faulty or malicious server or sender can cause."""
 
-    code, status, title = "verification-failed", 500, "what the server sent does not hold"
+    code, status, title = "verification-failed", 500, "Verification Failed"
 
 
 class CertificateRejectedError(VerificationError):
-    """The node's certificate is not one that the client trusts: another authority, another host, expired."""
+    """The node's TLS certificate is expired, issued for another host, or signed by an untrusted CA."""
 
-    code, status, title = "certificate-rejected", 500, "the node's certificate is not to be trusted"
+    code, status, title = "certificate-rejected", 500, "Certificate Rejected"
 
 
 class TlsDowngradedError(VerificationError):
-    """A node that is reached over TLS wants the messages' plane without."""
+    """A node reached over HTTPS advertises a NATS connection without TLS."""
 
-    code, status, title = "tls-downgraded", 500, "the node asks for an unprotected connection to the bus"
+    code, status, title = "tls-downgraded", 500, "TLS Downgrade"
 
 
 class LogRolledBackError(VerificationError):
-    code, status, title = "log-rolled-back", 500, "the server shows a log shorter than the one seen before"
+    """The server returned a shorter log than this client has already verified."""
+
+    code, status, title = "log-rolled-back", 500, "Log Rolled Back"
 
 
 class RoomMissingError(VerificationError):
-    """A room whose log was seen is not there: hidden, or lost by a restore. Who went from a room is shown its log."""
+    """The server no longer serves a room that this client has seen.
 
-    code, status, title = "room-missing", 500, "the server does not show a room that was there before"
+    The room is being hidden or was lost in a restore. Removal cannot cause this: former members can still read the log
+    up to their removal.
+    """
+
+    code, status, title = "room-missing", 500, "Room Missing"
 
 
 class LogForkedError(VerificationError):
-    code, status, title = "log-forked", 500, "the server shows a log that differs from the one seen before"
+    """The server returned a log that diverges from the one this client has already verified."""
+
+    code, status, title = "log-forked", 500, "Log Forked"
 
 
 class LogInvalidError(VerificationError):
-    """A record in a log from the server does not verify or breaks the log's rules."""
+    """The server returned a record that does not verify or violates the log's rules."""
 
-    code, status, title = "log-invalid", 500, "the server shows a log that breaks its own rules"
+    code, status, title = "log-invalid", 500, "Invalid Log"
 
 
 class SealedKeyMissingError(VerificationError):
-    code, status, title = "sealed-key-missing", 500, "the server withholds a room key sealed to this identity"
+    """The server withholds a room key that was sealed to this identity."""
+
+    code, status, title = "sealed-key-missing", 500, "Sealed Key Missing"
 
 
 class SealedKeyInvalidError(VerificationError):
-    code, status, title = "sealed-key-invalid", 500, "a sealed room key does not open to the key in the record"
+    """A sealed key cannot be decrypted or does not match the key commitment in its record."""
+
+    code, status, title = "sealed-key-invalid", 500, "Invalid Sealed Key"
 
 
 class HistoryUnreadableError(VerificationError):
     """An epoch's link to the previous key is invalid. `extra` has that `epoch` and its `signer` (a public nkey)."""
 
-    code, status, title = "history-unreadable", 500, "part of the room's shared history cannot be decrypted"
+    code, status, title = "history-unreadable", 500, "History Unreadable"
 
 
 class FrameInvalidError(VerificationError):
-    """A frame that is not what a member of the room can have sent: form, signature, sender, decryption."""
+    """A frame is malformed, has an invalid signature or sender, or cannot be decrypted."""
 
-    code, status, title = "frame-invalid", 500, "a message frame does not verify"
+    code, status, title = "frame-invalid", 500, "Invalid Frame"
 
 
 class EpochHiddenError(VerificationError):
-    """A member speaks under a room key that the log does not have, as the server shows it: it may hide a removal."""
+    """A frame uses an epoch that is missing from the server's log. The server may be hiding a removal."""
 
-    code, status, title = "epoch-hidden", 500, "a member uses a room key that the server does not show"
+    code, status, title = "epoch-hidden", 500, "Hidden Epoch"
 
 
 class FrameReplayedError(VerificationError):
-    code, status, title = "frame-replayed", 500, "a message frame was shown twice or moved"
+    """A frame was delivered twice or moved to another position in the stream."""
+
+    code, status, title = "frame-replayed", 500, "Frame Replayed"
 
 
 class FrameReorderedError(VerificationError):
-    """A frame that comes after later ones of its session: stored or shown in another order than it was sent in."""
+    """A frame was delivered after later frames of the same session."""
 
-    code, status, title = "frame-reordered", 500, "a message frame is not in its place"
+    code, status, title = "frame-reordered", 500, "Frame Out of Order"
 
 
 class FrameMissingError(VerificationError):
-    """Frames that were stored and are not shown: deleted or withheld. What comes after them is there all the same."""
+    """Stored frames were deleted or withheld. Later frames are still delivered."""
 
-    code, status, title = "frame-missing", 500, "message frames are missing"
+    code, status, title = "frame-missing", 500, "Frames Missing"
 
 
 class OldEpochError(VerificationError):
-    """A frame sealed under a key from before a removal, sent by somebody who knew of the removal."""
+    """A frame uses a room key from before a removal that its sender knew about."""
 
-    code, status, title = "old-epoch", 500, "a message frame uses a room key from before a removal"
+    code, status, title = "old-epoch", 500, "Outdated Epoch"
 
 
 class SignalStaleError(VerificationError):
-    """A signal from longer ago than it may travel: kept back and shown later, or sent by a clock that is wrong."""
+    """A signal's timestamp is outside the accepted window: it was delayed, or a clock is wrong."""
 
-    code, status, title = "signal-stale", 500, "a signal is too old or from the future"
+    code, status, title = "signal-stale", 500, "Stale Signal"
 
 
 class BlobInvalidError(VerificationError):
-    """A blob or its manifest that is not what a member of the room can have stored: altered, cut, extended, swapped."""
+    """A blob or its manifest was modified, truncated, extended or swapped."""
 
-    code, status, title = "blob-invalid", 500, "a blob does not verify"
+    code, status, title = "blob-invalid", 500, "Invalid Blob"
+
+
+# Other local errors, never sent over HTTP
 
 
 class BackupInvalidError(UnibusError):
-    """A backup that was altered, cut, mixed up or not signed by an admin of its bus. Never sent over HTTP."""
+    """A backup is modified, truncated, inconsistent, or not signed by an admin of its bus."""
 
-    code, status, title = "backup-invalid", 500, "this backup does not verify"
+    code, status, title = "backup-invalid", 500, "Invalid Backup"
 
 
 class ReplyTimeoutError(UnibusError):
-    """A question to another member that was not answered within its deadline. Base of the reasons that are known."""
+    """A request to another member got no reply. Subclasses give the reason, if it is known."""
 
-    code, status, title = "reply-timeout", 504, "there was no answer in time"
+    code, status, title = "reply-timeout", 504, "Reply Timeout"
 
 
 class NoRespondersError(ReplyTimeoutError):
-    code, status, title = "no-responders", 503, "who was asked is not listening now"
+    """The requested member is not listening for requests."""
+
+    code, status, title = "no-responders", 503, "No Responders"
 
 
 class RequestDeclinedError(ReplyTimeoutError):
-    code, status, title = "declined", 403, "who was asked does not answer this"
+    """The requested member declined to reply."""
+
+    code, status, title = "declined", 403, "Request Declined"
 
 
 class KeyStoreError(UnibusError):
-    """An identity or secret file is missing, too widely readable, or not what it should be."""
+    """An identity or secret file is missing, invalid, or readable by other users."""
 
-    code, status, title = "key-store", 500, "a secret file is not safe to use"
+    code, status, title = "key-store", 500, "Key Store Error"
 
 
 class UnreachableError(UnibusError):
-    """No answer from the daemon."""
+    """The daemon cannot be reached or did not respond."""
 
-    code, status, title = "unreachable", 503, "the daemon does not answer"
+    code, status, title = "unreachable", 503, "Server Unreachable"
 
 
 class StartupError(UnibusError):
-    """The daemon will not start like this. The message names what to change."""
+    """The daemon cannot start. The message says what to change."""
 
-    code, status, title = "startup-failed", 500, "the daemon cannot start like this"
+    code, status, title = "startup-failed", 500, "Startup Failed"
 
 
 def _all(base: type[UnibusError]) -> list[type[UnibusError]]:
@@ -384,34 +442,34 @@ BY_CODE: Mapping[str, type[UnibusError]] = {error.code: error for error in _all(
 
 
 def from_code(code: str, message: str, extra: Mapping[str, object]) -> UnibusError:
-    """The error that a problem stands for; an unknown code becomes a plain `UnibusError` with its message."""
+    """Build the error for a problem code, or a plain `UnibusError` if the code is unknown."""
     return BY_CODE.get(code, UnibusError)(message, **extra)
 
 
 def reason_of(error: OSError) -> str:
-    """Why the system refused, in its own words and in lower case, to stand in the middle of a message."""
+    """Return the OS error text in lower case, for use inside a message."""
     return (error.strerror or str(error)).lower()
 
 
 def reason_by_number(error: OSError) -> str:
-    """As `reason_of`, for a connection or a listener, of whose refusal asyncio gives words of its own."""
+    """Return the standard text for the errno, which asyncio replaces with its own in socket errors."""
     return os.strerror(error.errno).lower() if error.errno and error.errno > 0 else reason_of(error)
 
 
 def is_disk_full(error: OSError) -> bool:
-    """Whether the system refused because the disk, or the user's share of it, has no more room for this."""
+    """Return whether the error means a full disk, an exhausted disk quota or a file size limit."""
     return error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 
 
 def reason_untrusted(error: "SSLCertVerificationError", option: str) -> str:
-    """Why a certificate was not taken, and what to do; `option` is the one that names authorities."""
-    remedy = _REMEDIES.get(error.verify_code, f"name its authority with {option}")
+    """Explain why a certificate was rejected and how to fix it; `option` is the flag that sets the CA."""
+    remedy = _REMEDIES.get(error.verify_code, f"specify its certificate authority with {option}")
     return f"{error.verify_message.lower().rstrip('.')}; {remedy}"
 
 
-_REMEDIES = {  # by OpenSSL's numbers: what no other authority would mend
-    9: "set this machine's clock right, or wait",
-    10: "its operator has to renew it, or this machine's clock is wrong",
-    62: "dial a name that it has",
-    64: "dial a name that it has",
+_REMEDIES = {  # OpenSSL verify codes that trusting another CA would not fix
+    9: "correct this machine's clock, or wait",
+    10: "ask the operator to renew it, or correct this machine's clock",
+    62: "connect with a host name or address listed in the certificate",
+    64: "connect with a host name or address listed in the certificate",
 }

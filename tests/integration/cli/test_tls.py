@@ -59,7 +59,11 @@ def test_the_command_in_the_greeting_names_what_tls_needs(guarded: Town, authori
             "; its operator has to renew it, or this machine's clock is wrong",
         ),
         ({"begins": HOUR}, "certificate is not yet valid", "; set this machine's clock right, or wait"),
-        ({"host": DNSName("else.example")}, "'127.0.0.1'", "; dial a name that it has"),
+        (
+            {"host": DNSName("else.example")},
+            "'127.0.0.1'",
+            "; connect with a host name or address listed in the certificate",
+        ),
     ],
 )
 def test_what_no_authority_mends_is_not_sought_with_one(
@@ -97,7 +101,7 @@ def test_the_port_of_nats_is_told_from_that_of_http(tmp_path: Path) -> None:
 def test_what_is_missing_is_named_in_one_line(guarded: Town, authority: Authority, tmp_path: Path) -> None:
     person = Person(tmp_path / "eve", guarded.url.replace("http://", "https://"))
     for given, said in (
-        ((), "; name its authority with --ca"),
+        ((), "; specify its certificate authority with --ca"),
         (("--url", person.environment["UNIBUS_URL"].replace("https", "http")), "if it has tls, its address begins"),
         (("--ca", str(authority.ca)), "if it wants a certificate of yours, name it with --client-cert"),
         (("--ca", str(tmp_path / "none")), "cannot use the authorities in"),

@@ -184,7 +184,10 @@ async def test_an_authority_that_is_not_trusted_is_refused_on_both_planes(safe: 
 
 
 async def test_a_certificate_for_another_host_is_refused(safe: Safe) -> None:
-    with pytest.raises(CertificateRejectedError, match=r"hostname mismatch.*; dial a name that it has$"):
+    with pytest.raises(
+        CertificateRejectedError,
+        match=r"hostname mismatch.*; connect with a host name or address listed in the certificate$",
+    ):
         await fetch_health(f"https://localhost:{safe.daemon.http_port}", 5, safe.tls)
 
 

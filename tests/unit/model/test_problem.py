@@ -64,7 +64,7 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
         (405, json.dumps(plain_problem(405, "this address takes GET")).encode(), UnibusError, "this address takes GET"),
         (404, b'{"type": "about:blank", "title": "not found"}', UnibusError, "not found"),
         (404, b'{"type": "not-found", "detail": "gone"}', UnibusError, "gone"),
-        (404, b'{"type": "urn:unibus:problem:not-found"}', NotFoundError, "there is nothing here for you"),
+        (404, b'{"type": "urn:unibus:problem:not-found"}', NotFoundError, "Not Found"),
         (413, b'{"type": "urn:unibus:problem:too-large", "detail": "a", "detail": "b"}', UnibusError, "the server"),
         (413, b'{"type": "urn:unibus:problem:too-large", "self": 1, "message": 2, "detail": "a"}', TooLargeError, "a"),
         (400, b"[" * 100_000, UnibusError, "the server answered 400"),

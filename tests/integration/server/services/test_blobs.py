@@ -155,7 +155,7 @@ async def test_a_stranger_to_the_room_learns_nothing(blobs: Blobs, room: RoomSto
     for who, error in (("eve", NotFoundError), ("nobody", UnknownUserError)):
         with pytest.raises(error) as refused:
             await (READS | WRITES)[act](blobs, room, who)
-        assert refused.value.message in {"there is no such room for you", UnknownUserError.title}
+        assert refused.value.message in {"there is no such room for you", UnknownUserError.default_message}
     assert blobs.stored_bytes == (len(DATA) + OVERHEAD if there else 0)
 
 

@@ -16,8 +16,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.services.running import running
+from tests.support.node_options import options
 from tests.support.paths import ROOT
 from unibus.client._reading import validator
 from unibus.client._signals import rules

@@ -1,35 +1,16 @@
 """Nodes in this process and daemons in their own, each on free ports and in a directory of its own, all ended after."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.support.daemon import Begin, Daemon, fork
+from tests.support.node_options import StartDaemon, StartNode, options
 from tests.support.people import Place
 from tests.support.processes import nats_servers, no_nats_server
-from unibus.deploy.ports import free_ports
-from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.node import Node, open_node
-
-StartNode = Callable[..., Awaitable[Node]]
-StartDaemon = Callable[..., Awaitable[Daemon]]
-
-
-def options(data_dir: Path, bus_auth: str = "enforce") -> Options:
-    """What the daemon would be told, on free ports."""
-    http_port, nats_port = free_ports(2)
-    return Options(
-        http_host="127.0.0.1",
-        http_port=http_port,
-        nats_host="127.0.0.1",
-        nats_port=nats_port,
-        data_dir=data_dir,
-        bus_auth=bus_auth,
-        nats_server=None,
-        node_name="here",
-    )
 
 
 @pytest.fixture

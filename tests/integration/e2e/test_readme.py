@@ -5,8 +5,8 @@ import re
 import sys
 from pathlib import Path
 
-from tests.integration.e2e.conftest import StartNode
 from tests.support.builders import identity
+from tests.support.node_options import StartNode
 from tests.support.paths import ROOT
 from tests.support.people import WAIT, Place
 from unibus.client.identities.identity_file import keep_identity

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.support.cluster import Cluster, cluster
 from tests.support.moved import Kept, goes_on, make, migrate
+from tests.support.node_options import options
 from tests.support.people import Place
 from unibus.server.daemon.node import open_node
 from unibus.server.store.sqlite.snapshot import read_snapshot

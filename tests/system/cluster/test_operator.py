@@ -12,9 +12,9 @@ import pytest
 from nats.js import JetStreamContext
 from nats.js.errors import APIError
 
-from tests.integration.e2e.load import each_once_and_in_order, post
 from tests.support.cluster import Cluster, Health, cluster
 from tests.support.internals import context_of
+from tests.support.load import each_once_and_in_order, post
 from tests.support.people import tail
 from tests.system.cluster.test_three_nodes import admit_some
 from unibus.crypto.nkeys import SigningKey, encode_seed

@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from tests.integration.e2e.load import each_once_and_in_order
 from tests.support.cluster import Cluster
+from tests.support.load import each_once_and_in_order
 from tests.support.people import tail
 from tests.system.cluster.test_three_nodes import admit_some
 from unibus import Room

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from nats.aio.client import Client
 
-from tests.integration.e2e.load import post
 from tests.support.builders import identity, user
 from tests.support.cluster import Cluster, ClusterNode, cluster
+from tests.support.load import post
 from tests.support.people import tail
 from unibus.model import subjects
 

@@ -14,11 +14,11 @@ import pytest
 from yarl import URL
 
 from tests.integration.cli.commands import UNIBUS
-from tests.integration.e2e.load import each_once_and_in_order, post
 from tests.support.builders import identity
 from tests.support.captured import Captured, session
 from tests.support.cluster import Cluster, ClusterNode
 from tests.support.daemon import refused
+from tests.support.load import each_once_and_in_order, post
 from tests.support.people import tail
 from tests.support.processes import nats_servers
 from unibus import Client

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.support.builders import identity, user
 from tests.support.daemon import Daemon
 from tests.support.injecting import inject_frame
 from tests.support.internals import new_sealer
+from tests.support.node_options import options
 from tests.support.people import WAIT, Place, tail
 from tests.system.interop.program import Client, run
 from unibus import Client as Bus

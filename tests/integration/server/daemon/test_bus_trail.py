@@ -8,9 +8,9 @@ from pathlib import Path
 import nats.errors
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.broker.stage import Connection, Member, login_of, shake_hands
 from tests.support.builders import identity
+from tests.support.node_options import options
 from tests.support.people import Place
 from tests.support.processes import no_nats_server
 from unibus.model.wire import AuditEntry

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import structlog
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.store.kv_servers import WAIT, Server, quiet, running
 from tests.integration.server.store.test_kv_replica import put
+from tests.support.node_options import options
 from unibus.crypto.httpsig import WINDOW
 from unibus.errors import StorageUnavailableError
 from unibus.server.daemon.cluster_join import Joining

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.support.builders import identity
+from tests.support.node_options import options
 from tests.support.people import Place
 from tests.support.processes import nats_servers
 from unibus.crypto.encoding import b64u

@@ -9,8 +9,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.e2e.conftest import options
 from tests.support.nats_server import real_server, seeming_server
+from tests.support.node_options import options
 from tests.support.pki import Authority
 from tests.support.processes import WAIT, kill_nats_server, no_nats_server
 from unibus.server.daemon.node import Node, open_node

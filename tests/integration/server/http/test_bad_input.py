@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.http.bad_input import QUICK, Stage
 from tests.integration.server.http.bad_rows import ROWS, Row, room_change
 from tests.support.builders import ANY_DIGEST
+from tests.support.node_options import options
 from tests.support.people import Place
 from unibus.model.bodies import RoomRename
 from unibus.server.daemon.node import open_node

@@ -13,9 +13,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.http.serving import raw, serving
 from tests.support.builders import identity
+from tests.support.node_options import options
 from tests.support.people import Place
 from unibus.client.client import Client
 from unibus.crypto import httpsig

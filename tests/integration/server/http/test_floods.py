@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.http.serving import raw, read_answer
 from tests.support.daemon import Daemon, spawn
+from tests.support.node_options import options
 from tests.support.pki import Authority
 from unibus.client._http.tls import make_context
 from unibus.server.daemon.node import open_node

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from tests.integration.e2e.conftest import options
+from tests.support.node_options import options
 from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

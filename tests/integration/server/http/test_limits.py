@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.http.serving import Answer, Server, raw, read_answer, serving
 from tests.support.builders import identity, stand_in_keys
+from tests.support.node_options import options
 from tests.support.people import Place
 from tests.support.processes import no_nats_server
 from unibus.client._http.api import ControlApi

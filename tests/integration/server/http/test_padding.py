@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from tests.integration.e2e.conftest import options
 from tests.integration.server.http.bad_input import Stage
 from tests.support.builders import Change
 from tests.support.forging import header, payload_of, token
+from tests.support.node_options import options
 from tests.support.people import Place
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.jws import MAX_BYTES

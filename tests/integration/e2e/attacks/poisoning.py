@@ -1,0 +1,30 @@
+"""Key rotation by a malicious member."""
+
+import secrets
+import time
+
+from tests.support.internals import context_of
+from unibus import Client, Room
+from unibus.client._logs.changes import Signer
+from unibus.crypto.encoding import b64u
+from unibus.crypto.roomkey import seal_to, sealed_digest
+from unibus.model.bodies import RoomRotate
+from unibus.model.records import read_record, room_log, write_record
+
+
+async def spoil(bus: Client, room: Room) -> None:
+    """Begin an epoch as `bus`'s user, whose key nobody else gets: what is sealed to all opens to other bytes."""
+    state, directory = room.state, bus.directory
+    signer = Signer(bus.identity, int(time.time()), secrets.token_bytes)
+    honest = signer.rotate(state, directory, await context_of(bus).keyring.key(state, state.epoch.number))
+    body = read_record(honest.record).body
+    assert isinstance(body, RoomRotate)
+    ref = state.epoch_ref(body.epoch.number)
+    sealed = {to: seal_to(bytes(32), ref, to, directory.users[to].sealing) for to in honest.sealed}
+    body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
+    log, head = room_log(state.id), state.head
+    raw = write_record(bus.identity.signing, bus.id, log, head, body, at=signer.at, directory=directory.head)
+    await context_of(bus).api.append(log, raw, sealed)
+    assert honest.epoch is not None
+    context_of(bus).keyring.add(state.id, *honest.epoch)
+    await context_of(bus).replica.sync_room(state.id)

@@ -1,0 +1,139 @@
+"""Damage on a node's disk fails backups, degrades health, and is listed by verification."""
+
+import asyncio
+import os
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.support.archives import without_triggers
+from tests.support.builders import flipped
+from tests.support.node_options import options
+from tests.support.people import Place
+from unibus import Client
+from unibus.errors import DataDamagedError, StorageUnavailableError
+from unibus.server.backup.restore import verify_backup
+from unibus.server.daemon.node import Node, open_node
+
+
+@asynccontextmanager
+async def running(data_dir: Path) -> AsyncIterator[tuple[Node, Client]]:
+    async with open_node(options(data_dir)) as node:
+        place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
+        if not node.state.founded:
+            await place.found()
+        async with place.enter("ada") as ada:
+            yield node, ada
+
+
+async def health_reasons(node: Node) -> str:
+    async with aiohttp.request("GET", f"http://127.0.0.1:{node.http_port}/healthz") as response:
+        return " ".join((await response.json())["reasons"])
+
+
+@pytest.fixture
+async def rooms(data_dir: Path, tmp_path: Path) -> list[str]:
+    """The ids of three rooms on a stopped node. The last has five blobs and three messages."""
+    async with running(data_dir) as (_, ada):
+        created = [await ada.create_room(name) for name in "abc"]
+        for _index in range(5):
+            (tmp_path / "source").write_bytes(os.urandom(100))
+            await created[-1].put_blob(tmp_path / "source", "noise")
+        for _index in range(3):
+            await created[-1].send(bytes(5000))
+        return [room.id for room in created]
+
+
+def flip_file(path: Path) -> None:
+    content = path.read_bytes()
+    path.write_bytes(flipped(content, len(content) // 2))
+
+
+def flip_row(data_dir: Path, table: str, room: str) -> None:
+    with without_triggers(data_dir / "unibus.sqlite3") as db:
+        query = f"SELECT {table}.rowid, value FROM {table} JOIN logs ON log = id WHERE logs.name = ?"  # noqa: S608 - constant
+        row, value = db.execute(query, (f"room/{room}".encode(),)).fetchone()
+        db.execute(f"UPDATE {table} SET value = ? WHERE rowid = ?", (flipped(value, 200), row))  # noqa: S608 - constant
+
+
+def damage_blobs(data_dir: Path) -> list[Path]:
+    """Damage each of the five blobs in a different way, and return their directories."""
+    blobs = list(data_dir.glob("blobs/held/*/*"))
+    flip_file(blobs[0] / "data")
+    os.truncate(blobs[1] / "data", 5)
+    (blobs[2] / "data").unlink()
+    os.truncate(blobs[3] / "meta", 5)
+    (blobs[4] / "meta").unlink()
+    return blobs
+
+
+def flip_message(data_dir: Path) -> None:
+    flip_file(next(data_dir.rglob("ROOMS/msgs/1.blk")))
+
+
+async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tmp_path: Path) -> None:
+    flip_row(data_dir, "entries", rooms[0])
+    flip_row(data_dir, "attachments", rooms[1])
+    blobs = damage_blobs(data_dir)
+    flip_message(data_dir)
+    async with running(data_dir) as (node, ada):
+        with pytest.raises(DataDamagedError):
+            await ada.backup(tmp_path / "backup", allow_message_loss=True)
+        assert not (tmp_path / "backup").exists()
+        assert "(blob: 5, log: 2, messages: 1)" in await health_reasons(node)
+        assert {(damage.kind, damage.name) for damage in await ada.verify_storage()} == {
+            ("messages", ""),
+            *(("log", f"room/{room}") for room in rooms[:2]),
+            *(("blob", f"{rooms[2]}/{blob.name}") for blob in blobs),
+        }
+
+
+async def test_damage_seen_in_use_degrades_health_until_verification_passes(rooms: list[str], data_dir: Path) -> None:
+    flip_row(data_dir, "entries", rooms[0])
+    blobs = damage_blobs(data_dir)
+    async with running(data_dir) as (node, _):
+        with pytest.raises(StorageUnavailableError):
+            await node.state.books.room(rooms[0])
+        assert "(blob: 2, log: 1)" in await health_reasons(node)
+    flip_row(data_dir, "entries", rooms[0])
+    for blob in blobs:
+        shutil.rmtree(blob)
+    async with running(data_dir) as (node, ada):
+        assert "stored data is damaged" in await health_reasons(node)
+        assert await ada.verify_storage() == []
+        assert await health_reasons(node) == ""
+
+
+@pytest.mark.usefixtures("rooms")
+async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Path, tmp_path: Path) -> None:
+    flip_message(data_dir)
+    async with running(data_dir) as (_, ada):
+        with pytest.raises(DataDamagedError, match="--allow-message-loss"):
+            await ada.backup(tmp_path / "backup")
+        await ada.backup(tmp_path / "backup", allow_message_loss=True)
+    assert await verify_backup(tmp_path / "backup", progress=lambda *_: None) == []
+
+
+@pytest.mark.usefixtures("rooms")
+async def test_a_corrupt_database_page_does_not_hide_other_damage(data_dir: Path) -> None:
+    path = data_dir / "unibus.sqlite3"
+    with closing(sqlite3.connect(path)) as db:
+        ((page,),) = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'attachments'")
+        ((page_size,),) = db.execute("PRAGMA page_size")
+    path.write_bytes(flipped(path.read_bytes(), (page - 1) * page_size))
+    damage_blobs(data_dir)
+    async with running(data_dir) as (_, ada):
+        assert sorted(damage.kind for damage in await ada.verify_storage()) == ["blob"] * 5 + ["database"]
+
+
+@pytest.mark.usefixtures("rooms")
+async def test_a_single_node_finds_a_flipped_bit_without_being_asked(data_dir: Path) -> None:
+    flip_message(data_dir)
+    async with running(data_dir) as (node, _), asyncio.timeout(30):
+        while "is damaged: it has lost at least 1 " not in await health_reasons(node):  # noqa: ASYNC110 - health is polled
+            await asyncio.sleep(0.05)

@@ -1,0 +1,69 @@
+"""Helpers that check a daemon before and after a fault."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.support.daemon import Daemon
+from tests.support.people import Place, tail
+from tests.support.processes import WAIT
+
+TOTAL = 200
+
+
+async def health(daemon: Daemon) -> dict[str, Any]:
+    """What `/healthz` says, whose status goes with its words."""
+    async with aiohttp.ClientSession() as session, session.get(f"{daemon.url}/healthz") as response:
+        found: dict[str, Any] = await response.json()
+    assert response.status == (200 if found["status"] == "ok" else 503)
+    return found
+
+
+async def health_where(daemon: Daemon, holds: Callable[[dict[str, Any]], bool], within: float = WAIT) -> dict[str, Any]:
+    """What `/healthz` says once `holds` is true of it; fail if that takes too long, showing what it said last."""
+    found: dict[str, Any] = {}
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(within):
+            while True:
+                found = await health(daemon)
+                if holds(found):
+                    return found
+                await asyncio.sleep(0.02)
+    pytest.fail(f"/healthz still says {found.get('reasons')}")
+
+
+def down(found: dict[str, Any]) -> bool:
+    return found["broker"]["ready"] is False
+
+
+def well(found: dict[str, Any]) -> bool:
+    return str(found["status"]) == "ok"
+
+
+async def serves(daemon: Daemon) -> None:
+    """Send a message and read all that were sent, which is the proof that all is well again."""
+    place = Place(daemon.url, daemon.data_dir)
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+        room = await ada.room("ops")
+        position = await room.send("and on")
+        async with tail(room) as reading:
+            while not reading.positions or reading.positions[-1] != position:
+                await reading.until(len(reading.got) + 1)
+            assert reading.texts[:TOTAL] == [str(number) for number in range(TOTAL)]
+
+
+async def begin(daemon: Daemon) -> None:
+    """A bus with a room that has some messages."""
+    place = Place(daemon.url, daemon.data_dir)
+    await place.found()
+    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+        room = await ada.create_room("ops")
+        for number in range(TOTAL):
+            room.send_nowait(str(number))
+            if number % 10 == 9:
+                await room.flush()
+    assert well(await health(daemon))

@@ -1,0 +1,27 @@
+"""Options for an in-process node, and the types of the fixtures that start nodes."""
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from tests.support.daemon import Daemon
+from unibus.deploy.ports import free_ports
+from unibus.server.daemon.config.options import Options
+from unibus.server.daemon.node import Node
+
+StartNode = Callable[..., Awaitable[Node]]
+StartDaemon = Callable[..., Awaitable[Daemon]]
+
+
+def options(data_dir: Path, bus_auth: str = "enforce") -> Options:
+    """What the daemon would be told, on free ports."""
+    http_port, nats_port = free_ports(2)
+    return Options(
+        http_host="127.0.0.1",
+        http_port=http_port,
+        nats_host="127.0.0.1",
+        nats_port=nats_port,
+        data_dir=data_dir,
+        bus_auth=bus_auth,
+        nats_server=None,
+        node_name="here",
+    )

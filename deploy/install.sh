@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes this checkout's daemon a service of the user who runs this, and keeps it so: run it again after any change.
-# Needs no root. Must never touch the data, nor a service that another checkout has installed.
+# Installs this checkout's daemon as a systemd user service. Run it again after any change to update the service.
+# Does not need root. Never modifies the data, or a service installed from another checkout.
 set -euo pipefail
 
 UNIT=unibus-membershipd.service
@@ -12,11 +12,11 @@ changes=()
 
 usage() {
 	cat <<-END
-		usage: deploy/install.sh [--no-sandbox]   install, or bring up to date what is installed
-		       deploy/install.sh --uninstall      stop and remove the service; the data stays
+		usage: deploy/install.sh [--no-sandbox]   install or update the service
+		       deploy/install.sh --uninstall      stop and remove the service, keeping its data
 
-		PYTHON names the python to build with; UNIBUS_URL (with UNIBUS_CA) where health is asked for,
-		http://127.0.0.1:8470 unless told.
+		PYTHON selects the interpreter. UNIBUS_URL and UNIBUS_CA configure the health check
+		(default: http://127.0.0.1:8470).
 	END
 }
 
@@ -34,24 +34,24 @@ property() {
 }
 
 check_host() {
-	[ "$(id -u)" -ne 0 ] || fail "this is root: run it as the user who shall own the service, who needs no rights"
+	[ "$(id -u)" -ne 0 ] || fail "do not run as root: run as the unprivileged user who will own the service"
 	command -v systemctl >/dev/null ||
-		fail "there is no systemd on this machine: run .venv/bin/unibus-membershipd under the service manager that there is"
+		fail "systemd is not installed: run .venv/bin/unibus-membershipd under your own service manager"
 	[ -d /run/systemd/system ] ||
-		fail "systemd is installed but does not run this machine (a container?): use make run, or a host that systemd runs"
+		fail "systemd is installed but not running (is this a container?): use make run instead"
 	local version
 	version=$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')
-	[ "${version:-0}" -ge 251 ] || fail "this is systemd ${version:-of an unknown version}: 251 or newer is needed"
+	[ "${version:-0}" -ge 251 ] || fail "found systemd ${version:-(unknown version)}: 251 or newer is required"
 	XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}
 	export XDG_RUNTIME_DIR
 	user_systemctl show-environment >/dev/null 2>&1 ||
-		fail "systemd has no session of $(id -un): log in as $(id -un) by ssh or on the console (su and sudo make none)," \
+		fail "no systemd session for $(id -un): log in over ssh or on the console (su and sudo do not create one)," \
 			"or have root run: loginctl enable-linger $(id -un)"
 }
 
-check_place() {
+check_checkout() {
 	case $checkout in
-	*[\"\'\\:\$%]* | *$'\n'*) fail "a unit cannot name $checkout: move the checkout to a path without quotes and : \\ \$ %" ;;
+	*[\"\'\\:\$%]* | *$'\n'*) fail "cannot use $checkout in a unit file: move it to a path without quotes or : \\ \$ %" ;;
 	esac
 	local linked
 	linked=$(readlink -f -- "$units/$UNIT" || true)
@@ -59,8 +59,8 @@ check_place() {
 		fail "$UNIT is installed from $linked: remove that one first (install.sh --uninstall there)"
 }
 
-# An environment belongs to the place where it was made: one that was copied would run the code of the old place.
-is_ours() {
+# A copied virtual environment would still import the code from its original location.
+venv_is_local() {
 	[ "$(.venv/bin/python -c 'import unibus; print(unibus.__path__[0])' 2>/dev/null)" = "$checkout/src/unibus" ]
 }
 
@@ -68,12 +68,12 @@ build() {
 	command -v make >/dev/null || fail "make is missing: install it"
 	local python=${PYTHON:-python3}
 	"$python" -c 'import ensurepip' 2>/dev/null ||
-		fail "$python cannot make environments: install python 3.11 or newer with venv (python3-venv), or name one in PYTHON"
-	[ ! -e .venv ] || is_ours || make --silent clean
+		fail "$python cannot create virtual environments: install Python 3.11 or newer with python3-venv, or set PYTHON"
+	[ ! -e .venv ] || venv_is_local || make --silent clean
 	make --question .venv/.installed 2>/dev/null && return
 	echo "building the environment"
 	make --silent .venv/.installed PYTHON="$python" ||
-		fail "the environment could not be built, see above; what was running is running still"
+		fail "failed to build the environment (see above); the service was not restarted"
 	changes+=("built the environment")
 }
 
@@ -93,11 +93,11 @@ render_sandbox() {
 }
 
 link() {
-	local wanted=$1
-	if [ "$wanted" != "$(cat -- "$dropin" 2>/dev/null)" ]; then
+	local desired=$1
+	if [ "$desired" != "$(cat -- "$dropin" 2>/dev/null)" ]; then
 		mkdir -p -- "$(dirname -- "$dropin")"
-		if [ -n "$wanted" ]; then printf '%s\n' "$wanted" >"$dropin"; else rm -f -- "$dropin"; fi
-		changes+=("brought $dropin up to date")
+		if [ -n "$desired" ]; then printf '%s\n' "$desired" >"$dropin"; else rm -f -- "$dropin"; fi
+		changes+=("updated $dropin")
 	fi
 	if ! user_systemctl is-enabled "$UNIT" 2>/dev/null; then
 		user_systemctl enable "$checkout/deploy/$UNIT"
@@ -106,7 +106,7 @@ link() {
 	if [ ${#changes[@]} -gt 0 ] || [ "$(property NeedDaemonReload)" = yes ]; then user_systemctl daemon-reload; fi
 }
 
-# All that makes a difference to what runs: of two equal answers the second needs no restart.
+# Hash everything that affects the running service. If the hash is unchanged, no restart is needed.
 fingerprint() {
 	{
 		find src deploy/"$UNIT" pyproject.toml requirements.lock -type f ! -path '*/__pycache__/*' -print0 |
@@ -116,11 +116,11 @@ fingerprint() {
 }
 
 run() {
-	local wanted
-	wanted=$(fingerprint)
-	user_systemctl is-active "$UNIT" && [ "$wanted" = "$(cat "$stamp" 2>/dev/null)" ] && return
-	user_systemctl restart "$UNIT" || explain "the daemon does not start"
-	printf '%s\n' "$wanted" >"$stamp"
+	local desired
+	desired=$(fingerprint)
+	user_systemctl is-active "$UNIT" && [ "$desired" = "$(cat "$stamp" 2>/dev/null)" ] && return
+	user_systemctl restart "$UNIT" || fail_with_status "the daemon failed to start"
+	printf '%s\n' "$desired" >"$stamp"
 	changes+=("started $UNIT")
 }
 
@@ -131,11 +131,11 @@ wait_until_healthy() {
 		sleep 1
 	done
 	.venv/bin/unibus health >&2 || true
-	explain "the daemon runs, but was not healthy in $tries tries"
+	fail_with_status "the daemon is running but still unhealthy after $tries checks"
 }
 
-explain() {
-	fail "$1: $(property StatusText)" "systemd goes on trying; see systemctl --user status $UNIT, journalctl --user -u $UNIT"
+fail_with_status() {
+	fail "$1: $(property StatusText)" "systemd keeps retrying; see systemctl --user status $UNIT, journalctl --user -u $UNIT"
 }
 
 report() {
@@ -143,7 +143,7 @@ report() {
 	cat <<-END
 
 		unibus is running and healthy
-		  where    $(property StatusText)
+		  address  $(property StatusText)
 		  data     $checkout/local_files
 		  sandbox  $1
 	END
@@ -151,18 +151,18 @@ report() {
 		printf '\nthis bus has no users yet. become its first admin:\n  cd %q && .venv/bin/unibus init YOUR-HANDLE\n' "$checkout"
 	fi
 	if [ "$(loginctl show-user "$(id -un)" --property=Linger --value 2>/dev/null || true)" != yes ]; then
-		printf '\nit ends when you log out, and is back when you log in. to have it run always:\n  loginctl enable-linger\n'
+		printf '\nthe service runs only while you are logged in. to keep it running:\n  loginctl enable-linger\n'
 	fi
 }
 
 install() {
 	local sandbox=$1 settings=
 	cd -- "$checkout"
-	check_place
+	check_checkout
 	build
 	mkdir -p -m 0700 local_files
 	if [ "$sandbox" = yes ] && ! sandbox_works; then
-		sandbox="no: this host lets no user have namespaces, so the daemon can read what you can"
+		sandbox="no: user namespaces are unavailable, so the daemon can read all your files"
 	fi
 	[ "$sandbox" != yes ] || settings=$(render_sandbox)
 	link "$settings"
@@ -173,12 +173,12 @@ install() {
 
 uninstall() {
 	cd -- "$checkout"
-	check_place
+	check_checkout
 	[ ! -e "$units/$UNIT" ] || user_systemctl disable --now "$UNIT"
 	rm -f -- "$dropin" "$stamp"
 	rmdir -- "$(dirname -- "$dropin")" 2>/dev/null || true
 	user_systemctl daemon-reload
-	echo "$UNIT is gone; the data is still in $checkout/local_files"
+	echo "removed $UNIT; the data is still in $checkout/local_files"
 }
 
 case "$*" in
@@ -188,7 +188,7 @@ case "$*" in
 	;;
 --no-sandbox)
 	check_host
-	install "no: you did not want one"
+	install "no: disabled by --no-sandbox"
 	;;
 --uninstall)
 	check_host

@@ -1,1 +1,1 @@
-"""The `unibus` command: parse, call, print. Never decides anything."""
+"""The `unibus` command line: parses arguments, calls the lower layers and prints the results."""

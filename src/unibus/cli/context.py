@@ -1,4 +1,4 @@
-"""What all commands share: address, identity, output format, and how asynchronous work is run."""
+"""Global options and helpers shared by all commands."""
 
 import errno
 import fcntl
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from unibus.client.room import Room
     from unibus.crypto.identity import Identity
 
-DEADLINE = 5.0  # seconds that a person waits for one call
-CLUSTER_DEADLINE = 30.0  # … of several nodes, which may be electing a leader
+DEADLINE = 5.0  # seconds
+CLUSTER_DEADLINE = 30.0  # long enough for a leader election
 _STDOUT = 1
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """The options of the group, for its commands."""
+    """The global options, with helpers to connect and to print results."""
 
     url: str
     identity_path: Path
@@ -43,17 +43,17 @@ class Shared:
 
     @property
     def deadline(self) -> float:
-        """Seconds that one call may take."""
+        """The request timeout in seconds."""
         return deadline_for(self.url)
 
     def identity(self) -> "Identity":
-        """The identity in its file. Raises KeyStoreError."""
+        """Load the identity from its file."""
         from unibus.client.identities.identity_file import load_identity
 
         return load_identity(self.identity_path)
 
     def tell(self, value: object, *lines: str) -> None:
-        """What was done: `value` with --json, else `lines`."""
+        """Print `value` with --json, otherwise `lines`."""
         if self.json:
             emit(value)
         else:
@@ -61,7 +61,7 @@ class Shared:
                 say(line)
 
     def tell_each(self, values: Iterable[object], head: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-        """Many things: each of `values` with --json, else a table of `rows` under `head`."""
+        """Print each of `values` with --json, otherwise a table of `rows`."""
         if self.json:
             for value in values:
                 emit(value)
@@ -70,7 +70,7 @@ class Shared:
                 say(line)
 
     def next_command(self, url: str, words: str) -> str:
-        """What to type next for the daemon at `url`, with the identity and the certificates of this command."""
+        """Build a command line for `url` that reuses this command's identity, state and TLS options."""
         own = None if self.identity_path == identity_file() else self.identity_path
         files = {"identity": own, "state": self.state, "ca": self.ca, "client-cert": self.client_cert}
         options = (f"--{name} {shell_quote(path)} " for name, path in files.items() if path is not None)
@@ -78,20 +78,20 @@ class Shared:
 
     @property
     def state_path(self) -> Path:
-        """What was verified is remembered there."""
+        """The file that stores the client's verified state."""
         from unibus.client.identities.identity_file import state_path
 
         return self.state or state_path(self.identity_path)
 
     @property
     def uploads_path(self) -> Path:
-        """A directory as secret as the identity: it holds the keys of unfinished uploads."""
+        """The directory for resumable uploads. It contains their keys, so it is as sensitive as the identity."""
         beside = self.state or self.identity_path
         return beside.with_name(beside.name + ".uploads")
 
     @property
     def tls(self) -> "ssl.SSLContext | None":
-        """Whose certificates are taken, None for what the system takes. Raises KeyStoreError."""
+        """The TLS context for --ca and --client-cert, or None for the system defaults."""
         if self.ca is None and self.client_cert is None:
             return None
         from unibus.client._http.tls import make_context
@@ -100,7 +100,7 @@ class Shared:
 
     @asynccontextmanager
     async def bus(self) -> "AsyncIterator[Client]":
-        """A connection to the bus as the identity. Notes the bus's id when it is seen for the first time."""
+        """Connect to the bus, printing its id on first contact."""
         from unibus.cli.log_handler import tell_of_waiting
         from unibus.client.client import connect
 
@@ -117,12 +117,12 @@ class Shared:
                 yield bus
         except LogRolledBackError as error:
             raise LogRolledBackError(
-                f"{error.message}: it hides records, or was restored from an older backup. only if somebody you trust "
-                f"tells you of a restore, move {self.state_path} aside, and go on"
+                f"{error.message}: the server is withholding records or was restored from an older backup. only if "
+                f"someone you trust confirms a restore, move {self.state_path} aside and retry"
             ) from error
 
     def on_bus(self, work: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
-        """What `work` gives, done with a connection to the bus."""
+        """Connect, run `operation` with the client and return its result."""
 
         async def connected() -> T:
             async with self.bus() as bus:
@@ -131,7 +131,7 @@ class Shared:
         return run(connected())
 
     def in_room(self, room: str, work: "Callable[[Room], Coroutine[Any, Any, T]]") -> T:
-        """What `work` gives, done in the room of that name or id."""
+        """Connect, run `operation` on the room with this name or id and return its result."""
 
         async def there(bus: "Client") -> T:
             return await work(await bus.room(room))
@@ -140,24 +140,24 @@ class Shared:
 
 
 def identity_file() -> Path:
-    """Where an identity is unless it is said."""
+    """Return the default path of the identity file."""
     return Path(click.get_app_dir("unibus")) / "identity.nk"
 
 
 def deadline_for(url: str) -> float:
-    """Seconds that one call to the nodes in `url` may take: where there are several it may outlast the loss of one."""
+    """Return the request timeout for `url`. With several nodes it is long enough for a failover."""
     return CLUSTER_DEADLINE if "," in url else DEADLINE
 
 
 def _first_contact(bus: str) -> None:
-    note(f"this is bus {bus}, seen for the first time: compare it with what an admin sees in unibus identity show")
+    note(f"first contact with bus {bus}: compare this id with an admin's output of unibus identity show")
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Run `work` to its end."""
-    with closing(work):  # Python remarks on what was never begun, as it is when a ctrl-c comes before
+    """Run a coroutine in a new event loop and return its result."""
+    with closing(work):  # avoids a "never awaited" warning after an early Ctrl-C
         with loading():
-            import asyncio  # half of the time of `--help`, which runs nothing
+            import asyncio  # importing it at the top would double the time of --help
 
             from unibus.cli.log_handler import repeat_warnings
 
@@ -169,9 +169,12 @@ def run(work: Coroutine[Any, Any, T]) -> T:
 
 
 async def while_read(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-    """`work`, for as long as somebody reads what it prints. Raises BrokenPipeError once standard output is closed.
+    """Run `operation`, cancelling it if the reader of standard output goes away.
 
-    Whoever waits for news writes nothing, and would not notice for hours that `head` has had enough.
+    An idle `unibus tail | head` writes nothing, so it would otherwise not notice that `head` has exited.
+
+    Raises:
+        BrokenPipeError: The read end of the pipe was closed.
     """
     import asyncio
 
@@ -184,7 +187,7 @@ async def while_read(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         loop.remove_reader(_STDOUT)
         working.cancel()
 
-    # The writing end of a pipe never has anything to read: it is ready only when nobody has the other end any more.
+    # The write end of a pipe polls as readable only once the read end is closed.
     only_writing = fcntl.fcntl(_STDOUT, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
     piped = only_writing and stat.S_ISFIFO(os.fstat(_STDOUT).st_mode)
     if piped:
@@ -206,5 +209,5 @@ nats_server_option = click.option(
     envvar="UNIBUS_NATS_SERVER",
     show_envvar=True,
     type=click.Path(path_type=Path),
-    help="another nats-server binary than the one installed with unibus",
+    help="Use this nats-server binary instead of the bundled one.",
 )

@@ -1,6 +1,6 @@
-"""Text that begins with a dash, such as a temperature below zero: told from options by its form.
+"""Support for text arguments that start with a dash.
 
-A script does not know what it will have to pass on: one that works all summer must not fail on the first day of frost.
+Scripts pass on arbitrary values, so `unibus send ops -5.2` must not fail with "no such option".
 """
 
 import re
@@ -8,21 +8,21 @@ import re
 import click
 
 _OPTION = re.compile(r"--?|-[A-Za-z]|--[A-Za-z][A-Za-z-]*(=.*)?", re.DOTALL)
-_MARK = "\0"  # in no argument, because it ends one
+_MARK = "\0"  # NUL cannot occur in a real argument
 
 
 class TakesText(click.Command):
-    """A command for which an option is a dash and a letter, or two and a name. Whatever else it is given is text."""
+    """A command that treats only `-x` and `--name` as options, and any other argument as text."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse as click does, which is not shown the dash that a text begins with."""
+        """Parse the arguments, hiding the leading dash of text arguments from click."""
         rest = super().parse_args(ctx, [_marked(*pair) for pair in zip(["", *args], args, strict=False)])
         ctx.params = {name: _unmarked(value) for name, value in ctx.params.items()}
         return rest
 
 
 def _marked(before: str, word: str) -> str:
-    is_value = before.startswith("--") and _OPTION.fullmatch(before) is not None  # of the option before it
+    is_value = before.startswith("--") and _OPTION.fullmatch(before) is not None  # value of the previous option
     is_text = word.startswith("-") and _OPTION.fullmatch(word) is None and not is_value
     return _MARK + word if is_text else word
 

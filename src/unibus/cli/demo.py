@@ -1,7 +1,6 @@
-"""`unibus demo`: the main story against a throw-away daemon, a line a step as it happens.
+"""`unibus demo`: show three users, an encrypted room and a member's removal on a temporary daemon.
 
-Three people, one encrypted room, a server that cannot read it, and a removal that takes effect now. Every step is
-checked; the first that does not hold ends the demo with exit code 1. What it starts it ends, what it writes it removes.
+Every step is checked, and the first failure exits with status 1. All processes and files are cleaned up.
 """
 
 import asyncio
@@ -26,17 +25,17 @@ if TYPE_CHECKING:
     from unibus.client.room import Room
 
 SECONDS = 30.0
-SECRET = "the vault code is 4711"  # noqa: S105 - what the demo looks for on the server's disk
+SECRET = "the vault code is 4711"  # noqa: S105 - sample text that must not appear on the server's disk
 
 
 class StepFailedError(UnibusError):
-    """A step of the story did not hold."""
+    """A demo step did not have the expected result."""
 
-    code, title = "demo-failed", "the demo did not hold"
+    code, title = "demo-failed", "the demo failed"
 
 
 class Story:
-    """Tells the steps: what happened, and how long it took."""
+    """Prints numbered demo steps with their durations."""
 
     def __init__(self, *, as_json: bool) -> None:
         self._json = as_json
@@ -44,40 +43,47 @@ class Story:
         self._number = 0
 
     def tell(self, text: str, *, held: bool = True) -> None:
-        """Tell one step. Raises StepFailedError when it did not hold."""
+        """Print one step.
+
+        Raises:
+            StepFailedError: `ok` is false.
+        """
         now = time.perf_counter()
         self._number += 1
         took, self._last = (now - self._last) * 1000, now
         if self._json:
-            emit({"step": self._number, "text": text, "held": held, "ms": round(took, 1)})
+            emit({"step": self._number, "text": text, "ok": held, "ms": round(took, 1)})
         else:
             say(f"{self._number:2}  {'ok  ' if held else 'FAIL'}  {took:5.0f} ms  {text}")
         if not held:
-            raise StepFailedError(f"step {self._number} did not hold: {text}")
+            raise StepFailedError(f"step {self._number} failed: {text}")
 
 
-@click.command("demo", short_help="the story of a bus, told against a throw-away daemon")
+@click.command("demo")
 @pass_shared
-def command(shared: Shared) -> None:
-    """Tell the story of a bus: three people, one encrypted room, one removal. Takes a few seconds, leaves nothing."""
-    run(_tell(Story(as_json=shared.json)))
+def command(cli: Shared) -> None:
+    """Run a short demo on a temporary daemon.
+
+    Three users share an encrypted room, then one is removed. Takes a few seconds and cleans up after itself.
+    """
+    run(_tell(Story(as_json=cli.json)))
 
 
 async def _tell(story: Story) -> None:
     with tempfile.TemporaryDirectory(prefix="unibus-demo-") as name:
         async with within(SECONDS), _daemon(Path(name) / "data") as url:
             await _play(story, url, Path(name))
-        story.tell("the daemon and its nats-server have ended")
+        story.tell("the daemon and its nats-server have stopped")
 
 
 @asynccontextmanager
 async def within(seconds: float) -> AsyncIterator[None]:
-    """Raise StepFailedError when what is told in here takes longer."""
+    """Fail the demo if the block takes longer than `seconds`."""
     try:
         async with asyncio.timeout(seconds):
             yield
     except TimeoutError:
-        raise StepFailedError(f"the story took longer than {seconds:.0f} s") from None
+        raise StepFailedError(f"the demo timed out after {seconds:.0f} s") from None
 
 
 @asynccontextmanager
@@ -98,8 +104,8 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    assert process.stdout is not None  # noqa: S101 - for the type checker: it was asked for
-    assert process.stderr is not None  # noqa: S101 - the same
+    assert process.stdout is not None  # noqa: S101 - narrows the type
+    assert process.stderr is not None  # noqa: S101 - narrows the type
     log = asyncio.create_task(process.stderr.read(), name="demo daemon log")
     try:
         while line := (await process.stdout.readline()).decode():
@@ -122,22 +128,22 @@ async def _play(story: Story, url: str, home: Path) -> None:
 
     health = await fetch_health(url, 5)
     story.tell(
-        f"a daemon runs: nats-server {health.broker.version}, bus-auth {health.bus_auth}",
+        f"a daemon is running: nats-server {health.broker.version}, bus-auth {health.bus_auth}",
         held=health.status == "ok" and health.acl,
     )
     alice, bob, carol = (new_identity(home / f"{name}.nk") for name in ("alice", "bob", "carol"))
     token = (home / "data" / "bootstrap-token").read_text().strip()
     bus_id = await create_bus(url, alice, token, "alice")
-    story.tell(f"alice founds bus {bus_id[:12]}… with the one-time token")
+    story.tell(f"alice creates bus {bus_id[:12]}… with the bootstrap token")
     async with AsyncExitStack() as stack:
         a = await stack.enter_async_context(connect(url, alice, bus=bus_id))
         await a.add_user("bob", bob.card())
         await a.add_user("carol", carol.card())
-        story.tell("alice admits bob and carol by their cards", held=len(await a.users()) == 3)
+        story.tell("alice adds bob and carol to the bus", held=len(await a.users()) == 3)
         room = await a.create_room("ops")
         await room.add("bob")
         await room.add("carol")
-        story.tell("alice makes the room ops and adds both", held=set(room.members) == {"alice", "bob", "carol"})
+        story.tell("alice creates the room ops and adds both", held=set(room.members) == {"alice", "bob", "carol"})
         b = await stack.enter_async_context(connect(url, bob, bus=bus_id))
         c = await stack.enter_async_context(connect(url, carol, bus=bus_id))
         bobs, carols = await b.room("ops"), await c.room("ops")
@@ -151,27 +157,27 @@ async def _talk(story: Story, home: Path, room: "Room", bobs: "Room", carols: "R
     story.tell(f"alice writes, bob and carol read: {got[0].text!r}", held=all(m.text == SECRET for m in got))
     at = await bobs.send("got it")
     back = await take(room, 2)
-    story.tell(f"bob answers at {at}, alice reads: {back[1].text!r}", held=back[1].handle == "bob")
+    story.tell(f"bob replies at {at}, alice reads: {back[1].text!r}", held=back[1].handle == "bob")
     files = [path for path in (home / "data").rglob("*") if path.is_file()]
     found = [path for path in files if SECRET.encode() in path.read_bytes()]
-    story.tell(f"nothing of it is in the server's {len(files)} files", held=bool(files) and not found)
+    story.tell(f"the plaintext is in none of the server's {len(files)} files", held=bool(files) and not found)
 
 
 async def _part(story: Story, room: "Room", bobs: "Room", carols: "Room") -> None:
-    reading = asyncio.create_task(take(carols), name="carol reads")
+    reading = asyncio.create_task(take(carols), name="demo reader")
     try:
         await asyncio.sleep(0.1)
         await room.remove("carol")
         story.tell("alice removes carol: the room has a new key", held=room.state.epoch.number == 2)
         ended = await _refusal(asyncio.wait_for(reading, 5))
-        story.tell("carol's live connection is cut, and her reading ends", held=ended is not None)
+        story.tell("carol is disconnected from the room immediately", held=ended is not None)
     finally:
         await end_tasks(reading)
     await room.send("carol is gone")
     last = (await take(bobs, 3))[-1]
     story.tell(f"alice writes, bob reads: {last.text!r}", held=last.text == "carol is gone")
     refused = await _refusal(take(carols))
-    story.tell(f"carol cannot read on: {refused}", held=refused is not None)
+    story.tell(f"carol cannot read: {refused}", held=refused is not None)
     refused = await _refusal(carols.send("am I still here?"))
     story.tell(f"carol cannot write: {refused}", held=refused is not None)
 
@@ -187,7 +193,7 @@ async def _refusal(attempt: Awaitable[object]) -> NotFoundError | None:
 
 
 async def take(room: "Room", count: int | None = None) -> "list[Message]":
-    """The room's first `count` messages; without that it reads on until it is ended."""
+    """Return the room's first `count` messages. Without a count, read until cancelled or removed from the room."""
     taken: list[Message] = []
     async with aclosing(room.messages("start")) as messages:
         async for message in messages:

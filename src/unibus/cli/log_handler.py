@@ -1,7 +1,4 @@
-"""What is logged while a command runs, such as the library's warnings, said as the command says all else.
-
-Never shows a traceback.
-"""
+"""Prints the library's log records as one-line notes on standard error, without tracebacks."""
 
 import logging
 import sys
@@ -11,24 +8,23 @@ from unibus.cli.output import as_typed, note, printable
 
 class _Remarks(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
-        """A line on standard error."""
         note(as_typed(printable(record.getMessage())))
 
 
 class _FirstWait(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
-        """The same, but once: it is enough to know that one has to wait."""
+        """Print the first record, then uninstall this handler."""
         logging.getLogger(record.name).removeHandler(self)
         note(f"waiting: {printable(record.getMessage())}")
 
 
 def repeat_warnings() -> None:
-    """From now on, whatever is logged as a warning or worse is said. Safe to call twice."""
+    """Print all records of level WARNING and above. Idempotent."""
     logging.basicConfig(level=logging.WARNING, handlers=[_Remarks(logging.WARNING)])
 
 
 def tell_of_waiting() -> None:
-    """From now on, a person is told when the client has to wait for the bus, which may take it up to a minute."""
+    """On a terminal, print a notice the first time the client has to wait for the bus, which can take a minute."""
     from unibus.client._backoff import waits
 
     if sys.stderr.isatty():

@@ -1,6 +1,6 @@
-"""`unibus`: the group of all commands, and the only place where an error becomes a line and an exit code.
+"""The root command, and the only place where errors are turned into messages and exit statuses.
 
-Commands are imported when they are used, so that --help is fast.
+Subcommands are imported lazily to keep --help fast.
 """
 
 import io
@@ -22,47 +22,48 @@ from unibus.usage import usage_line
 
 PROGRAM = "unibus"
 USAGE = "usage"
-"""The code of an error that click finds, beside those of `unibus.errors`, in what --json shows."""
+"""The --json error code for usage errors. Other codes come from `unibus.errors`."""
 _SECTIONS = {
-    "To begin": {
-        "init": ("unibus.cli.users.init", "become the first admin of a new bus"),
-        "join": ("unibus.cli.users.join", "join a bus by an invite"),
-        "identity": ("unibus.cli.users.identity", "make, show, move or compare your identity"),
-        "demo": ("unibus.cli.demo", "the story of a bus, told against a throw-away daemon"),
+    "Getting started": {
+        "init": ("unibus.cli.users.init", "Create a bus and become its first admin."),
+        "join": ("unibus.cli.users.join", "Join a bus with an invite."),
+        "identity": ("unibus.cli.users.identity", "Manage your identity."),
+        "demo": ("unibus.cli.demo", "Run a short demo on a temporary daemon."),
     },
     "Messages and files": {
-        "send": ("unibus.cli.rooms.send", "send messages into a room"),
-        "tail": ("unibus.cli.rooms.tail", "read the messages of a room"),
-        "ask": ("unibus.cli.rooms.ask", "ask one member of a room"),
-        "signal": ("unibus.cli.rooms.signal", "send something that is not stored"),
-        "blob": ("unibus.cli.rooms.blob", "files in a room, encrypted"),
+        "send": ("unibus.cli.rooms.send", "Send messages to a room."),
+        "tail": ("unibus.cli.rooms.tail", "Read a room's messages."),
+        "ask": ("unibus.cli.rooms.ask", "Send a request to a room member and print the reply."),
+        "signal": ("unibus.cli.rooms.signal", "Send a message that is not stored."),
+        "blob": ("unibus.cli.rooms.blob", "Upload and download encrypted files."),
     },
-    "Rooms and people": {
-        "room": ("unibus.cli.rooms.room", "rooms and who is in them"),
-        "user": ("unibus.cli.users.user", "who is on the bus"),
+    "Rooms and users": {
+        "room": ("unibus.cli.rooms.room", "Manage rooms and their members."),
+        "user": ("unibus.cli.users.user", "Manage users and invites."),
     },
     "Running a node": {
-        "health": ("unibus.cli.node.health", "how a node is, and how secure it really is"),
-        "audit": ("unibus.cli.node.audit", "who did what, and what was refused"),
-        "backup": ("unibus.cli.node.backup", "the whole bus in one file, made while it runs"),
-        "restore": ("unibus.cli.node.restore", "put a bus back from a backup"),
-        "verify": ("unibus.cli.node.verify", "check a running node or a backup for damage"),
-        "nats-config": ("unibus.cli.node.nats_config", "what an external nats-server needs in its configuration"),
+        "health": ("unibus.cli.node.health", "Show a node's health and security settings."),
+        "audit": ("unibus.cli.node.audit", "Show the audit log."),
+        "backup": ("unibus.cli.node.backup", "Back up a running bus to a file."),
+        "restore": ("unibus.cli.node.restore", "Restore a bus from a backup."),
+        "verify": ("unibus.cli.node.verify", "Check a running node or a backup for damage."),
+        "nats-config": ("unibus.cli.node.nats_config", "Print the configuration for an external nats-server."),
     },
     "Clusters": {
-        "cluster": ("unibus.cli.cluster.group", "make, deploy and roll a cluster of nodes"),
-        "posture": ("unibus.cli.cluster.posture", "all nodes of a bus, how they really run and where they differ"),
-        "migrate-to-kv": ("unibus.cli.node.migrate", "move a bus from one node into a cluster"),
+        "cluster": ("unibus.cli.cluster.group", "Configure, deploy and restart a cluster."),
+        "posture": ("unibus.cli.cluster.posture", "Compare the health and security settings of all nodes."),
+        "migrate-to-kv": ("unibus.cli.node.migrate", "Migrate a single-node bus to a cluster."),
     },
 }
-"""The sections of --help, the most needed first: each command with its module and its short help."""
+"""The sections of --help, with each command's module and summary."""
 _COMMANDS = {name: found for section in _SECTIONS.values() for name, found in section.items()}
 
 
 class Commands(click.Group):
-    """The commands of `_COMMANDS`, each imported when it is used; click itself only has their names."""
+    """A group that imports each subcommand on first use."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
+        """Import and return a subcommand, or return None if it is unknown."""
         if cmd_name not in _COMMANDS:
             return None
         with loading():
@@ -70,19 +71,20 @@ class Commands(click.Group):
         return command
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run a command. What an error says to type next is completed, so that it works as it stands."""
+        """Run a subcommand, adding the global options to any command that an error message suggests."""
         try:
             return super().invoke(ctx)
         except UnknownUserError as error:
             card = as_typed("unibus identity show --card")
             raise UnknownUserError(
-                f"this identity is not on the bus, or no longer: give the output of {card} "
-                "to an admin, for unibus user add"
+                f"this identity is unknown to the bus or was revoked: give the output of {card} "
+                "to an admin, who can run unibus user add"
             ) from error
         except UnibusError as error:
             raise type(error)(as_typed(error.message)) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
+        """List the subcommands by section without importing them."""
         for title, commands in _SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name, short) for name, (_, short) in commands.items()])
@@ -99,7 +101,7 @@ class Commands(click.Group):
     show_envvar=True,
     default="http://127.0.0.1:8470",
     show_default=True,
-    help="the daemon's control plane; of a cluster, several nodes with commas between them",
+    help="The daemon's HTTP address. For a cluster, a comma-separated list.",
 )
 @click.option(
     "--identity",
@@ -108,35 +110,35 @@ class Commands(click.Group):
     type=click.Path(path_type=Path, dir_okay=False),
     default=identity_file,
     show_default="identity.nk in your configuration directory",
-    help="your identity's file",
+    help="Identity file.",
 )
 @click.option(
     "--state",
     envvar="UNIBUS_STATE",
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    show_default="beside the identity",
-    help="the file that remembers what this identity has verified, if nothing can be written beside it",
+    show_default="next to the identity file",
+    help="File that stores verified state. Set this if the identity's directory is read-only.",
 )
 @click.option(
     "--ca",
     envvar="UNIBUS_CA",
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    help="trust the certificate authorities in this pem file, and not the system's",
+    help="PEM file with the certificate authorities to trust instead of the system's.",
 )
 @click.option(
     "--client-cert",
     envvar="UNIBUS_CLIENT_CERT",
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    help="a certificate and its key in one pem file, for a daemon that wants one",
+    help="PEM file with a client certificate and its key, for mutual TLS.",
 )
 @click.option(
     "--json",
     "as_json",
     is_flag=True,
-    help="one JSON value a line, for scripts; errors too, on standard error",
+    help="Print one JSON value per line. Errors are JSON too, on standard error.",
 )
 @click.version_option(__version__, prog_name=PROGRAM)
 @click.pass_context
@@ -154,12 +156,12 @@ def group(
 
 
 def main() -> None:
-    """Parse and run one command; this does not return."""
-    # Names and messages may hold what a terminal cannot show: it then shows which characters they are.
+    """Run one command and exit."""
+    # Escape characters that the terminal's encoding cannot represent.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        # What a command asks for with `context.exit` comes back from here; commands themselves give nothing back.
+        # Commands return None, so the result is None or the status passed to `context.exit`.
         sys.exit(group.main(prog_name=PROGRAM, standalone_mode=False))
     except click.exceptions.NoArgsIsHelpError as error:
         if not wants_json():
@@ -173,14 +175,14 @@ def main() -> None:
     except UnibusError as error:
         _fail(1, error.code, error.message)
     except OSError as error:
-        # What is still buffered must not fail a second time at exit.
+        # Keep the flush of buffered output at exit from failing again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         _fail(74, "io", _reason(error))  # sysexits' EX_IOERR
-    except Exception as error:  # noqa: BLE001 - a person gets a line and a place to report, never a traceback
+    except Exception as error:  # noqa: BLE001 - users get one line to report, not a traceback
         place = extract_tb(error.__traceback__)[-1]
         where = f"{place.name}, {Path(place.filename).name}:{place.lineno}"
         # sysexits' EX_SOFTWARE
-        _fail(70, UnibusError.code, f"a mistake in unibus itself, please report it: {error!r} in {where}")
+        _fail(70, UnibusError.code, f"internal error, please report it: {error!r} in {where}")
 
 
 def _fail(status: int, code: str, text: str) -> NoReturn:
@@ -192,7 +194,7 @@ def _fail(status: int, code: str, text: str) -> NoReturn:
 
 
 def _misplaced(error: click.ClickException) -> str | None:
-    """What to say of an option of all commands that was given to one."""
+    """Return a hint if a global option was placed after the subcommand."""
     if not isinstance(error, click.NoSuchOption):
         return None
     if not any(error.option_name in param.opts for param in group.params):

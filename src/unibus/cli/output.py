@@ -1,7 +1,7 @@
-"""How the command line shows things: short, aligned, in lower case.
+"""Output formatting.
 
-Results go to standard output, everything else to standard error. With --json there is one JSON value on each line, and
-nothing else. Text from others must never control the terminal.
+Results go to standard output and everything else to standard error. With --json, every line is one JSON value.
+Untrusted text must be escaped so that it cannot control the terminal.
 """
 
 import base64
@@ -17,19 +17,19 @@ from click.core import ParameterSource
 
 from unibus.files import shell_quote
 
-# JSON itself escapes the C0 controls only. DEL, the C1 controls and format characters are left to `emit`.
+# `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
 
-_LAST = 253402128000  # two days before the year 10000, which datetime does not know: whatever the time zone
+_LAST = 253402128000  # two days before the year 10000, so `datetime` accepts it in any time zone
 
 
 def examples(*lines: str) -> str:
-    """The epilog of a command's help: lines to type, which click leaves as they stand."""
-    return "\n".join(("\b", "For example:", *(f"  {line}" for line in lines)))
+    """Build a help epilog of example commands that click does not rewrap."""
+    return "\n".join(("\b", "Examples:", *(f"  {line}" for line in lines)))
 
 
 def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
-    """Rows under a head, in aligned columns two blanks apart."""
+    """Format rows as aligned columns, escaping each cell."""
     table = [tuple(head), *(tuple(printable(cell) for cell in row) for row in rows)]
     widths = [max(map(_width, column)) for column in zip(*table, strict=True)]
     return [
@@ -39,23 +39,23 @@ def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
 
 
 def _width(text: str) -> int:
-    """How many places of a terminal `text` takes: two for a character of East Asia, none for an accent of its own."""
+    """Return the width in terminal cells: two for wide East Asian characters, zero for combining marks."""
     wide = sum(unicodedata.east_asian_width(c) in {"F", "W"} for c in text)
     return len(text) + wide - sum(unicodedata.category(c) in {"Me", "Mn"} for c in text)
 
 
 def printable(text: str) -> str:
-    """`text` with everything that is not plainly printable shown as an escape, such as \\x1b or \\u202e."""
+    """Replace unprintable characters with backslash escapes."""
     return "".join(c if c == " " or unicodedata.category(c)[0] not in "CZ" else ascii(c)[1:-1] for c in text)
 
 
 def as_typed(text: str) -> str:
-    """`text`, with each `unibus COMMAND` in it as it has to be typed now: with the options that this command was given.
+    """Insert the current global options into each `unibus COMMAND` in `text`.
 
-    Without them it would ask another node, or make another identity.
+    Without them, a suggested command would use a different node or identity.
     """
     context = click.get_current_context(silent=True)
-    if context is None:  # asyncio has remarks of its own after a command's end
+    if context is None:  # asyncio may log after the command has returned
         return text
     root = context.find_root()
     given = "".join(
@@ -68,12 +68,12 @@ def as_typed(text: str) -> str:
 
 
 def moment(at: float) -> datetime:
-    """`at`, in Unix seconds, by this machine's time zone; what lies beyond all calendars is their last days."""
+    """Convert a Unix timestamp to local time, clamped to the range of `datetime`."""
     return datetime.fromtimestamp(max(0, min(at, _LAST))).astimezone()
 
 
 def span(seconds: float) -> str:
-    """`seconds` as people say it: 40 s, 12 min, 5 h, 3 days."""
+    """Format a duration, such as "40 s", "12 min", "5 h" or "3 days"."""
     for unit, name in ((86_400, "days"), (3_600, "h"), (60, "min")):
         if seconds >= 2 * unit:
             return f"{seconds / unit:.0f} {name}"
@@ -81,18 +81,18 @@ def span(seconds: float) -> str:
 
 
 def say(text: str) -> None:
-    """A line for people, on standard output."""
+    """Print a line to standard output."""
     click.echo(text)
 
 
 def wants_json() -> bool:
-    """Whether --json was said, also where what was said is not understood."""
+    """Return whether --json was passed. Works even if argument parsing failed."""
     said = sys.argv[1:]
     return "--json" in (said[: said.index("--")] if "--" in said else said)
 
 
 def note(text: str) -> None:
-    """A line beside the result, on standard error; for machines a value, as all else."""
+    """Print a line to standard error, as a JSON object with --json."""
     if wants_json():
         emit({"note": text}, err=True)
     else:
@@ -100,12 +100,12 @@ def note(text: str) -> None:
 
 
 def emit(value: object, *, err: bool = False) -> None:
-    """One JSON value on a line, for machines; beside the result with `err`."""
+    """Print a value as one line of JSON, to standard error if `err` is set."""
     click.echo(_ESCAPED.sub(_escape, json.dumps(value, ensure_ascii=False, separators=(", ", ": "))), err=err)
 
 
 def text_or_base64(data: bytes) -> dict[str, str]:
-    """What somebody sent, for `emit`: as `text`, or as `base64` where it is none."""
+    """Return a payload as a JSON field: `text` if it is valid UTF-8, otherwise `base64`."""
     try:
         return {"text": data.decode()}
     except UnicodeDecodeError:

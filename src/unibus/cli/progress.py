@@ -1,4 +1,4 @@
-"""Progress bars on standard error, if that is a terminal."""
+"""Progress bars on standard error, shown only on a terminal."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -8,9 +8,13 @@ from unibus.cli.output import printable
 
 @contextmanager
 def stages(*, transfer: bool = False) -> Iterator[Callable[[str, int, int | None], None]]:
-    """One bar that is told what is being done, how far it is, and of how much where that is known.
+    """Display a progress bar for the current stage of an operation.
 
-    With `transfer` these are bytes, and their speed is shown too.
+    Args:
+        transfer: Treat the amounts as bytes and show the transfer speed.
+
+    Yields:
+        A callback that takes the stage's name, the amount completed and the total, if known.
     """
     from rich import progress
     from rich.console import Console

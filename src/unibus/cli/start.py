@@ -1,6 +1,6 @@
-"""The entry points of both programs, `unibus` and `unibus-membershipd`: they load and run them.
+"""Entry points of `unibus` and `unibus-membershipd`.
 
-Nothing slow may be imported at the top: before `loading` is reached, ctrl-c would print a traceback.
+Keep top-level imports fast: until `exit_on_interrupt` takes effect, Ctrl-C prints a traceback.
 """
 
 import os
@@ -12,20 +12,20 @@ from importlib import import_module
 
 
 def command() -> None:
-    """The console script `unibus`."""
+    """Run `unibus`."""
     _run("unibus.cli.main")
 
 
 def daemon() -> None:
-    """The console script `unibus-membershipd`."""
+    """Run `unibus-membershipd`."""
     _run("unibus.server.daemon.main")
 
 
 @contextmanager
 def loading() -> Iterator[None]:
-    """Within this a ctrl-c ends the program at once, in silence. While Python imports it can lose one, or complain."""
+    """Make Ctrl-C terminate the process silently. During imports, Python may drop it or print a traceback."""
     meant = signal.getsignal(signal.SIGINT)
-    if meant is signal.default_int_handler:  # and not ignored, as in the background of a shell without jobs
+    if meant is signal.default_int_handler:  # keep SIGINT ignored if the shell started us that way
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         yield
@@ -41,7 +41,7 @@ def _run(module: str) -> None:
 
 
 def _open_closed() -> None:
-    """Open to nothing what the caller closed of 0, 1 and 2: else the next file gets that number, and what is said."""
+    """Point closed standard streams at /dev/null, so that a file opened later cannot take their descriptors."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))

@@ -1,1 +1,1 @@
-"""What an operator prepares for a cluster: nodes, certificates, settings, the bundle, and their deployment."""
+"""Cluster deployment: `nodes.env`, certificates, node settings, the installation bundle and rolling restarts."""

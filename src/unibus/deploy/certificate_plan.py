@@ -1,20 +1,20 @@
-"""Decides which certificates of a cluster to create, renew or keep, and checks the existing ones. Pure.
+"""Decides which cluster certificates to create, renew or keep, and validates existing ones. Does no I/O.
 
-Must never replace an existing one unless asked to, and never the client authority, which users trust.
+Existing certificates are replaced only on request. The client CA is never replaced, because clients already trust it.
 """
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from unibus.deploy import certificates as x
+from unibus.deploy import certificates
 from unibus.deploy.layout import AUTHORITIES, CLIENT_AUTHORITY, KINDS, ROUTE_AUTHORITY, Kind, PairPlace, pair
 from unibus.deploy.nodes import Cluster, ClusterNode, Ip
 from unibus.deploy.staging import NewFile
 from unibus.errors import InvalidInputError
 
 ENDS_SOON = 45 * 86_400
-"""Seconds before it expires from which on a certificate is reported."""
+"""Report a certificate this many seconds before it expires."""
 
 Found = Mapping[str, bytes]
 """The contents of the existing files, by their names in `layout`."""
@@ -30,7 +30,7 @@ class How(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A line of the table: the file, its expiry in Unix seconds (None if it is missing), and its problem, or ""."""
+    """One check result. `expires` is a Unix timestamp, if known; `problem` is empty if the check passed."""
 
     what: str
     ends: int | None
@@ -38,21 +38,35 @@ class Row:
 
 
 def places(cluster: Cluster) -> Iterator[PairPlace]:
-    """All files that `make` may read and write."""
+    """Yield the paths of every certificate and key of the cluster."""
     yield from (CLIENT_AUTHORITY, ROUTE_AUTHORITY)
     yield from (pair(node.name, kind) for node in cluster.nodes for kind in KINDS)
 
 
-def make(cluster: Cluster, found: Found, how: How, now: float, random: x.Random) -> dict[str, NewFile]:
-    """The files to write, at the Unix time `now`. Raises InvalidInputError for existing ones that cannot be kept."""
+def make(cluster: Cluster, found: Found, how: How, now: float, random: certificates.Random) -> dict[str, NewFile]:
+    """Generate the certificates and keys that are missing or that `mode` replaces.
+
+    Args:
+        cluster: The parsed `nodes.env`.
+        existing: The files on disk.
+        mode: What to do with existing certificates.
+        now: The current Unix time.
+        random: Source of random bytes.
+
+    Returns:
+        The files to write, by relative path.
+
+    Raises:
+        InvalidInputError: An existing file is unusable and `mode` does not allow replacing it.
+    """
     made: dict[str, NewFile] = {}
     client = _authority(f"{cluster.name} client authority", CLIENT_AUTHORITY, found, made, now, random)
     known = {} if how is How.FORCE else found
     route = _authority(f"{cluster.name} route authority", ROUTE_AUTHORITY, known, made, now, random)
-    if x.public(client.certificate) == x.public(route.certificate):
+    if certificates.public(client.certificate) == certificates.public(route.certificate):
         raise InvalidInputError(
-            f"{ROUTE_AUTHORITY.certificate} has the key of {CLIENT_AUTHORITY.certificate}: whoever has a client's "
-            "certificate could join as a node; --force makes a route authority of its own"
+            f"{ROUTE_AUTHORITY.certificate} has the same key as {CLIENT_AUTHORITY.certificate}, so anyone with a "
+            "client certificate could join as a node: use --force to create a separate route CA"
         )
     authorities = {"route": route, "server": client}
     for node in cluster.nodes:
@@ -61,36 +75,40 @@ def make(cluster: Cluster, found: Found, how: How, now: float, random: x.Random)
             key = _key(place, known, how)
             if how is How.KEEP and key is not None:
                 if trouble := _trouble(node, kind, place, {**found, **_contents(made)}, now):
-                    raise InvalidInputError(f"{place.certificate} {trouble}: --renew makes it anew, with its key")
+                    raise InvalidInputError(f"{place.certificate} {trouble}: use --renew to reissue it")
                 continue
             try:
-                new = x.leaf(kind, node.name, hosts(node), key or x.new_key(random), by, now, random)
-            except InvalidInputError as error:  # for the authorities have been looked at
+                new = certificates.leaf(
+                    kind, node.name, hosts(node), key or certificates.new_key(random), by, now, random
+                )
+            except InvalidInputError as error:  # the CAs were validated above, so the node's key is at fault
                 raise InvalidInputError(f"{place.key}: {error.message}") from error
             made |= _files(place, new)
     return {name: file for name, file in made.items() if found.get(name) != file.content}
 
 
 def hosts(node: ClusterNode) -> list[Ip | str]:
-    """The hosts in a node's certificates."""
+    """Return the subject alternative names for a node's certificates."""
     return [node.public, node.wireguard, node.name]
 
 
 def table(cluster: Cluster, found: Found, now: float) -> list[Row]:
-    """The state of all certificates at `now` (Unix seconds), and whether the two authorities have different keys."""
+    """Check every certificate, and that the two CAs have different keys."""
     troubles = {place.certificate: _authority_trouble(place, found, now) for place in AUTHORITIES.values()}
     for node in cluster.nodes:
         for kind in KINDS:
             place = pair(node.name, kind)
             troubles[place.certificate] = _trouble(node, kind, place, found, now)
     rows = [_row(what, trouble, found, now) for what, trouble in troubles.items()]
-    roots = [x.public(found[name]) for place in AUTHORITIES.values() if _whole(name := place.certificate, found)]
-    apart = "not both are there" if len(roots) < 2 else "" if len(set(roots)) == 2 else "both have one key"
-    return [*rows, Row("two different roots", None, apart)]
+    roots = [
+        certificates.public(found[name]) for place in AUTHORITIES.values() if _whole(name := place.certificate, found)
+    ]
+    apart = "a CA is missing" if len(roots) < 2 else "" if len(set(roots)) == 2 else "both CAs use the same key"
+    return [*rows, Row("distinct CA keys", None, apart)]
 
 
 def unfit(cluster: Cluster, found: Found, now: float) -> list[str]:
-    """What is wrong with the nodes' own certificates at `now`; with these they would not start, or not be believed."""
+    """List the problems with node certificates that would keep a node from starting or being trusted."""
     troubles = (
         (place.certificate, _trouble(node, kind, place, found, now))
         for node in cluster.nodes
@@ -101,27 +119,27 @@ def unfit(cluster: Cluster, found: Found, now: float) -> list[str]:
 
 
 def _authority(
-    name: str, place: PairPlace, found: Found, made: dict[str, NewFile], now: float, random: x.Random
-) -> x.Made:
+    name: str, place: PairPlace, found: Found, made: dict[str, NewFile], now: float, random: certificates.Random
+) -> certificates.Made:
     if place.certificate not in found and place.key not in found:
-        new = x.authority(name, x.new_key(random), now, random)
+        new = certificates.authority(name, certificates.new_key(random), now, random)
         made |= _files(place, new)
         return new
     if trouble := _authority_trouble(place, found, now):
         raise InvalidInputError(
-            f"{place.certificate} {trouble}: put the right pair there, or move it away for a new one"
+            f"{place.certificate} {trouble}: restore the certificate and key, or remove both to create a new CA"
         )
-    return x.Made(found[place.certificate], found[place.key])
+    return certificates.Made(found[place.certificate], found[place.key])
 
 
 def _authority_trouble(place: PairPlace, found: Found, now: float) -> str:
     if trouble := _damage(place, found):
         return trouble
-    if not x.is_authority(found[place.certificate]):
-        return "may not sign certificates"
-    if not x.fits(found[place.certificate], found[place.key]):
-        return f"does not belong to {place.key}"
-    return "has expired" if x.ends(found[place.certificate]) <= now else ""
+    if not certificates.is_authority(found[place.certificate]):
+        return "is not a CA certificate"
+    if not certificates.fits(found[place.certificate], found[place.key]):
+        return f"does not match {place.key}"
+    return "has expired" if certificates.ends(found[place.certificate]) <= now else ""
 
 
 def _damage(place: PairPlace, found: Found) -> str:
@@ -129,22 +147,22 @@ def _damage(place: PairPlace, found: Found) -> str:
     if certificate is None:
         return "is missing"
     if key is None:
-        return f"has no {place.key} beside it"
+        return f"is missing its key {place.key}"
     try:
-        x.fits(certificate, key)
+        certificates.fits(certificate, key)
     except InvalidInputError as error:
         return f"or {place.key} is damaged: {error.message}"
     return ""
 
 
 def _key(place: PairPlace, known: Found, how: How) -> bytes | None:
-    """The existing key to use again, if any."""
+    """Return the existing key to reuse, if any."""
     if place.certificate in known and place.key not in known:
         raise InvalidInputError(
-            f"{place.certificate} has no {place.key} beside it: put it back, or --force makes all anew"
+            f"{place.certificate} is missing its key {place.key}: restore it, or use --force to regenerate all"
         )
     if place.key in known and place.certificate not in known and how is How.KEEP:
-        raise InvalidInputError(f"{place.key} has no {place.certificate} beside it: --renew makes one for it")
+        raise InvalidInputError(f"{place.key} is missing its certificate {place.certificate}: use --renew to issue one")
     return known.get(place.key)
 
 
@@ -152,27 +170,27 @@ def _trouble(node: ClusterNode, kind: Kind, place: PairPlace, found: Found, now:
     if trouble := _damage(place, found):
         return trouble
     certificate, issuer = found[place.certificate], found.get(AUTHORITIES[kind].certificate)
-    if not x.fits(certificate, found[place.key]):
-        return f"does not belong to {place.key}"
-    if issuer is None or not x.signed_by(certificate, issuer):
+    if not certificates.fits(certificate, found[place.key]):
+        return f"does not match {place.key}"
+    if issuer is None or not certificates.signed_by(certificate, issuer):
         return f"is not signed by {AUTHORITIES[kind].certificate}"
-    if lost := sorted({str(host) for host in hosts(node)} - x.hosts_of(certificate)):
-        return f"does not name {', '.join(lost)}"
-    return "has expired" if x.ends(certificate) <= now else ""
+    if lost := sorted({str(host) for host in hosts(node)} - certificates.hosts_of(certificate)):
+        return f"is not valid for {', '.join(lost)}"
+    return "has expired" if certificates.ends(certificate) <= now else ""
 
 
 def _row(what: str, trouble: str, found: Found, now: float) -> Row:
-    ends = x.ends(found[what]) if _whole(what, found) else None
+    ends = certificates.ends(found[what]) if _whole(what, found) else None
     if not trouble and ends is not None and ends - now < ENDS_SOON:
-        trouble = "ends soon: renew it"
+        trouble = "expires soon: renew it"
     return Row(what, ends, trouble)
 
 
 def _whole(certificate: str, found: Found) -> bool:
-    return certificate in found and x.is_certificate(found[certificate])
+    return certificate in found and certificates.is_certificate(found[certificate])
 
 
-def _files(place: PairPlace, made: x.Made) -> dict[str, NewFile]:
+def _files(place: PairPlace, made: certificates.Made) -> dict[str, NewFile]:
     return {
         place.certificate: NewFile(made.certificate, secret=False),
         place.key: NewFile(made.key, secret=True),

@@ -1,9 +1,10 @@
-"""Creates a cluster's two certificate authorities and their certificates (RFC 5280), with P-256 keys.
+"""Creates a cluster's two certificate authorities (CAs) and its node certificates (RFC 5280). Does no I/O.
 
-The route authority certifies nodes to each other, and nothing else. The client authority certifies the nodes to users;
-it may exist already, with any kind of key. The keys are P-256, because browsers do not accept Ed25519 certificates.
-Pure: names, time and randomness are arguments. Except for the authorities' own, no certificate may be able to sign
-another.
+The route CA only authenticates nodes to each other. The client CA authenticates nodes to clients, and may be an
+existing CA with another key type. New keys are P-256, because browsers do not accept Ed25519 certificates. Node
+certificates must not be able to sign others.
+
+Certificates and keys are passed as PEM, and times as Unix timestamps. Malformed input raises `InvalidInputError`.
 """
 
 from collections.abc import Callable, Sequence
@@ -36,7 +37,7 @@ _CLOCKS_APART = timedelta(hours=1)
 _ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of P-256's group (FIPS 186-5 and SP 800-186, section 3.2.1.3)."""
 _PURPOSES: dict[Kind, list[x509.ObjectIdentifier]] = {
-    "route": [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH],  # a node is both on routes
+    "route": [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH],  # routes use mutual TLS
     "server": [ExtendedKeyUsageOID.SERVER_AUTH],
 }
 
@@ -50,14 +51,14 @@ class Made:
 
 
 def new_key(random: Random) -> bytes:
-    """A P-256 private key as PKCS #8 in PEM, from 48 random bytes (FIPS 186-5, A.2.1: extra random bits)."""
+    """Generate a P-256 private key in PKCS #8 from 48 random bytes (FIPS 186-5, A.2.1: extra random bits)."""
     number = int.from_bytes(random(48)) % (_ORDER - 1) + 1
     key = ec.derive_private_key(number, ec.SECP256R1())
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def authority(name: str, key: bytes, now: float, random: Random) -> Made:
-    """A new authority, valid for ten years from `now` (Unix seconds). Raises InvalidInputError."""
+    """Create a self-signed CA that is valid for ten years."""
     private = _own(key)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     built = _builder(subject, subject, private.public_key(), now, AUTHORITY_LASTS, random)
@@ -67,11 +68,11 @@ def authority(name: str, key: bytes, now: float, random: Random) -> Made:
 
 
 def leaf(kind: Kind, node: str, hosts: Sequence[Ip | str], key: bytes, by: Made, now: float, random: Random) -> Made:
-    """A node's certificate for `key`, valid for as long as clients accept. Raises InvalidInputError."""
+    """Issue a node certificate that is valid for `NODE_VALIDITY`, or until the CA expires if that is sooner."""
     signer, issuer, private = _private(by.key), load(by.certificate), _own(key)
     left = issuer.not_valid_after_utc - datetime.fromtimestamp(now, UTC)
     if left <= timedelta(0):
-        raise InvalidInputError("the authority itself has expired: make another")
+        raise InvalidInputError("the CA has expired: create a new one")
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, node)])
     names = [x509.DNSName(host) if isinstance(host, str) else x509.IPAddress(host) for host in hosts]
     built = (
@@ -87,15 +88,15 @@ def leaf(kind: Kind, node: str, hosts: Sequence[Ip | str], key: bytes, by: Made,
 
 
 def load(certificate: bytes) -> x509.Certificate:
-    """The certificate in a PEM text. Raises InvalidInputError."""
+    """Parse a PEM certificate."""
     try:
         return x509.load_pem_x509_certificate(certificate)
     except ValueError as error:
-        raise InvalidInputError("there is no certificate in pem there") from error
+        raise InvalidInputError("not a PEM certificate") from error
 
 
 def is_certificate(text: bytes) -> bool:
-    """Whether there is a certificate in a PEM text."""
+    """Return whether `text` contains a PEM certificate."""
     try:
         load(text)
     except InvalidInputError:
@@ -104,29 +105,29 @@ def is_certificate(text: bytes) -> bool:
 
 
 def public(certificate: bytes | x509.Certificate) -> bytes:
-    """A certificate's public key (SubjectPublicKeyInfo), by which authorities are compared. Raises InvalidInputError."""
+    """Return a certificate's public key as a DER SubjectPublicKeyInfo."""
     found = load(certificate) if isinstance(certificate, bytes) else certificate
     return found.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def fits(certificate: bytes, key: bytes) -> bool:
-    """Whether `key` is the private key of `certificate`. Raises InvalidInputError if either is invalid."""
+    """Return whether `key` is the private key of `certificate`."""
     return public(certificate) == _private(key).public_key().public_bytes(
         Encoding.DER, PublicFormat.SubjectPublicKeyInfo
     )
 
 
 def signed_by(certificate: bytes, issuer: bytes) -> bool:
-    """Whether `issuer` signed `certificate`. Raises InvalidInputError if either is invalid."""
+    """Return whether `issuer` signed `certificate`. False if either is malformed."""
     try:
         load(certificate).verify_directly_issued_by(load(issuer))
-    except Exception:  # noqa: BLE001 - whatever makes a signature not hold, from another name to another kind of key
+    except Exception:  # noqa: BLE001 - a wrong name, key type or signature each raises a different type
         return False
     return True
 
 
 def is_authority(certificate: bytes) -> bool:
-    """Whether it may sign others. Raises InvalidInputError if it is no certificate."""
+    """Return whether the certificate may sign others."""
     try:
         return load(certificate).extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
@@ -134,12 +135,12 @@ def is_authority(certificate: bytes) -> bool:
 
 
 def ends(certificate: bytes) -> int:
-    """When it expires, in Unix seconds. Raises InvalidInputError if it is no certificate."""
+    """Return the certificate's expiry time."""
     return int(load(certificate).not_valid_after_utc.timestamp())
 
 
 def hosts_of(certificate: bytes) -> frozenset[str]:
-    """The hosts that a certificate names. Raises InvalidInputError."""
+    """Return the certificate's DNS names and IP addresses."""
     try:
         found = load(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -187,15 +188,14 @@ def _private(key: bytes) -> _Signer:
     try:
         found = load_pem_private_key(key, None)
     except (TypeError, ValueError) as error:
-        raise InvalidInputError("there is no private key in pem there that needs no passphrase") from error
+        raise InvalidInputError("not a PEM private key, or protected by a passphrase") from error
     if not isinstance(found, _Signer):
-        raise InvalidInputError("the key is of a kind that signs no certificate")
+        raise InvalidInputError("unsupported key type: expected EC, RSA or Ed25519")
     return found
 
 
 def _own(key: bytes) -> ec.EllipticCurvePrivateKey:
-    """A key of the kind that `new_key` makes."""
     found = _private(key)
     if not isinstance(found, ec.EllipticCurvePrivateKey):
-        raise InvalidInputError("the key is not one on an elliptic curve, such as P-256")
+        raise InvalidInputError("unsupported key type: expected an elliptic curve key such as P-256")
     return found

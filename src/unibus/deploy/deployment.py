@@ -1,6 +1,6 @@
-"""Plans a deployment, node by node, from what is here, what is installed there, and the cluster's health. Pure.
+"""Plans a deployment from the desired state, the hosts' state and the cluster's health. Does no I/O.
 
-Must never plan to change a node while the others have no quorum. It never starts a service: `rolling` does that.
+A node is never changed while the others lack quorum. Starting services is left to `rollout`.
 """
 
 from collections.abc import Collection, Mapping
@@ -15,10 +15,10 @@ from unibus.errors import ForbiddenError
 
 
 class What(StrEnum):
-    """The kinds of steps."""
+    """The kind of a deployment step."""
 
-    SEND_BUNDLE = "send the bundle"
-    SEND_FILES = "send its files"
+    SEND_BUNDLE = "upload bundle"
+    SEND_FILES = "upload files"
     INSTALL = "install"
 
 
@@ -48,10 +48,21 @@ def plan(
     only: Collection[str] = (),
     stopped: bool = False,
 ) -> list[Step]:
-    """The steps for all nodes, or `only` for some. Raises Forbidden with all reasons against them.
+    """Plan the steps that bring the nodes up to date.
 
-    Nodes that are missing in `remote` did not answer ssh. `stopped` means that a person confirms that the cluster was
-    stopped on purpose.
+    Args:
+        cluster: The parsed `nodes.env`.
+        desired: What should be installed.
+        remote: Facts by node name. Nodes that are unreachable over ssh are absent.
+        health: Health by node name.
+        only: Limit the plan to these nodes.
+        stopped: The operator confirms that the cluster was stopped on purpose.
+
+    Returns:
+        The steps in execution order.
+
+    Raises:
+        ForbiddenError: Deploying is unsafe or impossible. The message lists every reason.
     """
     steps: list[Step] = []
     reasons: list[str] = []
@@ -60,7 +71,7 @@ def plan(
         if only and node.name not in only:
             continue
         if node.name not in remote:
-            reasons.append(f"{node.name} does not answer ssh: see to it, or name the others with --node")
+            reasons.append(f"{node.name} is unreachable over ssh: fix it, or select the other nodes with --node")
             continue
         wanted = _steps(node, local, remote[node.name])
         if wanted:
@@ -89,16 +100,16 @@ def _steps(node: ClusterNode, local: Local, facts: HostFacts) -> list[Step]:
 def _unfit(node: ClusterNode, facts: HostFacts) -> list[str]:
     found = []
     if facts.machine != "x86_64":
-        found.append(f"{node.name} is a {facts.machine or 'machine of unknown kind'}: the bundle is for x86_64")
+        found.append(f"{node.name} has architecture {facts.machine or 'unknown'}: the bundle is for x86_64")
     if facts.python not in PYTHONS:
         found.append(f"{node.name} has python {facts.python or 'none'}: it needs one of {', '.join(PYTHONS)}")
     if not facts.venv:
-        found.append(f"{node.name} cannot make python environments: install python3-venv there")
+        found.append(f"{node.name} cannot create virtual environments: install python3-venv there")
     return found
 
 
 def _without_quorum(cluster: Cluster, health: Mapping[str, NodeHealth]) -> list[str]:
-    """What the nodes without quorum say, or why they cannot be asked: a certificate, say, rather than their end."""
+    """Explain each node's lack of quorum. The cause may be a bad certificate rather than an outage."""
     found = {node.name: health.get(node.name, NodeHealth()) for node in cluster.nodes}
     return [f"{name}: {', '.join(one.reasons)}" for name, one in found.items() if one.reasons and not one.quorum]
 
@@ -111,10 +122,10 @@ def _guard(
     *,
     stopped: bool,
 ) -> str:
-    """Why the node must not be changed now, or ""."""
+    """Return why the node must not be changed now, or "" if it is safe."""
     answering = sorted(name for name, one in health.items() if one.answers)
     if stopped:
-        return f"the cluster is not stopped: {', '.join(answering)} answer" if answering else ""
+        return f"the cluster is not stopped: {', '.join(answering)} still responding" if answering else ""
     if refusal := damage_refusal(health, ignore=node.name):
         return refusal
     never_ran = all(one.name in remote and not remote[one.name].data for one in cluster.nodes)
@@ -122,5 +133,5 @@ def _guard(
         return ""
     return (
         "the cluster lacks quorum without it: bring the other nodes up first, "
-        "or stop them all and say so with --cluster-is-stopped"
+        "or stop them all and pass --cluster-is-stopped"
     )

@@ -1,8 +1,8 @@
-"""Asks nodes for their health (`/healthz`), and decides whether the cluster can do without one of them now.
+"""Fetches `/healthz` from nodes and decides whether the cluster can tolerate losing one.
 
-A node's certificate must be signed by the client authority, though it may have expired: usually all do on one day, and
-new ones could not be sent to nodes that are not believed to have a quorum. An answer may be malformed. No answer, or
-one without a word about quorum, must never count as a node with quorum.
+A node's certificate must be signed by the client CA, but may have expired. Certificates usually all expire on the same
+day, and new ones can only be deployed to a cluster that is known to have quorum. A missing or malformed response never
+counts as quorum.
 """
 
 import http.client
@@ -20,14 +20,21 @@ from unibus.model.health import Health
 from unibus.model.replicas import ReplicaStatus
 
 DEADLINE = 5.0
-"""Seconds that a node has to answer."""
 _LARGEST = 1 << 20
-_AT_ANY_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME of OpenSSL, which python does not name
+_AT_ANY_TIME = 0x200000  # OpenSSL flag that the ssl module does not export
 
 
 @dataclass(frozen=True, slots=True)
 class NodeHealth:
-    """`answers`: a server with a certificate for it did. `ok` and `quorum`: it says so. `reasons`: why not."""
+    """The result of a health check.
+
+    Attributes:
+        reachable: A server with a trusted certificate for the node responded.
+        ok: The node reports that it is healthy.
+        quorum: The node reports that the cluster has quorum.
+        reasons: Why the node is unreachable or unhealthy.
+        damaged: The damaged replicas that the node reports.
+    """
 
     answers: bool = False
     ok: bool = False
@@ -37,11 +44,11 @@ class NodeHealth:
 
 
 def judge(status: int, body: bytes) -> NodeHealth:
-    """The meaning of an HTTP answer to GET /healthz."""
+    """Interpret a response to `GET /healthz`."""
     try:
         health = Health.model_validate_json(body)
     except ValidationError:
-        return NodeHealth(answers=True, reasons=("its answer is not that of a node of a cluster",))
+        return NodeHealth(answers=True, reasons=("invalid /healthz response",))
     return NodeHealth(
         answers=True,
         ok=status == 200 and health.status == "ok",
@@ -52,15 +59,16 @@ def judge(status: int, body: bytes) -> NodeHealth:
 
 
 def ask(cluster: Cluster, node: ClusterNode, authority: Path, deadline: float = DEADLINE) -> NodeHealth:
-    """Ask a node for its health, at its public address. That it does not answer is part of the result.
+    """Fetch a node's health from its public address. Connection failures are reported in the result.
 
-    Raises InvalidInputError if `authority` cannot be used.
+    Raises:
+        InvalidInputError: `ca_file` cannot be loaded.
     """
     try:
         context = trusting(authority)
     except OSError as error:
         raise InvalidInputError(
-            f"nodes are known by {authority}, which cannot be used: put the authority there that signed theirs"
+            f"cannot load {authority}: it must contain the CA that signed the nodes' server certificates"
         ) from error
     context.verify_flags |= ssl.VerifyFlags(_AT_ANY_TIME)
     host = str(node.public)
@@ -71,13 +79,13 @@ def ask(cluster: Cluster, node: ClusterNode, authority: Path, deadline: float = 
         return judge(answer.status, answer.read(_LARGEST))
     except (OSError, http.client.HTTPException) as error:
         where = f"{bracketed(node.public)}:{cluster.http_port}"
-        return NodeHealth(reasons=(f"{where} does not answer: {str(error) or type(error).__name__}",))
+        return NodeHealth(reasons=(f"{where} is unreachable: {str(error) or type(error).__name__}",))
     finally:
         connection.close()
 
 
 def damage_refusal(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str:
-    """Explain why no node may be taken away, or return "" if no replica is damaged except on the node `ignore`."""
+    """Explain why no node may be stopped, or return "" if no replica is damaged except on the node `ignore`."""
     for node in health.values():
         for replica in node.damaged:
             if replica.node != ignore:
@@ -86,9 +94,9 @@ def damage_refusal(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str
 
 
 def can_lose(cluster: Cluster, names: Iterable[str], health: Mapping[str, NodeHealth]) -> bool:
-    """Whether the cluster keeps its quorum without the nodes in `names`, according to all others."""
+    """Return whether the cluster keeps its quorum without the nodes in `names`, according to the other nodes."""
     leaving = set(names)
     others = [node.name for node in cluster.nodes if node.name not in leaving]
     holding = [name for name in others if health.get(name, NodeHealth()).quorum]
-    # Of two nodes neither can be lost; what can be asked is that the other one is well.
+    # A two-node cluster cannot lose either node, so only require that the other one has quorum.
     return len(holding) >= min(cluster.majority, len(others))

@@ -1,7 +1,4 @@
-"""A script that collects facts about a host, and the parser of its output.
-
-The output comes from another machine: a line that is not understood is an error.
-"""
+"""A shell script that collects facts about a host, and a strict parser for its untrusted output."""
 
 import re
 from dataclasses import dataclass, field
@@ -32,7 +29,7 @@ for name in "$@" {UNIT_PATH}; do
 done
 exit 0
 """
-"""The script. Its arguments are the node's path, and the names of files below it. It changes nothing."""
+"""Read-only. Takes the installation path, followed by the relative names of the files to hash."""
 
 _KINDS = "machine|python|venv|release|data|installed|started|sum"
 _LINE = re.compile(rf"({_KINDS}) ([A-Za-z0-9_.-]+)(?: ([A-Za-z0-9_./-]+))?")
@@ -40,10 +37,17 @@ _LINE = re.compile(rf"({_KINDS}) ([A-Za-z0-9_.-]+)(?: ([A-Za-z0-9_./-]+))?")
 
 @dataclass(frozen=True, slots=True)
 class HostFacts:
-    """The facts about a host. `release` is the id of the installed bundle, "" for none.
+    """The state of a host.
 
-    `installed` is the time of the last installation and `started` that of the running service, in Unix seconds of the
-    host, 0 for never. `sums` are SHA-256 digests in hexadecimal, by file name.
+    Attributes:
+        machine: The CPU architecture.
+        python: The version of python3, as "major.minor".
+        venv: Whether Python can create virtual environments.
+        release: The id of the installed bundle, or "".
+        has_data: Whether the data directory is non-empty.
+        installed_at: Unix time of the last installation by the host's clock, or 0.
+        started_at: Unix time at which the service started, or 0 if it is not running.
+        digests: Hexadecimal SHA-256 digests by file name.
     """
 
     machine: str = ""
@@ -57,13 +61,17 @@ class HostFacts:
 
 
 def parse_facts(text: str) -> HostFacts:
-    """The facts in the script's output. Raises InvalidInputError."""
+    """Parse the output of `FACTS_SCRIPT`.
+
+    Raises:
+        InvalidInputError: The output is malformed.
+    """
     words: dict[str, str] = {}
     sums: dict[str, str] = {}
     for line in text.splitlines():
         found = _LINE.fullmatch(line)
         if found is None or (found[1] == "sum") is not bool(found[3]):
-            raise InvalidInputError(f"the host's answer is not understood: {line[:80]!r}")
+            raise InvalidInputError(f"unexpected output from the host: {line[:80]!r}")
         kind, value, name = found.groups()
         if kind == "sum":
             sums[name] = value
@@ -81,4 +89,4 @@ def parse_facts(text: str) -> HostFacts:
             sums,
         )
     except ValueError as error:
-        raise InvalidInputError("the host's answer is not understood: a number is none") from error
+        raise InvalidInputError("unexpected output from the host: invalid timestamp") from error

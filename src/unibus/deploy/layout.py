@@ -1,7 +1,4 @@
-"""The names of all files of a cluster: on the operator's machine, and on the nodes.
-
-It also defines which files are secret, and so their modes.
-"""
+"""Paths of a cluster's files on the operator's machine and on the nodes, and which of them are secret."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -19,7 +16,7 @@ KINDS: tuple[Kind, ...] = ("route", "server")
 
 @dataclass(frozen=True, slots=True)
 class PairPlace:
-    """The two files of a certificate and its key."""
+    """The paths of a certificate and its key."""
 
     certificate: str
     key: str
@@ -31,18 +28,18 @@ AUTHORITIES: dict[Kind, PairPlace] = {"route": ROUTE_AUTHORITY, "server": CLIENT
 
 
 def pair(node: str, kind: Kind) -> PairPlace:
-    """The files of a node's certificate and key."""
+    """Return the paths of a node's certificate and key."""
     return PairPlace(f"cluster/out/{node}/{kind}.crt", f"cluster/out/{node}/{kind}.key")
 
 
 def settings(node: str) -> str:
-    """The file with a node's settings."""
+    """Return the path of a node's `cluster.env`."""
     return f"cluster/out/{node}/cluster.env"
 
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A file for a node: its name here, and below the node's path there. Only the service may read a secret one."""
+    """A file to deploy. `remote` is relative to the installation path. Only the service may read a secret file."""
 
     local: str
     remote: str
@@ -50,7 +47,7 @@ class Piece:
 
 
 def pieces(node: str) -> tuple[Piece, ...]:
-    """All files that a node gets besides the bundle."""
+    """Return the generated files that a node needs."""
     return (
         Piece(settings(node), "cluster.env", secret=False),
         Piece(PASS, "cluster.pass", secret=True),

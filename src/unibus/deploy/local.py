@@ -1,7 +1,6 @@
-"""A complete cluster on one machine, to try it out: its nodes, their ports and settings.
+"""Ports, settings and files for a trial cluster on one machine.
 
-Pure, except for `prepare`, which creates the same files as for a cluster on several hosts. The nodes are as secure as
-real ones, and must never be reachable from other machines.
+The nodes use the same files and security settings as a real cluster, and must listen only on loopback.
 """
 
 import shlex
@@ -20,7 +19,7 @@ from unibus.errors import InvalidInputError
 NAME = "local"
 LEAST_NODES = 3
 APART = 10
-"""The distance between a node's ports and those of the next one."""
+"""Offset between the ports of consecutive nodes."""
 LOOPBACK = "127.0.0.1"
 
 
@@ -36,32 +35,36 @@ class LocalNode:
 
     @property
     def url(self) -> str:
-        """The URL of its control plane."""
+        """The node's HTTP API URL."""
         return f"https://{self.host}:{self.http_port}"
 
 
 def lay_out(count: int, base_port: int) -> tuple[LocalNode, ...]:
-    """`count` nodes: n1 has `base_port` and the next two ports, n2 those ten higher, and so on. Raises InvalidInputError."""
+    """Assign three consecutive ports to each of `count` nodes, `PORT_STRIDE` apart.
+
+    Raises:
+        InvalidInputError: `count` or `base_port` is out of range.
+    """
     if not LEAST_NODES <= count <= MOST_NODES:
-        raise InvalidInputError(f"a cluster has {LEAST_NODES} to {MOST_NODES} nodes, not {count}")
+        raise InvalidInputError(f"a cluster must have {LEAST_NODES} to {MOST_NODES} nodes, not {count}")
     if not 0 < base_port <= 65535 - APART * count:
-        raise InvalidInputError(f"--base-port takes 1 to {65535 - APART * count}, not {base_port}")
+        raise InvalidInputError(f"--base-port must be between 1 and {65535 - APART * count}, not {base_port}")
     firsts = range(base_port, base_port + count * APART, APART)
     return tuple(LocalNode(f"n{number}", port, port + 1, port + 2) for number, port in enumerate(firsts, 1))
 
 
 def authority(base: Path) -> Path:
-    """The authority that clients of a cluster in `base` have to trust."""
+    """Return the path of the CA certificate that clients must trust."""
     return base / layout.CLIENT_AUTHORITY.certificate
 
 
 def data_dir(base: Path, node: LocalNode) -> Path:
-    """A node's data directory."""
+    """Return a node's data directory."""
     return base / node.name
 
 
 def environment(base: Path, nodes: Sequence[LocalNode], node: LocalNode) -> Mapping[str, str]:
-    """The daemon's environment variables for `node`. They contain no secret, only the names of its file."""
+    """Return the daemon's environment variables for `node`. Secrets are referenced by path only."""
     route, server = layout.pair(node.name, "route"), layout.pair(node.name, "server")
     values = {
         "NODE_NAME": node.name,
@@ -85,13 +88,15 @@ def environment(base: Path, nodes: Sequence[LocalNode], node: LocalNode) -> Mapp
 
 
 def prepare(base: Path, nodes: Sequence[LocalNode], *, now: float, random: Random) -> None:
-    """Create what is missing in `base`: authorities, certificates, the shared secret, each node's settings.
+    """Create any missing CAs, certificates, cluster secret and node settings in `base`.
 
-    `now` is in Unix seconds. Raises InvalidInputError if `base` was made for other nodes, KeyStoreError, OSError.
+    Raises:
+        InvalidInputError: `base` contains a different cluster.
+        KeyStoreError: A secret has unsafe permissions, or another process holds the lock.
     """
     left_out = sorted(path.name for path in base.glob("n[0-9]") if path.name not in {node.name for node in nodes})
     if left_out:
-        raise InvalidInputError(f"{base} also holds {', '.join(left_out)}: name as many --nodes as it was made with")
+        raise InvalidInputError(f"{base} also contains {', '.join(left_out)}: pass the --nodes it was created with")
     cluster = _cluster(nodes)
     with holding(base, base / layout.SECRETS):
         files = certificate_plan.make(cluster, found_files(base, cluster), certificate_plan.How.KEEP, now, random)
@@ -101,11 +106,10 @@ def prepare(base: Path, nodes: Sequence[LocalNode], *, now: float, random: Rando
 
 
 def _exports(values: Mapping[str, str]) -> str:
-    """Lines for a shell to read."""
     return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in values.items())
 
 
 def _cluster(nodes: Sequence[LocalNode]) -> Cluster:
-    """The nodes in the form of the generators, which need no ports here."""
+    """Describe the nodes for certificate generation, which ignores the ports."""
     hosts = [ClusterNode(node.name, "localhost", ip_address(node.host), "", PurePosixPath("/")) for node in nodes]
     return Cluster(NAME, 0, 0, 0, LEAST_NODES, tuple(hosts), ())

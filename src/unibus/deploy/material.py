@@ -1,6 +1,7 @@
-"""Reads the operator's files, lets the pure modules decide what to create, and writes that in one step.
+"""Reads and atomically updates the operator's deploy directory, called `base` throughout.
 
-Must never show a secret, nor write anything while `nodes.env` is invalid.
+Nothing is written while `nodes.env` is invalid, and secrets never appear in messages. Any function that reads a secret
+raises `KeyStoreError` if its permissions are unsafe.
 """
 
 import os
@@ -15,13 +16,17 @@ from unibus.errors import InvalidInputError, reason_of
 
 
 def read_cluster(base: Path) -> Cluster:
-    """The checked `nodes.env`. Raises InvalidInputError."""
+    """Read and validate `nodes.env`.
+
+    Raises:
+        InvalidInputError: The file is unreadable or invalid.
+    """
     path = base / layout.NODES
     try:
         text = path.read_text("utf-8")
     except (OSError, UnicodeDecodeError) as error:
-        why = reason_of(error) if isinstance(error, OSError) else "it is not text"
-        raise InvalidInputError(f"cannot read {path}: {why}; type this in the checkout, or name its --dir") from error
+        why = reason_of(error) if isinstance(error, OSError) else "not a text file"
+        raise InvalidInputError(f"cannot read {path}: {why}; run this from the checkout, or pass --dir") from error
     try:
         return parse(text)
     except InvalidInputError as error:
@@ -29,7 +34,14 @@ def read_cluster(base: Path) -> Cluster:
 
 
 def make_certs(base: Path, how: certificate_plan.How, *, now: float, random: Random) -> list[str]:
-    """Create or renew certificates; the names of the written files, below `base`. Raises InvalidInputError, KeyStoreError."""
+    """Create or renew the certificates.
+
+    Returns:
+        The paths written, relative to `base`.
+
+    Raises:
+        InvalidInputError: `nodes.env` or an existing certificate is invalid.
+    """
     cluster = read_cluster(base)
     with holding(base, base / layout.SECRETS):
         files = certificate_plan.make(cluster, found_files(base, cluster), how, now, random)
@@ -38,15 +50,19 @@ def make_certs(base: Path, how: certificate_plan.How, *, now: float, random: Ran
 
 
 def check_certs(base: Path, *, now: float) -> list[certificate_plan.Row]:
-    """The state of all certificates. Writes nothing. Raises InvalidInputError, KeyStoreError."""
+    """Check all certificates without changing them."""
     cluster = read_cluster(base)
     return certificate_plan.table(cluster, found_files(base, cluster), now)
 
 
 def make_settings(base: Path, *, new_secret: bool, random: Random) -> list[str]:
-    """Create each node's `cluster.env`, and the shared secret if there is none; the names of the changed files.
+    """Write each node's `cluster.env`, and the cluster secret if it is missing or `new_secret` is set.
 
-    `new_secret` replaces the secret. Raises InvalidInputError, KeyStoreError.
+    Returns:
+        The paths that changed, relative to `base`.
+
+    Raises:
+        InvalidInputError: `nodes.env` is invalid.
     """
     cluster = read_cluster(base)
     with holding(base, base / layout.SECRETS):
@@ -57,10 +73,7 @@ def make_settings(base: Path, *, new_secret: bool, random: Random) -> list[str]:
 
 
 def new_settings(base: Path, texts: Mapping[str, str], *, new_secret: bool, random: Random) -> dict[str, NewFile]:
-    """The files to write for nodes with the settings in `texts`: those that change, and a secret if one is missing.
-
-    `new_secret` is as in `make_settings`. Raises KeyStoreError, OSError.
-    """
+    """Return the settings files and secret that need writing. `texts` maps node names to their settings."""
     files: dict[str, NewFile] = {}
     if new_secret or read(base / layout.PASS, secret=True) is None:
         files[layout.PASS] = NewFile(settings.new_secret(random), secret=True)
@@ -71,7 +84,11 @@ def new_settings(base: Path, texts: Mapping[str, str], *, new_secret: bool, rand
 
 
 def read_pieces(base: Path, node: str) -> dict[str, bytes]:
-    """The files for a node, by their names there. Raises InvalidInputError if one was not created yet."""
+    """Read a node's generated files, keyed by their remote paths.
+
+    Raises:
+        InvalidInputError: A file has not been generated yet.
+    """
     found: dict[str, bytes] = {}
     for piece in layout.pieces(node):
         content = read(base / piece.local, secret=piece.secret)
@@ -84,10 +101,14 @@ def read_pieces(base: Path, node: str) -> dict[str, bytes]:
 
 
 def check_made(base: Path, cluster: Cluster, *, now: float) -> None:
-    """Raise InvalidInputError if anything that was created no longer fits `nodes.env`, or has expired; also KeyStoreError."""
+    """Check that the generated files are up to date.
+
+    Raises:
+        InvalidInputError: A file does not match `nodes.env`, or a certificate has expired.
+    """
     texts = {layout.settings(node.name): settings.render(cluster, node).encode() for node in cluster.nodes}
     wrong = [
-        f"{name} is not what {layout.NODES} says now: run generate-cluster-env"
+        f"{name} does not match {layout.NODES}: run generate-cluster-env"
         for name, text in texts.items()
         if read(base / name) != text
     ]
@@ -98,7 +119,7 @@ def check_made(base: Path, cluster: Cluster, *, now: float) -> None:
 
 
 def found_files(base: Path, cluster: Cluster) -> dict[str, bytes]:
-    """The existing certificates and keys, by their names below `base`. Raises KeyStoreError, OSError."""
+    """Read the existing certificates and keys, keyed by their paths relative to `base`."""
     places = list(certificate_plan.places(cluster))
     found = {place.certificate: read(base / place.certificate) for place in places}
     found |= {place.key: read(base / place.key, secret=True) for place in places}

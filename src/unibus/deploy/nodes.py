@@ -1,7 +1,7 @@
-"""Parses `nodes.env`, the list of a cluster's nodes, from which everything else in this package is made.
+"""Parses `nodes.env`, the cluster description from which all other files are generated.
 
-Pure: it returns a valid cluster, or reports all mistakes at once. Names, users and paths become parts of commands on
-other hosts, so nothing is accepted that a shell, ssh or rsync could misunderstand. Must never guess a value.
+Names, users and paths end up in remote commands, so anything that a shell, ssh or rsync could misinterpret is rejected.
+Invalid values are never corrected silently.
 """
 
 import re
@@ -24,9 +24,9 @@ _PATH = re.compile(r"(?:/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}")
 _SYSTEM = frozenset(
     {"bin", "boot", "dev", "etc", "home", "lib", "lib64", "proc", "root", "run", "sbin", "sys", "tmp", "usr"}
 )
-"""Directories that belong to others; those below `home` and `tmp` are also hidden from the service."""
-_NOT_BELOW = (STATE_PATH, "/var/tmp")  # noqa: S108 - refused, not used
-"""The service's own data, where it could replace programs that root runs, and a place that is hidden from it."""
+"""Top-level directories not to install into. The service's sandbox also hides `home` and `tmp`."""
+_NOT_BELOW = (STATE_PATH, "/var/tmp")  # noqa: S108 - a deny list
+"""The service could replace programs that root runs in the first, and cannot see the second."""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
 _SINGLE = frozenset({"CLUSTER_NAME", "KV_REPLICAS", *_PORTS})
@@ -35,7 +35,7 @@ _COLUMNS = ("name", "public address", "wireguard address", "user", "path")
 
 @dataclass(frozen=True, slots=True)
 class ClusterNode:
-    """A row. `public` is an address or host name, `user` the login for ssh, `path` where unibus is installed."""
+    """A NODE row. `public` is an IP address or host name, `user` the ssh login, `path` the installation path."""
 
     name: str
     public: Ip | str
@@ -46,7 +46,7 @@ class ClusterNode:
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """A valid `nodes.env`. `warnings` are for people, and stop nothing."""
+    """A validated `nodes.env`, with any non-fatal warnings."""
 
     name: str
     http_port: int
@@ -58,41 +58,45 @@ class Cluster:
 
     @property
     def majority(self) -> int:
-        """How many nodes are a majority."""
+        """The number of nodes needed for quorum."""
         return len(self.nodes) // 2 + 1
 
     def others(self, name: str) -> tuple[ClusterNode, ...]:
-        """All nodes but one."""
+        """Return all nodes except `name`."""
         return tuple(node for node in self.nodes if node.name != name)
 
 
 def bracketed(host: Ip | str) -> str:
-    """`host`, as it is written before a port: an IPv6 address in brackets (RFC 3986, section 3.2.2)."""
+    """Format a host for use before a port, with brackets around IPv6 addresses (RFC 3986, section 3.2.2)."""
     return f"[{host}]" if isinstance(host, IPv6Address) else str(host)
 
 
 def parse(text: str) -> Cluster:
-    """The cluster in `text`. Raises InvalidInputError, which lists all placeholders, or else all mistakes."""
+    """Parse the contents of a `nodes.env` file.
+
+    Raises:
+        InvalidInputError: The file is invalid. The message lists all remaining placeholders, or else all errors.
+    """
     lines = [(number, line.strip()) for number, line in enumerate(text.splitlines(), 1)]
     lines = [(number, line) for number, line in lines if line and not line.startswith("#")]
     if placeholders := dict.fromkeys(found for _, line in lines for found in _PLACEHOLDER.findall(line)):
-        raise InvalidInputError(f"put the real values in place of {', '.join(placeholders)}")
+        raise InvalidInputError(f"replace these placeholders with real values: {', '.join(placeholders)}")
     given, rows, wrong = _split(lines)
     ports = {key: _port(given.get(key, str(usual)), key, wrong) for key, usual in _PORTS.items()}
     nodes = [node for number, row in rows if (node := _row(number, row, wrong)) is not None]
     name = given.get("CLUSTER_NAME", "")
     if not NODE.fullmatch(name):
-        wrong.append(f"CLUSTER_NAME takes 1 to 63 of a-z 0-9 - and begins with a letter, not {name!r}")
+        wrong.append(f"CLUSTER_NAME must be 1 to 63 characters (a-z, 0-9, -) starting with a letter, not {name!r}")
     if not rows:
-        wrong.append("there is no NODE row")
+        wrong.append("at least one NODE row is required")
     elif len(rows) > MOST_NODES:
-        wrong.append(f"a cluster has at most {MOST_NODES} nodes, not {len(rows)}")
+        wrong.append(f"a cluster can have at most {MOST_NODES} nodes, not {len(rows)}")
     if len(set(ports.values())) < len(ports):
-        wrong.append("HTTP_PORT, NATS_PORT and ROUTE_PORT have to differ")
+        wrong.append("HTTP_PORT, NATS_PORT and ROUTE_PORT must differ")
     wrong += _twice(nodes)
     text_replicas = given.get("KV_REPLICAS", "1" if len(rows) < 3 else "3")
     if text_replicas not in {"1", "3", "5"} or int(text_replicas) > max(len(rows), 1):
-        wrong.append(f"KV_REPLICAS takes 1, 3 or 5, and no more than there are nodes, not {text_replicas!r}")
+        wrong.append(f"KV_REPLICAS must be 1, 3 or 5 and at most the number of nodes, not {text_replicas!r}")
     if wrong:
         raise InvalidInputError("; ".join(wrong))
     return Cluster(
@@ -115,9 +119,9 @@ def _split(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[tuple[
         if equals and key == "NODE":
             rows.append((number, value))
         elif not equals or key not in _SINGLE:
-            wrong.append(f"line {number}: {key!r} is not known: NODE, {', '.join(sorted(_SINGLE))} are")
+            wrong.append(f"line {number}: {key!r} is not a known setting (NODE, {', '.join(sorted(_SINGLE))})")
         elif key in given:
-            wrong.append(f"line {number}: {key} stands there twice")
+            wrong.append(f"line {number}: {key} is set twice")
         else:
             given[key] = value
     return given, rows, wrong
@@ -126,24 +130,24 @@ def _split(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[tuple[
 def _port(text: str, key: str, wrong: list[str]) -> int:
     if text.isascii() and text.isdigit() and len(text) < 6 and 0 < int(text) < 65536:
         return int(text)
-    wrong.append(f"{key} takes a port from 1 to 65535, not {text!r}")
+    wrong.append(f"{key} must be a port from 1 to 65535, not {text!r}")
     return 0
 
 
 def _row(number: int, row: str, wrong: list[str]) -> ClusterNode | None:
     cells = row.split()
     if len(cells) != len(_COLUMNS):
-        wrong.append(f"line {number}: a NODE row has {', '.join(_COLUMNS)}, not {len(cells)} values")
+        wrong.append(f"line {number}: a NODE row needs {', '.join(_COLUMNS)}, not {len(cells)} values")
         return None
     name, public, wireguard, user, path = cells
     mistakes = [
-        f"line {number}: {value!r} is no {what}"
+        f"line {number}: {value!r} is not a valid {what}"
         for what, value, good in (
-            ("name (1 to 63 of a-z 0-9 -, a letter first)", name, NODE.fullmatch(name)),
+            ("name (1 to 63 characters of a-z, 0-9 and -, starting with a letter)", name, NODE.fullmatch(name)),
             ("IP address or host name", public, _address(public) or _HOST.fullmatch(public)),
             ("IP address", wireguard, _address(wireguard)),
             ("user", user, _USER.fullmatch(user)),
-            ("path of unibus's own, such as /opt/unibus", path, _own_path(path)),
+            ("path (use a dedicated directory such as /opt/unibus)", path, _own_path(path)),
         )
         if not good
     ]
@@ -154,7 +158,7 @@ def _row(number: int, row: str, wrong: list[str]) -> ClusterNode | None:
 
 
 def _address(text: str) -> Ip | None:
-    """An address that a single host can have, and that others can connect to."""
+    """Parse a unicast address that other hosts can connect to, or return None."""
     try:
         found = ip_address(text)
     except ValueError:
@@ -172,18 +176,18 @@ def _own_path(path: str) -> bool:
 def _twice(nodes: list[ClusterNode]) -> Iterator[str]:
     names = Counter(node.name for node in nodes)
     addresses = Counter(str(address) for node in nodes for address in (node.public, node.wireguard))
-    yield from (f"the name {name} stands there {count} times" for name, count in names.items() if count > 1)
-    yield from (f"the address {it} stands there {count} times" for it, count in addresses.items() if count > 1)
+    yield from (f"the name {name} appears {count} times" for name, count in names.items() if count > 1)
+    yield from (f"the address {it} appears {count} times" for it, count in addresses.items() if count > 1)
 
 
 def _warnings(nodes: list[ClusterNode], replicas: int) -> Iterator[str]:
     count = len(nodes)
     if count % 2 == 0:
-        yield f"{count} nodes outlive the loss of no more than {count - 1} do: add one or leave one out"
+        yield f"{count} nodes tolerate no more failures than {count - 1}: use an odd number"
     if replicas < 3:
-        yield f"with KV_REPLICAS={replicas} the loss of one node can lose or stop the bus"
+        yield f"with KV_REPLICAS={replicas} the loss of one node can lose data or stop the bus"
     for node in nodes:
         if node.wireguard.is_loopback:
-            yield f"{node.name}: {node.wireguard} is a loopback address: good for a trial on one host only"
+            yield f"{node.name}: {node.wireguard} is a loopback address: suitable only for a single-host trial"
         elif node.wireguard.is_global:
-            yield f"{node.name}: {node.wireguard} is a public address: routes belong on the wireguard mesh"
+            yield f"{node.name}: {node.wireguard} is a public address: routes should use the WireGuard network"

@@ -1,7 +1,6 @@
-"""Finds the packages in `requirements.lock` that unibus needs at run time, without those for development. Pure.
+"""Extracts the runtime dependencies from `requirements.lock`, leaving out development tools.
 
-The lock names for each package which others need it, so the run-time part is what the project's own dependencies lead
-to. Must never accept a package without hashes.
+The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected.
 """
 
 import re
@@ -27,16 +26,20 @@ class Pin:
     wanted_by: tuple[str, ...]
 
     def line(self, hashes: tuple[str, ...] | None = None) -> str:
-        """The pin as a line of a requirements file, with these hashes or its own."""
+        """Format the pin as a requirements line, optionally with different hashes."""
         return " ".join([f"{self.name}=={self.version}", *(f"--hash={one}" for one in hashes or self.hashes)])
 
 
 def runtime(lock: str, dependencies: list[str]) -> list[Pin]:
-    """The pins of `dependencies` (as in pyproject.toml) and all that they need, by name. Raises InvalidInputError."""
+    """Return the pins of pyproject.toml's `dependencies` and their transitive dependencies, sorted by name.
+
+    Raises:
+        InvalidInputError: A package is missing from the lock file, unpinned or without hashes.
+    """
     pins = _read(lock)
     roots = {_canonical(found[0]) for text in dependencies if (found := _NAME.match(text))}
     if lost := sorted(roots - set(pins)):
-        raise InvalidInputError(f"requirements.lock has no {', '.join(lost)}: make lock")
+        raise InvalidInputError(f"requirements.lock has no {', '.join(lost)}: run make lock")
     kept, grown = set(roots), True
     while grown:
         more = {name for name, pin in pins.items() if kept.intersection(pin.wanted_by)} - kept

@@ -1,8 +1,7 @@
-"""Finds ports on loopback that stay free while a node is restarted.
+"""Finds loopback ports that stay free while a node restarts.
 
-Linux uses a range of ports for outgoing connections, and may take one that was just released. So these are below it.
-Each process takes them from a block of its own: two processes that look for free ports at the same time could otherwise
-find the same ones.
+The ports are below Linux's ephemeral range, where an outgoing connection could take a port that was just released. Each
+process reserves its own block, so concurrent processes never pick the same ports.
 """
 
 import contextlib
@@ -17,12 +16,12 @@ from pathlib import Path
 from unibus.deploy.local import LOOPBACK, LocalNode
 
 _OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
-_FIRST, _LAST = 10_000, 32_768  # the end is Linux's own default for the beginning of that range
+_FIRST, _LAST = 10_000, 32_768  # Linux's ephemeral range starts at 32768 by default
 _BLOCK = 128
 
 
 def free_ports(count: int) -> list[int]:
-    """Different ports on loopback that nobody listens on now, outside the range for outgoing connections."""
+    """Return `count` distinct unused loopback ports."""
     ports = _block()
     found: list[int] = []
     with ExitStack() as held:
@@ -36,13 +35,13 @@ def free_ports(count: int) -> list[int]:
 
 @cache
 def _block() -> Iterator[int]:
-    """The ports of this process, over and over: it holds the first as a datagram socket for as long as it lives."""
+    """Reserve a block and cycle through it. A UDP socket on its first port is the lock, held until exit."""
     below = _LAST
     with contextlib.suppress(OSError, ValueError, IndexError):
         below = int(_OUTGOING.read_text().split()[0])
     below = below if below > 2 * _FIRST else _LAST
     while True:
-        first = random.randrange(_FIRST, below - _BLOCK, _BLOCK)  # noqa: S311 - no secret
+        first = random.randrange(_FIRST, below - _BLOCK, _BLOCK)  # noqa: S311 - not security relevant
         claim = socket.socket(type=socket.SOCK_DGRAM)
         try:
             claim.bind((LOOPBACK, first))
@@ -54,6 +53,6 @@ def _block() -> Iterator[int]:
 
 
 def free_nodes(count: int = 3) -> list[LocalNode]:
-    """Nodes on such ports."""
+    """Return `count` local nodes with unused ports."""
     ports = iter(free_ports(3 * count))
     return [LocalNode(f"n{number}", *places) for number, places in enumerate(zip(ports, ports, ports, strict=True), 1)]

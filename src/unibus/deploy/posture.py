@@ -1,7 +1,4 @@
-"""Compares the health of several nodes: a table for people, and a list of everything that is wrong.
-
-Pure. A node that does not answer, or leaves something out, counts as faulty.
-"""
+"""Compares the health reports of several nodes. An unreachable node or a missing field counts as a fault."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -9,7 +6,7 @@ from dataclasses import dataclass
 
 from unibus.model.health import Health
 
-HEAD = ("node", "status", "auth", "acl", "tls", "routes", "store", "copies", "leader", "quorum", "lag", "version")
+HEAD = ("node", "status", "auth", "acl", "tls", "routes", "store", "replicas", "leader", "quorum", "lag", "version")
 
 _SAME: dict[str, Callable[[Health], object]] = {
     "version": lambda health: health.version,
@@ -19,16 +16,16 @@ _SAME: dict[str, Callable[[Health], object]] = {
     "route tls": lambda health: health.route_tls,
     "store": lambda health: health.store.engine,
     "durability": lambda health: health.store.durable,
-    "copies": lambda health: health.store.replicas,
+    "replicas": lambda health: health.store.replicas,
     "cluster": lambda health: health.cluster.name if health.cluster else None,
     "nats-server": lambda health: health.broker.version,
 }
-"""What must be the same on all nodes, and where it is in `/healthz`."""
+"""Settings that must match on all nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A node that was asked at `url`: its `health`, or the reason why there is none."""
+    """The health of the node at `url`, or the error that occurred while fetching it."""
 
     url: str
     health: Health | None
@@ -36,15 +33,15 @@ class Asked:
 
     @property
     def name(self) -> str:
-        """The node's name; its URL if it did not answer."""
+        """The node's name, or its URL if it is unreachable."""
         return self.health.node if self.health and self.health.node else self.url
 
 
 def row(asked: Asked) -> tuple[str, ...]:
-    """The node's line under `HEAD`."""
+    """Return a node's table cells, in the order of `HEADER`."""
     found = asked.health
     if found is None:
-        return (asked.name, "silent", *["-"] * (len(HEAD) - 2))
+        return (asked.name, "unreachable", *["-"] * (len(HEAD) - 2))
     return (
         asked.name,
         found.status,
@@ -62,7 +59,7 @@ def row(asked: Asked) -> tuple[str, ...]:
 
 
 def faults(nodes: Sequence[Asked]) -> list[str]:
-    """Everything that is wrong, one line each; empty if all nodes are well configured and agree."""
+    """List all faults. The list is empty if the nodes are healthy, secure and configured alike."""
     return [*(fault for node in nodes for fault in _own_faults(node)), *_differences(nodes), *_namesakes(nodes)]
 
 
@@ -77,15 +74,15 @@ def _own_faults(asked: Asked) -> Iterator[str]:
         if not found.acl:
             yield f"{name}: subjects are not limited to members (acl)"
         if not found.tls:
-            yield f"{name}: clients are not served over tls"
+            yield f"{name}: clients are not served over TLS"
     if found.store.engine == "kv":
         if found.cluster and not found.route_tls:
-            yield f"{name}: the routes between the nodes have no mutual tls"
+            yield f"{name}: cluster routes do not use mutual TLS"
         if not found.store.quorum:
-            yield f"{name}: there is no quorum"
+            yield f"{name}: no quorum"
     yield from (f"{name}: {reason}" for reason in found.reasons)
     if found.status != "ok" and not found.reasons:
-        yield f"{name}: it is {found.status} and does not say why"
+        yield f"{name}: {found.status}, no reason given"
 
 
 def _differences(nodes: Sequence[Asked]) -> Iterator[str]:
@@ -97,18 +94,20 @@ def _differences(nodes: Sequence[Asked]) -> Iterator[str]:
             continue
         usual, times = counted.most_common(1)[0]
         if times * 2 > len(there):
-            yield from (f"{name}: {what} is {it}, on most nodes {usual}" for name, it in values.items() if it != usual)
+            yield from (
+                f"{name}: {what} is {it}, but most nodes have {usual}" for name, it in values.items() if it != usual
+            )
         else:
             yield f"the nodes differ in {what}: {', '.join(f'{name} {it}' for name, it in values.items())}"
 
 
 def _namesakes(nodes: Sequence[Asked]) -> Iterator[str]:
     names = Counter(node.name for node in nodes if node.health is not None)
-    yield from (f"{count} addresses lead to a node called {name}" for name, count in names.items() if count > 1)
+    yield from (f"{count} addresses report the node name {name}" for name, count in names.items() if count > 1)
 
 
 def _serves(found: Health) -> bool:
-    """Whether its nats-server runs. How a node without one serves cannot be seen, and it says itself why it is down."""
+    """Return whether nats-server is up. Otherwise the posture is unknown, and the node reports its own reason."""
     return found.broker.up or found.status == "ok"
 
 

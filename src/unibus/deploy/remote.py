@@ -1,7 +1,7 @@
-"""Runs commands on hosts, with ssh and rsync.
+"""Builds and runs ssh and rsync commands.
 
-Commands are built first and run in one place, so that a dry run shows exactly what would happen. All names in them were
-checked by `nodes.parse`. Must never put a secret into a command, nor change a host except by a planned step.
+Building is separate from running, so a dry run shows exactly what would happen. All interpolated names were validated
+by `nodes.parse`. Commands never contain secrets, and hosts are changed only by planned steps.
 """
 
 import shlex
@@ -26,7 +26,7 @@ from unibus.errors import InvalidInputError, UnreachableError, reason_of
 from unibus.files import write_new
 
 Run = Callable[[list[str], str], str]
-"""Runs a command with this input; its output. Raises Unreachable, with the command's error, if it fails."""
+"""The signature of `run`."""
 
 _UNIT_NAME = Path(UNIT_PATH).name
 _MODES = "--chmod=D0700,F0600"
@@ -34,43 +34,51 @@ _MODES = "--chmod=D0700,F0600"
 
 @dataclass(frozen=True, slots=True)
 class Ssh:
-    """How to reach hosts. `config` replaces ssh's own configuration file."""
+    """Builds ssh and rsync command lines. `config` replaces the default ssh configuration file."""
 
     config: Path | None = None
 
     def words(self) -> list[str]:
-        """The ssh command with its options. It never asks for a password."""
+        """Return the ssh command and its options. Password prompts are disabled."""
         config = [] if self.config is None else ["-F", str(self.config)]
         return ["ssh", *config, "-o", "BatchMode=yes", "-o", "ConnectTimeout=10"]
 
     def on(self, node: ClusterNode, *command: str) -> list[str]:
-        """`command` on the node, as root."""
+        """Return the ssh command that runs `command` on the node as root."""
         return [*self.words(), f"{node.user}@{node.public}", shlex.join([*_root(node), *command])]
 
     def copy(self, source: Path, node: ClusterNode, target: str) -> list[str]:
-        """The rsync command that copies the directory `source` to `target` below the node's path."""
+        """Return the rsync command that copies the directory `source` to `target` under the installation path."""
         there = f"{node.user}@{bracketed(node.public)}:{node.path}/{target}/"
         as_root = [f"--rsync-path={shlex.join([*_root(node), 'rsync'])}"] if _root(node) else []
         how = ["--recursive", "--checksum", "--delete", "--mkpath", _MODES, *as_root, "-e", shlex.join(self.words())]
-        # rsync would take a relative path with a colon for a host, and one with a leading dash for an option.
+        # rsync would treat a relative path with a colon as a host, and one with a leading dash as an option.
         local = source.absolute() if ":" in str(source) or str(source).startswith("-") else source
         return ["rsync", *how, f"{local}/", there]
 
 
 def run(command: list[str], given: str) -> str:
-    """Run a command to its end; its standard output. Raises Unreachable."""
-    # A host may greet in any encoding; what is no text there is no reason to stop here.
-    outcome = subprocess.run(  # noqa: S603 - made above
+    """Run a command and return its standard output.
+
+    Raises:
+        UnreachableError: The command failed.
+    """
+    # A login banner may use any encoding, so decoding must not fail.
+    outcome = subprocess.run(  # noqa: S603 - built from validated values
         command, input=given, capture_output=True, encoding="utf-8", errors="replace", check=False
     )
     if outcome.returncode:
         said = " ".join(outcome.stderr.split())[-300:] or f"status {outcome.returncode}"
-        raise UnreachableError(f"{command[0]} did not succeed: {said}")
+        raise UnreachableError(f"{command[0]} failed: {said}")
     return outcome.stdout
 
 
 def look(cluster: Cluster, ssh: Ssh, run: Run) -> tuple[dict[str, HostFacts], dict[str, str]]:
-    """The facts about all nodes that answer, and why the others do not. Changes nothing."""
+    """Collect facts from all hosts without changing them.
+
+    Returns:
+        The facts of the hosts that responded and the errors of those that did not, both by node name.
+    """
     found: dict[str, HostFacts] = {}
     silent: dict[str, str] = {}
     for node in cluster.nodes:
@@ -83,15 +91,20 @@ def look(cluster: Cluster, ssh: Ssh, run: Run) -> tuple[dict[str, HostFacts], di
 
 
 def local(base: Path, cluster: Cluster) -> Local:
-    """What should be installed on all nodes. Raises InvalidInputError if something was not created yet, KeyStoreError."""
+    """Return what should be installed on the nodes.
+
+    Raises:
+        InvalidInputError: The bundle or a node's file has not been generated yet.
+        KeyStoreError: A secret has unsafe permissions.
+    """
     bundle = current(base / layout.BUNDLE)
     if bundle is None:
-        raise InvalidInputError("there is no bundle yet: run unibus cluster bundle")
+        raise InvalidInputError("the bundle has not been built: run unibus cluster bundle")
     return Local(bundle, {node.name: _sums(files(base, node)) for node in cluster.nodes})
 
 
 def files(base: Path, node: ClusterNode) -> dict[str, bytes]:
-    """The files for a node besides the bundle, by their names there, with its systemd unit."""
+    """Return a node's generated files and systemd unit, keyed by their remote paths."""
     try:
         unit = (base / layout.UNIT).read_text("utf-8")
     except OSError as error:
@@ -100,7 +113,7 @@ def files(base: Path, node: ClusterNode) -> dict[str, bytes]:
 
 
 def commands(step: Step, base: Path, bundle: str, files_at: Path, ssh: Ssh) -> list[str]:
-    """The command for a step; `files_at` is the directory from `gathered`."""
+    """Return the command for a step. `upload_dir` comes from `stage_upload`."""
     path = str(step.node.path)
     match step.what:
         case What.SEND_BUNDLE:
@@ -112,14 +125,14 @@ def commands(step: Step, base: Path, bundle: str, files_at: Path, ssh: Ssh) -> l
 
 
 def service(action: Start | Restart, node: ClusterNode, ssh: Ssh) -> list[str]:
-    """The command that starts or restarts a node's service."""
+    """Return the command that starts or restarts a node's service."""
     verb = ["enable", "--now"] if isinstance(action, Start) else ["restart"]
     return ssh.on(node, "systemctl", *verb, SERVICE)
 
 
 @contextmanager
 def gathered(base: Path, node: ClusterNode) -> Iterator[Path]:
-    """A private directory with everything that is sent to a node besides the bundle; it is deleted afterwards."""
+    """Yield a private temporary directory with a node's files and the installer."""
     with tempfile.TemporaryDirectory(dir=base / layout.SECRETS, prefix=SENDING) as name:
         directory = Path(name)
         sent: Mapping[str, bytes] = {

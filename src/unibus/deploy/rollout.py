@@ -1,8 +1,8 @@
-"""Decides which node of a cluster to start or restart next, and when. Pure.
+"""Decides which node to start or restart next. Does no I/O.
 
-First, nodes that are down are started, each once the one before answers. That takes nothing from the others, and a new
-cluster is not healthy before its last node runs. Then nodes are restarted one by one, each once all are healthy again.
-Must never stop a running node while the others have no quorum, except for a new secret (`next_action`).
+Stopped nodes are started first, each as soon as the previous one responds: starting a node is always safe, and a new
+cluster is not healthy until all its nodes run. Running nodes are then restarted one at a time, each once all are
+healthy. A node is never stopped while the others lack quorum, except to roll out a new secret (see `next_action`).
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -36,14 +36,14 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """Stop here."""
+    """Abort the rollout."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """All nodes run what is installed."""
+    """All nodes are running the installed release."""
 
 
 Action = Start | Restart | Wait | Refuse | Finished
@@ -55,40 +55,48 @@ def next_action(
     health: Mapping[str, NodeHealth],
     done: Sequence[str],
     *,
-    everyone: bool = False,
+    restart_all: bool = False,
     new_secret: bool = False,
 ) -> Action:
-    """The next action. `done` are the nodes that were started or restarted so far, in order.
+    """Choose the next step of a rollout.
 
-    With `everyone`, nodes are restarted even if they run what is installed. With `new_secret`, nodes that have the new
-    secret cannot talk to those with the old one. As soon as the restarted ones are a majority, they are the cluster:
-    nothing can be written from then on until they have elected a leader.
+    Args:
+        cluster: The parsed `nodes.env`.
+        facts: Host facts by node name.
+        health: Health by node name.
+        done: The nodes started or restarted so far, in order.
+        restart_all: Also restart nodes that are up to date.
+        new_secret: The cluster secret changed, so restarted nodes cannot talk to the rest. Once they form a majority,
+            writes pause until they have elected a leader.
+
+    Returns:
+        The action to take.
     """
     if lost := [node.name for node in cluster.nodes if not facts[node.name].installed]:
         return Refuse(f"nothing is installed on {', '.join(lost)}: deploy first")
     if done and not health.get(done[-1], NodeHealth()).answers:
-        return Wait(f"{done[-1]} does not answer yet")
+        return Wait(f"{done[-1]} is not responding yet")
     if down := [node.name for node in cluster.nodes if not facts[node.name].started]:
-        # What was started and does not run has ended again: its own log says why.
+        # A node that this rollout started and that is down again has crashed.
         ended = [name for name in down if name in done]
-        return Refuse(f"{ended[0]} has ended: look into its log with journalctl") if ended else Start(down[0])
+        return Refuse(f"{ended[0]} has exited: check its log with journalctl") if ended else Start(down[0])
     if done and (reason := _unwell(cluster, health, done, new_secret=new_secret)):
         return Wait(reason)
-    wanted = [node.name for node in cluster.nodes if everyone or new_secret or _old(facts[node.name])]
+    wanted = [node.name for node in cluster.nodes if restart_all or new_secret or _old(facts[node.name])]
     left = [name for name in wanted if name not in done]
     return _restart(cluster, left, health, done, new_secret=new_secret) if left else Finished()
 
 
 def outline(
-    cluster: Cluster, facts: Mapping[str, HostFacts], *, everyone: bool = False, new_secret: bool = False
+    cluster: Cluster, facts: Mapping[str, HostFacts], *, restart_all: bool = False, new_secret: bool = False
 ) -> list[Start | Restart]:
-    """All actions, if each node becomes healthy again."""
+    """Return the actions of a whole rollout, assuming that every node becomes healthy."""
     facts = dict(facts)
     well = {node.name: NodeHealth(answers=True, ok=True, quorum=True) for node in cluster.nodes}
     steps: list[Start | Restart] = []
     while True:
         done = [step.node for step in steps]
-        match next_action(cluster, facts, well, done, everyone=everyone, new_secret=new_secret):
+        match next_action(cluster, facts, well, done, restart_all=restart_all, new_secret=new_secret):
             case (Start() | Restart()) as step:
                 steps.append(step)
                 facts[step.node] = replace(facts[step.node], started=facts[step.node].installed + 1)
@@ -101,7 +109,7 @@ def _restart(
 ) -> Action:
     if refusal := damage_refusal(health):
         return Refuse(refusal)
-    # An earlier roll may have stopped because of a node that is not well. A restart may be what it needs.
+    # Restart unhealthy nodes first: one may have stopped an earlier rollout, and a restart may fix it.
     ill = [] if done or new_secret else [node.name for node in cluster.nodes if not _well(node.name, health)]
     first = min(left, key=lambda name: name not in ill)
     if not can_lose(cluster, [first], health) and not (new_secret and done):
@@ -111,15 +119,14 @@ def _restart(
 
 
 def _old(facts: HostFacts) -> bool:
-    """Whether something was installed after the service was started."""
     return facts.started <= facts.installed
 
 
 def _unwell(cluster: Cluster, health: Mapping[str, NodeHealth], done: Collection[str], *, new_secret: bool) -> str:
-    """Why no running node may be stopped now, or ""."""
+    """Return why no running node may be stopped yet, or "" if it is safe."""
     if new_secret and len(done) < cluster.majority:
-        return ""  # nobody can be well who speaks to a minority
-    apart = new_secret and len(done) < len(cluster.nodes)  # who has the new secret misses the others until the end
+        return ""  # the restarted nodes cannot be healthy while they are a minority
+    apart = new_secret and len(done) < len(cluster.nodes)  # restarted nodes are degraded until all have the secret
     for name in done if apart else (node.name for node in cluster.nodes):
         found = health.get(name, NodeHealth())
         if not found.quorum or not (found.ok or apart):
@@ -132,4 +139,4 @@ def _well(name: str, health: Mapping[str, NodeHealth]) -> bool:
 
 
 def _why(name: str, health: Mapping[str, NodeHealth]) -> str:
-    return f"{name} is not well yet: {'; '.join(health.get(name, NodeHealth()).reasons) or 'no reason given'}"
+    return f"{name} is not healthy yet: {'; '.join(health.get(name, NodeHealth()).reasons) or 'no reason given'}"

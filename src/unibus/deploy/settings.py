@@ -1,6 +1,6 @@
-"""Generates `cluster.env`, the environment of one node's daemon, and the cluster's shared secret.
+"""Generates each node's `cluster.env` and the cluster secret.
 
-Pure. `cluster.env` can be read by everybody, so it must never contain a secret, nor a route with a password.
+`cluster.env` is world-readable, so it must never contain a secret or a route URL with a password.
 """
 
 from ipaddress import IPv6Address
@@ -12,13 +12,13 @@ SECRET_BYTES = 32
 
 
 def new_secret(random: Random) -> bytes:
-    """A new shared secret, 256 bits in hexadecimal, as the contents of its file."""
+    """Return the contents of a new secret file: 256 random bits in hexadecimal."""
     return random(SECRET_BYTES).hex().encode() + b"\n"
 
 
 def render(cluster: Cluster, node: ClusterNode) -> str:
-    """`cluster.env` for one of the cluster's nodes, for systemd's EnvironmentFile= (systemd.exec(5))."""
-    any_host = "[::]" if IPv6Address in {type(node.public), type(node.wireguard)} else "0.0.0.0"  # noqa: S104 - both planes are public
+    """Render a node's `cluster.env` in the format of EnvironmentFile= (systemd.exec(5))."""
+    any_host = "[::]" if IPv6Address in {type(node.public), type(node.wireguard)} else "0.0.0.0"  # noqa: S104 - HTTP and NATS are public
     routes = (f"nats://{bracketed(other.wireguard)}:{cluster.route_port}" for other in cluster.others(node.name))
     values = {
         "NODE_NAME": node.name,
@@ -38,10 +38,10 @@ def render(cluster: Cluster, node: ClusterNode) -> str:
         "TLS_CERT": node.path / "tls/server.crt",
         "TLS_KEY": node.path / "tls/server.key",
     }
-    head = f"# {node.name} of cluster {cluster.name}: made by generate-cluster-env from nodes.env; change it there\n"
+    head = f"# {node.name} of cluster {cluster.name}: generated from nodes.env by generate-cluster-env; do not edit\n"
     return head + "".join(f"UNIBUS_{name}={value}\n" for name, value in values.items())
 
 
 def unit_for(node: ClusterNode, unit: str) -> str:
-    """The systemd unit, for a node that is installed at another path than the default."""
+    """Substitute the node's installation path into the systemd unit."""
     return unit.replace("/opt/unibus", str(node.path))

@@ -1,8 +1,7 @@
-"""Writes a set of files: after a crash, either all of them are there or none. Secrets are private at all times.
+"""Writes a set of files atomically, keeping secrets private throughout.
 
-The files are written below `.staged`, in the private directory `secrets`. Once all are on disk, that becomes `.ready`,
-and each file is moved to its place. After a crash, the next process completes a set that is ready and deletes one that
-is not.
+Files are written to `.staged` in the private `secrets` directory. Once synced, that directory is renamed to `.ready`
+and each file is moved into place. After a crash, the next process finishes a ready set and deletes an incomplete one.
 """
 
 import contextlib
@@ -19,13 +18,13 @@ from unibus.files import shell_quote, sync, sync_tree, write_new
 
 _STAGED, _READY, _LOCK = ".staged", ".ready", ".lock"
 SENDING = "sending-"
-"""The prefix of directories with copies that are being sent to a node."""
+"""Prefix of the temporary directories that are uploaded to nodes."""
 LARGEST = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class NewFile:
-    """The contents of a file; only its owner may read a secret one."""
+    """A file to write. Only the owner can read a secret file."""
 
     content: bytes
     secret: bool
@@ -33,27 +32,28 @@ class NewFile:
 
 @contextlib.contextmanager
 def holding(base: Path, secrets: Path) -> Iterator[None]:
-    """Locks the files below `base`, after completing or deleting what a crash has left.
+    """Lock the files under `base` and recover from any earlier crash.
 
-    `secrets` must be private. Raises KeyStoreError if it is not, or if another process holds the lock; OSError.
+    Raises:
+        KeyStoreError: `secrets` is not private, or another process holds the lock.
     """
     secrets.mkdir(mode=0o700, parents=True, exist_ok=True)
     facts = secrets.lstat()
     if not stat.S_ISDIR(facts.st_mode) or facts.st_uid != os.geteuid() or facts.st_mode & 0o077:
-        raise KeyStoreError(f"{secrets} has to be a directory of yours alone: chmod 700 {shell_quote(secrets)}")
+        raise KeyStoreError(f"{secrets} must be a private directory that you own: run chmod 700 {shell_quote(secrets)}")
     lock = os.open(secrets / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         settle(base, secrets)
         yield
     except BlockingIOError as error:
-        raise KeyStoreError(f"another process is making files in {secrets}: wait for its end") from error
+        raise KeyStoreError(f"{secrets} is locked by another process: wait for it to finish") from error
     finally:
         os.close(lock)
 
 
 def write(base: Path, secrets: Path, files: Mapping[str, NewFile]) -> None:
-    """Write `files`, by their names below `base`, as one set. Raises OSError."""
+    """Write `files`, keyed by their paths relative to `base`, as one atomic set."""
     if not files:
         return
     staged = secrets / _STAGED
@@ -72,7 +72,7 @@ def write(base: Path, secrets: Path, files: Mapping[str, NewFile]) -> None:
 
 
 def settle(base: Path, secrets: Path) -> None:
-    """Complete a set that is ready, and delete an incomplete one and old copies. Can be repeated. Raises OSError."""
+    """Move a ready set into place, and delete incomplete sets and leftover uploads. Idempotent."""
     for left in (*secrets.glob(_STAGED), *secrets.glob(f"{SENDING}*")):
         shutil.rmtree(left)
     ready = secrets / _READY
@@ -88,9 +88,11 @@ def settle(base: Path, secrets: Path) -> None:
 
 
 def read(path: Path, *, secret: bool = False) -> bytes | None:
-    """The contents of a file, None if it does not exist.
+    """Return a file's contents, or None if it does not exist.
 
-    Raises KeyStoreError for a `secret` one that others can read; OSError, also for a symbolic link.
+    Raises:
+        KeyStoreError: `secret` is set and the file is not a private regular file of this user.
+        OSError: The file is unreadable or a symbolic link.
     """
     try:
         handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -99,5 +101,5 @@ def read(path: Path, *, secret: bool = False) -> bytes | None:
     with os.fdopen(handle, "rb") as file:
         facts = os.fstat(handle)
         if secret and (not stat.S_ISREG(facts.st_mode) or facts.st_mode & 0o077 or facts.st_uid != os.geteuid()):
-            raise KeyStoreError(f"{path} has to be a file that only you can read: chmod 600 {shell_quote(path)}")
+            raise KeyStoreError(f"{path} must be a file that only you can read: run chmod 600 {shell_quote(path)}")
         return file.read(LARGEST)

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Becomes a whole host: systemd as process 1 with a journal, on a copy-on-write view of this machine's own system, with sshd
-# for root and nothing else started. boot-host.sh NAME SSH SCRATCH, as the first process of new namespaces of every kind.
+# Boots a container with systemd, a journal and sshd on a copy-on-write overlay of this machine's root file system.
+# Usage: boot-host.sh NAME SSH SCRATCH, as the first process in a full set of new namespaces.
 #
-# SSH holds sshd's configuration and keys. Must never change the machine below: what is written goes to SCRATCH, on a tmpfs.
+# SSH contains sshd's configuration and keys. All writes go to SCRATCH, a tmpfs, so the real machine is not modified.
 set -eu
 name=$1 ssh=$2 scratch=$3
 
@@ -12,7 +12,7 @@ mount -t overlay overlay -o "lowerdir=/,upperdir=$scratch/upper,workdir=$scratch
 cd "$scratch/root"
 cp -r "$ssh" etc/ssh/host
 chmod 755 etc/ssh/host
-# What this machine keeps there is not the new host's.
+# Hide the real machine's state.
 for own in dev home opt root run tmp var/lib var/log; do
 	mount -t tmpfs -o mode=755 tmpfs "$own"
 done

@@ -1,35 +1,31 @@
-"""`unibus cluster scale|remove`: change a running cluster itself, as an admin, at any of its nodes."""
+"""`unibus cluster scale|remove`: reconfigure a running cluster through any of its nodes."""
 
 import click
 
 from unibus.cli.context import Shared, pass_shared
 from unibus.cli.output import examples, printable
-from unibus.model.sizes import count
 
 
-@click.command(
-    "scale", short_help="keep everything on more nodes", epilog=examples("unibus cluster scale --replicas 3")
-)
-@click.option("--replicas", type=click.Choice(["1", "3", "5"]), required=True, help="on how many nodes")
+@click.command("scale", epilog=examples("unibus cluster scale --replicas 3"))
+@click.option("--replicas", type=click.Choice(["1", "3", "5"]), required=True, help="New replica count.")
 @pass_shared
-def scale(shared: Shared, replicas: str) -> None:
-    """Keep records, messages and blobs on so many nodes, while all goes on. For admins.
+def scale(cli: Shared, replicas: str) -> None:
+    """Raise the replica count (admins only).
 
-    It is never lowered. unibus posture shows when all nodes have caught up.
+    Applies to records, messages and blobs, without downtime. The count cannot be lowered. Run `unibus posture` to see
+    when all replicas have caught up.
     """
-    shared.on_bus(lambda bus: bus.set_replicas(int(replicas)))
-    shared.tell(
-        {"replicas": int(replicas)}, f"everything is kept on {count(int(replicas), 'node')}, or is being copied there"
-    )
+    cli.on_bus(lambda bus: bus.set_replicas(int(replicas)))
+    cli.tell({"replicas": int(replicas)}, f"replica count set to {replicas}; copying may still be in progress")
 
 
-@click.command("remove", short_help="give up a node that is gone for good", epilog=examples("unibus cluster remove n3"))
+@click.command("remove", epilog=examples("unibus cluster remove n3"))
 @click.argument("node")
 @pass_shared
-def remove(shared: Shared, node: str) -> None:
-    """Have the cluster go on without NODE, which has ended for good. For admins.
+def remove(cli: Shared, node: str) -> None:
+    """Remove a permanently lost node (admins only).
 
-    Until then the others wait for it to come back. A node that is still there is refused.
+    Until NODE is removed, the cluster waits for it to come back. A running node cannot be removed.
     """
-    shared.on_bus(lambda bus: bus.remove_node(node))
-    shared.tell({"removed": node}, f"the cluster goes on without {printable(node)}")
+    cli.on_bus(lambda bus: bus.remove_node(node))
+    cli.tell({"removed": node}, f"removed {printable(node)} from the cluster")

@@ -1,7 +1,6 @@
-"""`unibus cluster demo`: how a cluster outlives the loss of a node, told against a throw-away one, a line a step.
+"""`unibus cluster demo`: show a temporary three-node cluster surviving the loss of its leader.
 
-Three nodes, messages, `kill -9` of the leader's node; messages go on, it returns and catches up. Every step is checked;
-the first that does not hold ends the demo with exit code 1. What it starts it ends, what it writes it removes.
+Every step is checked, and the first failure exits with status 1. All processes and files are cleaned up.
 """
 
 import asyncio
@@ -27,14 +26,17 @@ if TYPE_CHECKING:
 
 SECONDS = 58.0
 BEFORE, DURING, AFTER = 100, 100, 100
-"""How many messages are sent while all nodes are there, while one is gone, and when it is back."""
+"""Number of messages sent before, during and after the outage."""
 
 
-@click.command("demo", short_help="the story of a cluster, told against a throw-away one")
+@click.command("demo")
 @pass_shared
-def demo(shared: Shared) -> None:
-    """Tell how a cluster outlives the loss of a node. Takes less than a minute, leaves nothing."""
-    run(_tell(Story(as_json=shared.json)))
+def demo(cli: Shared) -> None:
+    """Demonstrate failover on a temporary cluster.
+
+    Takes less than a minute and cleans up after itself.
+    """
+    run(_tell(Story(as_json=cli.json)))
 
 
 async def _tell(story: Story) -> None:
@@ -45,7 +47,7 @@ async def _tell(story: Story) -> None:
         home = Path(name)
         async with within(SECONDS), local_nodes(home / "cluster", free_nodes()) as made:
             await _begin(story, made, home)
-        story.tell("all nodes have ended", held=len(made.ended) == len(made.nodes))
+        story.tell("all nodes have stopped", held=len(made.ended) == len(made.nodes))
 
 
 async def _begin(story: Story, made: "LocalNodes", home: Path) -> None:
@@ -54,16 +56,16 @@ async def _begin(story: Story, made: "LocalNodes", home: Path) -> None:
     from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import new_identity
 
-    note(f"starting {len(made.nodes)} nodes, which takes about ten seconds")
+    note(f"starting {len(made.nodes)} nodes (about ten seconds)")
     for node in made.nodes:
         await made.start(node)
     await made.well()
-    story.tell("three nodes run, with tls on all planes, and agree", held=await _all_agree(made))
+    story.tell("three nodes are running with TLS and the same posture", held=await _all_agree(made))
     alice, bob = (new_identity(home / f"{name}.nk") for name in ("alice", "bob"))
     token = token_of(made)
-    assert token is not None  # noqa: S101 - for the type checker: nobody else knows the bus
+    assert token is not None  # noqa: S101 - the bus is new, so the token is unused
     bus_id = await create_bus(made.url, alice, token.read_text().strip(), "alice", tls=made.tls)
-    story.tell(f"alice founds bus {bus_id[:12]}… with the one-time token of {made.nodes[0].name}")
+    story.tell(f"alice creates bus {bus_id[:12]}… with {made.nodes[0].name}'s bootstrap token")
     leader = await _leader(made)
     first = [leader, *(node for node in made.nodes if node != leader)]
     urls = ",".join(node.url for node in first)
@@ -73,32 +75,34 @@ async def _begin(story: Story, made: "LocalNodes", home: Path) -> None:
         room = await a.create_room("ops")
         await room.add("bob")
         b = await stack.enter_async_context(connect(urls, bob, bus=bus_id, tls=made.tls))
-        story.tell(f"alice makes the room ops and adds bob; both are on {leader.name}, which leads")
+        story.tell(f"alice creates the room ops and adds bob; both are connected to the leader, {leader.name}")
         await _play(story, made, leader, a, room, await b.room("ops"))
         await _look_back(story, made, leader, bob, bus_id)
 
 
 async def _play(story: Story, made: "LocalNodes", leader: "LocalNode", a: "Client", room: "Room", bobs: "Room") -> None:
-    reading = asyncio.create_task(take(bobs, BEFORE + DURING), name="bob reads")
+    reading = asyncio.create_task(take(bobs, BEFORE + DURING), name="demo reader")
     try:
         await _send(room, 0, BEFORE)
         story.tell(f"alice sends {BEFORE} messages")
         await made.kill(leader)
         began = time.monotonic()
-        story.tell(f"{leader.name} is killed (kill -9), and its nats-server with it")
+        story.tell(f"{leader.name} and its nats-server are killed (kill -9)")
         await _send(room, BEFORE, 1)
-        story.tell(f"alice's next message is acknowledged {time.monotonic() - began:.1f} s later: she has only waited")
-        await a.create_room("made while one node is gone")
-        story.tell("alice makes a room: records are kept by the two that are left")
+        story.tell(f"alice's next message is acknowledged {time.monotonic() - began:.1f} s later, without an error")
+        await a.create_room("created during the outage")
+        story.tell("alice creates a room: the two remaining nodes still accept writes")
         await _send(room, BEFORE + 1, DURING - 1)
         got = await reading
         expected = [str(number) for number in range(BEFORE + DURING)]
-        story.tell(f"bob has read all {len(got)} messages, in order, each once", held=[m.text for m in got] == expected)
+        story.tell(
+            f"bob has read all {len(got)} messages, in order, exactly once", held=[m.text for m in got] == expected
+        )
     finally:
         await end_tasks(reading)
     await made.start(leader)
     await made.well()
-    story.tell(f"{leader.name} is back: all three are well", held=await _all_agree(made))
+    story.tell(f"{leader.name} is back: all three nodes are healthy", held=await _all_agree(made))
     await _send(room, BEFORE + DURING, AFTER)
     story.tell(f"alice sends {AFTER} more")
 
@@ -111,7 +115,7 @@ async def _look_back(story: Story, made: "LocalNodes", node: "LocalNode", bob: "
         got = await take(room, BEFORE + DURING + AFTER)
         expected = [str(number) for number in range(BEFORE + DURING + AFTER)]
         story.tell(
-            f"{node.name} alone shows bob all {len(got)} messages, in order, each once",
+            f"bob reads all {len(got)} messages from {node.name}, in order, exactly once",
             held=[m.text for m in got] == expected,
         )
 
@@ -119,7 +123,7 @@ async def _look_back(story: Story, made: "LocalNodes", node: "LocalNode", bob: "
 async def _all_agree(made: "LocalNodes") -> bool:
     from unibus.deploy.posture import Asked, faults
 
-    return not faults([Asked(node.url, await made.health(node), "silent") for node in made.nodes])
+    return not faults([Asked(node.url, await made.health(node), "unreachable") for node in made.nodes])
 
 
 async def _leader(made: "LocalNodes") -> "LocalNode":

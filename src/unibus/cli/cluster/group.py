@@ -1,4 +1,4 @@
-"""`unibus cluster`: a cluster's material, made on the operator's machine, and what is done with it on other hosts."""
+"""The `unibus cluster` command group."""
 
 from pathlib import Path
 
@@ -11,18 +11,18 @@ from unibus.cli.cluster.hosts import bundle, deploy, roll
 from unibus.cli.cluster.local import local
 
 
-@click.group("cluster", short_help="make, deploy and roll a cluster of nodes")
+@click.group("cluster")
 @click.option(
     "--dir",
     "base",
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("deploy"),
     show_default=True,
-    help="the directory that holds cluster/nodes.env, and tls/",
+    help="Directory that contains cluster/nodes.env and tls/.",
 )
 @click.pass_context
 def command(context: click.Context, base: Path) -> None:
-    """Make, deploy and roll a cluster of nodes, as cluster/nodes.env names them, or try one on this machine."""
+    """Configure, deploy and restart the cluster described by cluster/nodes.env, or try one on this machine."""
     context.meta["unibus.deploy"] = base
 
 

@@ -1,6 +1,7 @@
-"""`unibus cluster bundle|deploy|roll`: what touches other hosts, and only with --yes.
+"""`unibus cluster bundle|deploy|roll`: install and restart remote nodes.
 
-Every step that changes a host is shown with the word HUMAN and its command, before it is run or instead.
+Hosts are changed only with --yes. Every command that changes a host is printed first, labelled HUMAN because it needs
+the operator's approval.
 """
 
 import time
@@ -24,35 +25,37 @@ if TYPE_CHECKING:
 
 _LOOK_EVERY = 1.0
 _ssh_config = click.option(
-    "--ssh-config", type=click.Path(path_type=Path, dir_okay=False, exists=True), help="another file than ssh's own"
+    "--ssh-config", type=click.Path(path_type=Path, dir_okay=False, exists=True), help="Alternative ssh config file."
 )
-_yes = click.option("--yes", is_flag=True, help="do it; without, what would be done is shown and nothing is changed")
+_yes = click.option("--yes", is_flag=True, help="Apply the changes. The default is a dry run.")
 
 
-@click.command("bundle", short_help="build what nodes install from")
-@click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="where unibus's source is")
+@click.command("bundle")
+@click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="Path of the unibus source tree.")
 @pass_base
 @pass_shared
-def bundle(shared: Shared, base: Path, checkout: Path | None) -> None:
-    """Build the bundle: wheels of unibus and of all it needs, fetched from the registry as requirements.lock says."""
+def bundle(cli: Shared, base: Path, checkout: Path | None) -> None:
+    """Build the installation bundle.
+
+    The bundle contains wheels of unibus and its dependencies, at the versions pinned in requirements.lock.
+    """
     name = _build(base, checkout)
-    shared.tell({"bundle": name}, f"bundle {name} in {printable(str(base / 'cluster' / 'build' / 'bundle'))}")
+    cli.tell({"bundle": name}, f"bundle {name} in {printable(str(base / 'cluster' / 'build' / 'bundle'))}")
 
 
 @click.command(
     "deploy",
-    short_help="install on the nodes; starts nothing",
     epilog=examples("unibus cluster deploy", "unibus cluster deploy --yes"),
 )
-@click.option("--node", "only", multiple=True, metavar="NAME", help="this node only; may be given several times")
-@click.option("--cluster-is-stopped", "stopped", is_flag=True, help="all nodes are stopped on purpose")
-@click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="where unibus's source is")
+@click.option("--node", "only", multiple=True, metavar="NAME", help="Deploy only to this node. Can be repeated.")
+@click.option("--cluster-is-stopped", "stopped", is_flag=True, help="Confirm that all nodes were stopped on purpose.")
+@click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="Path of the unibus source tree.")
 @_ssh_config
 @_yes
 @pass_base
 @pass_shared
 def deploy(
-    shared: Shared,
+    cli: Shared,
     base: Path,
     *,
     only: tuple[str, ...],
@@ -61,7 +64,10 @@ def deploy(
     ssh_config: Path | None,
     yes: bool,
 ) -> None:
-    """Show what every node lacks of the bundle and of its material; with --yes send and install it. Starts nothing."""
+    """Install the bundle and configuration on the nodes.
+
+    Without --yes, only shows what would change. Does not start or restart anything: use `unibus cluster roll` for that.
+    """
     from unibus.deploy import layout, remote
     from unibus.deploy.deployment import plan
     from unibus.deploy.material import check_made, read_cluster
@@ -71,7 +77,7 @@ def deploy(
     _check_names(only, cluster)
     warn(cluster.warnings)
     for node in cluster.nodes:
-        remote.files(base, node)  # what was not made yet is told before the bundle takes its time
+        remote.files(base, node)  # report missing files before the slow bundle build
     check_made(base, cluster, now=time.time())
     _build(base, checkout)
     with holding(base, base / layout.SECRETS):
@@ -83,42 +89,46 @@ def deploy(
         for step in steps:
             with remote.gathered(base, step.node) if yes else nullcontext(base / layout.SECRETS / "…") as files:
                 command = remote.commands(step, base, here.bundle, files, ssh)
-                _tell(shared, step.node, f"{step.what} {', '.join(step.names)}".strip(), command)
+                _tell(cli, step.node, f"{step.what} {', '.join(step.names)}".strip(), command)
                 if yes:
                     remote.run(command, "")
     if not steps:
-        note("every node has all of it; nothing to do")
+        note("all nodes are up to date; nothing to do")
     elif yes:
-        note("installed. nothing was started: unibus cluster roll does that, a node at a time")
+        note("installed, but nothing was started: run unibus cluster roll to start the nodes one at a time")
     else:
-        note("nothing was changed: --yes does this")
+        note("dry run, nothing was changed: pass --yes to apply")
 
 
-@click.command("roll", short_help="start or restart the nodes, one at a time")
-@click.option("--all", "everyone", is_flag=True, help="restart also who runs what is installed already")
+@click.command("roll")
+@click.option("--all", "restart_all", is_flag=True, help="Also restart nodes that are up to date.")
+@click.option("--new-secret", is_flag=True, help="Roll out a new cluster secret. Writes pause until a majority has it.")
 @click.option(
-    "--new-secret", is_flag=True, help="the cluster's secret is another: writes pause while a majority takes it"
-)
-@click.option(
-    "--patience", default=120, show_default=True, type=click.IntRange(min=1), help="seconds to wait for a node"
+    "--patience",
+    "timeout",
+    default=120,
+    show_default=True,
+    type=click.IntRange(min=1),
+    help="Seconds to wait for each node.",
 )
 @_ssh_config
 @_yes
 @pass_base
 @pass_shared
 def roll(
-    shared: Shared,
+    cli: Shared,
     base: Path,
     *,
-    everyone: bool,
+    restart_all: bool,
     new_secret: bool,
-    patience: int,
+    timeout: int,
     ssh_config: Path | None,
     yes: bool,
 ) -> None:
-    """Start nodes that are stopped, then restart nodes that run something older than what is installed.
+    """Start or restart the nodes, one at a time.
 
-    One at a time; the next only when the one before is well and the cluster has its quorum.
+    Starts stopped nodes, then restarts those that were deployed to after they started. Each restart waits until the
+    previous node is healthy and the cluster has quorum.
     """
     from unibus.deploy import remote, rollout
     from unibus.deploy.material import read_cluster
@@ -126,49 +136,49 @@ def roll(
     cluster, ssh = read_cluster(base), remote.Ssh(ssh_config)
     done: list[str] = []
     told = ""
-    until = time.monotonic() + patience
+    until = time.monotonic() + timeout
     while True:
         facts, silent = remote.look(cluster, ssh, remote.run)
         if silent:
             raise UnreachableError("; ".join(f"{name}: {why}" for name, why in silent.items()))
         health = _health(base, cluster)
-        match rollout.next_action(cluster, facts, health, done, everyone=everyone, new_secret=new_secret):
+        match rollout.next_action(cluster, facts, health, done, restart_all=restart_all, new_secret=new_secret):
             case rollout.Refuse(reason):
                 raise ForbiddenError(reason)
             case rollout.Finished():
-                note("every node runs what is installed")
+                note("all nodes are running the installed release")
                 return
             case rollout.Wait(reason):
                 if time.monotonic() > until:
-                    raise UnreachableError(f"{reason}; waited {patience} s, and went no further")
-                if (what := reason.partition(":")[0]) != told:  # what follows may change with every look
+                    raise UnreachableError(f"{reason}; rollout stopped after waiting {timeout} s")
+                if (what := reason.partition(":")[0]) != told:  # the details may change with every poll
                     told = what
                     note(f"waiting: {printable(reason)}")
                 time.sleep(_LOOK_EVERY)
             case (rollout.Start() | rollout.Restart()) as action if yes:
-                remote.run(_show(shared, cluster, action, ssh), "")
+                remote.run(_show(cli, cluster, action, ssh), "")
                 done.append(action.node)
-                until = time.monotonic() + patience
+                until = time.monotonic() + timeout
             case _:
-                for action in rollout.outline(cluster, facts, everyone=everyone, new_secret=new_secret):
-                    _show(shared, cluster, action, ssh)
-                note("nothing was changed: --yes does this, waiting for each node to be well before the next")
+                for action in rollout.outline(cluster, facts, restart_all=restart_all, new_secret=new_secret):
+                    _show(cli, cluster, action, ssh)
+                note("dry run, nothing was changed: pass --yes to apply, one node at a time")
                 return
 
 
-def _show(shared: Shared, cluster: "Cluster", action: "Start | Restart", ssh: "Ssh") -> list[str]:
-    """Show the command that does `action`, and return it."""
+def _show(cli: Shared, cluster: "Cluster", action: "Start | Restart", ssh: "Ssh") -> list[str]:
+    """Print and return the command that performs `action`."""
     from unibus.deploy.remote import service
 
     (node,) = (node for node in cluster.nodes if node.name == action.node)
     command = service(action, node, ssh)
-    _tell(shared, node, type(action).__name__.lower(), command)
+    _tell(cli, node, type(action).__name__.lower(), command)
     return command
 
 
-def _tell(shared: Shared, node: "ClusterNode", what: str, command: list[str]) -> None:
+def _tell(cli: Shared, node: "ClusterNode", what: str, command: list[str]) -> None:
     value = {"node": node.name, "step": what, "command": command}
-    shared.tell(value, f"HUMAN  {node.name}: {printable(what)}", f"       {' '.join(map(shell_quote, command))}")
+    cli.tell(value, f"HUMAN  {node.name}: {printable(what)}", f"       {' '.join(map(shell_quote, command))}")
 
 
 def _health(base: Path, cluster: "Cluster") -> "dict[str, NodeHealth]":

@@ -1,4 +1,4 @@
-"""`unibus cluster local`: a whole cluster on this machine, in the foreground, for trying it out."""
+"""`unibus cluster local`: run a trial cluster on this machine, in the foreground."""
 
 import asyncio
 import signal
@@ -24,41 +24,41 @@ BASE_PORT = 8470
 
 @click.command(
     "local",
-    short_help="a whole cluster on this machine, for trying it",
     epilog=examples("unibus cluster local --base-port 9470"),
 )
-@click.option("--nodes", "count", type=click.IntRange(3, 9), default=3, show_default=True, help="how many nodes")
+@click.option("--nodes", "count", type=click.IntRange(3, 9), default=3, show_default=True, help="Number of nodes.")
 @click.option(
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    help="where the cluster keeps everything, taken up again the next time; without it nothing is kept",
+    help="Keep the cluster's data here between runs. The default is a temporary directory.",
 )
 @click.option(
     "--base-port",
     type=int,
     default=BASE_PORT,
     show_default=True,
-    help="n1 has this port and the next two, n2 those ten further, and so on",
+    help="First of the three ports of node n1. Each further node starts 10 higher.",
 )
 @pass_shared
-def local(shared: Shared, count: int, directory: Path | None, base_port: int) -> None:
-    """Start a whole cluster on this machine, in the foreground; ctrl-c ends all of it.
+def local(cli: Shared, count: int, directory: Path | None, base_port: int) -> None:
+    """Run a trial cluster on this machine.
 
-    The nodes are real, with certificates of their own authorities on all planes. A node that ends is not started again.
+    Runs in the foreground until Ctrl-C. The nodes are real daemons and use TLS everywhere, with generated certificate
+    authorities. A node that exits is not restarted.
     """
     from unibus.deploy.local import lay_out
 
     nodes = lay_out(count, base_port)
     if directory is not None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        run(_run(shared, directory.absolute(), nodes))
+        run(_run(cli, directory.absolute(), nodes))
         return
     with tempfile.TemporaryDirectory(prefix="unibus-cluster-") as name:
-        run(_run(shared, Path(name), nodes))
+        run(_run(cli, Path(name), nodes))
 
 
-async def _run(shared: Shared, base: Path, nodes: "tuple[LocalNode, ...]") -> None:
+async def _run(cli: Shared, base: Path, nodes: "tuple[LocalNode, ...]") -> None:
     from unibus.cli.cluster.local_nodes import local_nodes
 
     loop = asyncio.get_running_loop()
@@ -66,8 +66,8 @@ async def _run(shared: Shared, base: Path, nodes: "tuple[LocalNode, ...]") -> No
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(number, asked.set)
     async with local_nodes(base, nodes) as made:
-        serving = asyncio.create_task(_serve(shared, made), name="local cluster")
-        ending = asyncio.create_task(asked.wait(), name="end")
+        serving = asyncio.create_task(_serve(cli, made), name="local cluster")
+        ending = asyncio.create_task(asked.wait(), name="wait for stop signal")
         try:
             await asyncio.wait({serving, ending}, return_when=asyncio.FIRST_COMPLETED)
             if serving.done():
@@ -76,20 +76,20 @@ async def _run(shared: Shared, base: Path, nodes: "tuple[LocalNode, ...]") -> No
             await end_tasks(serving, ending)
 
 
-async def _serve(shared: Shared, made: "LocalNodes") -> None:
-    """Start all nodes, tell where they are, and return once all have ended."""
-    note(f"starting {len(made.nodes)} nodes, which takes about ten seconds")
+async def _serve(cli: Shared, made: "LocalNodes") -> None:
+    """Start the nodes, print their addresses and wait until all have exited."""
+    note(f"starting {len(made.nodes)} nodes (about ten seconds)")
     for node in made.nodes:
         await made.start(node)
     try:
         with stages() as progress:
-            progress("waiting for the nodes to agree", 0, None)
+            progress("waiting for the cluster to form", 0, None)
             await made.well()
     except StartupError as error:
-        if error.message.endswith("name another"):  # a port, which a node would have from an option of its own
-            raise StartupError(f"{error.message} with --base-port") from error
+        if "cannot listen on --http-bind" in error.message:  # the daemon's flag is not available here
+            raise StartupError(f"{error.message} (set the ports with --base-port)") from error
         raise
-    _tell(shared, made)
+    _tell(cli, made)
     ends = {asyncio.create_task(process.wait()): name for name, process in made.running.items()}
     left = set(ends)
     while left:
@@ -97,24 +97,24 @@ async def _serve(shared: Shared, made: "LocalNodes") -> None:
         for end in done:
             name = ends[end]
             again = f"(. {shell_quote(str(made.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
-            note(f"{name} has ended with status {end.result()}; to start it again: {again}")
+            note(f"{name} exited with status {end.result()}; to start it again: {again}")
 
 
-def _tell(shared: Shared, made: "LocalNodes") -> None:
+def _tell(cli: Shared, made: "LocalNodes") -> None:
     from unibus.cli.cluster.local_nodes import token_of
     from unibus.deploy.local import authority, data_dir
 
     ca, token = authority(made.base), token_of(made)
-    if shared.json:
+    if cli.json:
         told = [{"name": node.name, "url": node.url, "data": str(data_dir(made.base, node))} for node in made.nodes]
-        shared.tell({"nodes": told, "url": made.url, "ca": str(ca), "token": str(token) if token else None})
+        cli.tell({"nodes": told, "url": made.url, "ca": str(ca), "token": str(token) if token else None})
         return
     for node in made.nodes:
         say(f"  {node.name}  {node.url}  {printable(str(data_dir(made.base, node)))}")
     say(f"  ca  {printable(str(ca))}")
     say("")
     say("in another terminal:")
-    # An identity of its own: one that is on another bus already would be refused.
+    # Suggest a separate identity, because one that belongs to another bus would be rejected.
     identity = shell_quote(str(made.base / "you.nk"))
     say(f"  export UNIBUS_URL={made.url} UNIBUS_CA={shell_quote(ca)} UNIBUS_IDENTITY={identity}")
     if token is not None:

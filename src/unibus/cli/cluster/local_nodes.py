@@ -1,7 +1,7 @@
-"""Runs the nodes of a cluster on this machine as child processes: start, health, kill, end.
+"""Runs the nodes of a local cluster as child processes.
 
-The kernel ends each of them with this process, and its nats-server with it. A node that has ended must never be
-restarted automatically: whoever tries out a cluster wants to see what its loss does.
+The kernel kills each node and its nats-server when this process exits. Nodes are never restarted automatically, so that
+users can observe the effect of losing one.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _LOOK = 0.1
 
 
 class LocalNodes:
-    """Made by `local_nodes`. `running` holds the process of each node that was started, by name."""
+    """The processes of a local cluster. `processes` maps the name of each started node to its process."""
 
     def __init__(self, base: Path, nodes: Sequence[LocalNode]) -> None:
         self.base, self.nodes = base, tuple(nodes)
@@ -37,20 +37,20 @@ class LocalNodes:
 
     @property
     def url(self) -> str:
-        """Where clients find the bus: all nodes, with commas between them."""
+        """The comma-separated URLs of all nodes."""
         return ",".join(node.url for node in self.nodes)
 
     @property
     def ended(self) -> dict[str, int]:
-        """The exit statuses of the nodes that have ended, by name."""
+        """The exit status of each node that has exited, by name."""
         return {name: one.returncode for name, one in self.running.items() if one.returncode is not None}
 
     def log_of(self, node: LocalNode) -> Path:
-        """Where what a node says is kept."""
+        """Return the path of a node's log file."""
         return self.base / f"{node.name}.log"
 
     async def start(self, node: LocalNode) -> None:
-        """Start a node; it serves when it is well."""
+        """Start a node without waiting for it to become healthy."""
         with self.log_of(node).open("ab") as log:
             self.running[node.name] = await asyncio.create_subprocess_exec(
                 *launch.command_prefix(),
@@ -60,27 +60,31 @@ class LocalNodes:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=environment(self.base, self.nodes, node),  # and nothing that was meant for another daemon
-                start_new_session=True,  # a terminal's ctrl-c is for us, who then end all nodes
+                env=environment(self.base, self.nodes, node),  # do not inherit another daemon's settings
+                start_new_session=True,  # Ctrl-C must reach only this process, which then stops the nodes
             )
 
     async def health(self, node: LocalNode) -> Health | None:
-        """What a node says of itself; None when it is silent."""
+        """Fetch a node's health, or return None if it is unreachable."""
         with contextlib.suppress(UnibusError):
             return await fetch_health(node.url, _ASK_WITHIN, self.tls)
         return None
 
     async def well(self) -> None:
-        """Return once all nodes are well. Raises StartupError when one ends, or is not well in time."""
+        """Wait until all nodes are healthy.
+
+        Raises:
+            StartupError: A node exited or did not become healthy in time.
+        """
         waiting = list(self.nodes)
         until = time.monotonic() + WELL_WITHIN
         while waiting:
             for name, status in self.ended.items():
                 (node,) = (node for node in self.nodes if node.name == name)
-                raise StartupError(f"{name} ended with status {status}: {self._last_words(node)}")
+                raise StartupError(f"{name} exited with status {status}: {self._last_words(node)}")
             if time.monotonic() > until:
                 raise StartupError(
-                    f"{waiting[0].name} is not well after {WELL_WITHIN:.0f} s: see {self.log_of(waiting[0])}"
+                    f"{waiting[0].name} is not healthy after {WELL_WITHIN:.0f} s: see {self.log_of(waiting[0])}"
                 )
             told = await self.health(waiting[0])
             if told is not None and told.status == "ok":
@@ -89,13 +93,13 @@ class LocalNodes:
                 await asyncio.sleep(_LOOK)
 
     async def kill(self, node: LocalNode) -> None:
-        """`kill -9` of a node; its nats-server goes with it."""
+        """Kill a node with SIGKILL, which also kills its nats-server."""
         process = self.running[node.name]
         process.kill()
         await process.wait()
 
     async def end(self) -> None:
-        """End all nodes, politely first; they are gone when this returns."""
+        """Stop all nodes with SIGTERM, then SIGKILL, and wait for them to exit."""
         left = [one for one in self.running.values() if one.returncode is None]
         for process in left:
             with contextlib.suppress(ProcessLookupError):
@@ -110,14 +114,16 @@ class LocalNodes:
 
     def _last_words(self, node: LocalNode) -> str:
         lines = self.log_of(node).read_text(errors="replace").splitlines()
-        return (lines or ["it said nothing"])[-1].removeprefix("unibus-membershipd: ")
+        return (lines or ["no output"])[-1].removeprefix("unibus-membershipd: ")
 
 
 @asynccontextmanager
 async def local_nodes(base: Path, nodes: Sequence[LocalNode]) -> AsyncIterator[LocalNodes]:
-    """Nodes with their material and data in `base`, none of which is started; all are ended with the block.
+    """Prepare a cluster in `base` without starting it, and stop all its nodes on exit.
 
-    Raises InvalidInputError, KeyStoreError, OSError.
+    Raises:
+        InvalidInputError: `base` contains a different cluster.
+        KeyStoreError: A secret has unsafe permissions.
     """
     prepare(base, nodes, now=time.time(), random=os.urandom)
     made = LocalNodes(base, nodes)
@@ -128,6 +134,6 @@ async def local_nodes(base: Path, nodes: Sequence[LocalNode]) -> AsyncIterator[L
 
 
 def token_of(made: LocalNodes) -> Path | None:
-    """Where the first node's bootstrap token is; None on a bus that is founded."""
+    """Return the path of the first node's bootstrap token, or None if the bus is already initialized."""
     path = data_dir(made.base, made.nodes[0]) / "bootstrap-token"
     return path if path.exists() else None

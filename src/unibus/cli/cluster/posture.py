@@ -1,4 +1,4 @@
-"""`unibus posture`: every node of a bus asked how it really runs, in one table. For people, cron and monitors."""
+"""`unibus posture`: compare the health and security settings of all nodes."""
 
 from pathlib import Path
 
@@ -11,7 +11,6 @@ from unibus.errors import InvalidInputError, reason_of
 
 @click.command(
     "posture",
-    short_help="all nodes of a bus, how they really run and where they differ",
     epilog=examples(
         "unibus posture https://n1.example:8470 https://n2.example:8470",
         "unibus --ca deploy/tls/ca.crt posture deploy/cluster/nodes.env",
@@ -20,11 +19,11 @@ from unibus.errors import InvalidInputError, reason_of
 @click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
 @pass_shared
 @click.pass_context
-def command(context: click.Context, shared: Shared, nodes: tuple[str, ...]) -> None:
-    """Ask every node how it really runs, and show a table.
+def command(context: click.Context, cli: Shared, nodes: tuple[str, ...]) -> None:
+    """Compare the health and security settings of all nodes.
 
-    Name the nodes by their URLs, or name a nodes.env; without either, the nodes of --url are asked. Exits with 1 when a
-    node is silent or degraded, is not enforce, acl and tls, differs from the others, or sees no quorum.
+    Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
+    has no quorum, differs from the others, or does not enforce authentication, ACLs and TLS.
     """
     import asyncio
 
@@ -32,7 +31,7 @@ def command(context: click.Context, shared: Shared, nodes: tuple[str, ...]) -> N
     from unibus.deploy.posture import HEAD, Asked, faults, row
     from unibus.errors import UnibusError
 
-    tls = shared.tls
+    tls = cli.tls
 
     async def ask(url: str) -> Asked:
         try:
@@ -43,15 +42,15 @@ def command(context: click.Context, shared: Shared, nodes: tuple[str, ...]) -> N
     async def ask_all(urls: list[str]) -> list[Asked]:
         return await asyncio.gather(*(ask(url) for url in urls))
 
-    found = run(ask_all(urls_of(nodes or tuple(shared.url.split(",")))))
+    found = run(ask_all(urls_of(nodes or tuple(cli.url.split(",")))))
     wrong = faults(found)
-    if shared.json:
+    if cli.json:
         for node in found:
             emit(
                 {
                     "url": node.url,
                     "health": node.health.model_dump(mode="json") if node.health else None,
-                    "silence": node.silence or None,
+                    "error": node.silence or None,
                 }
             )
         emit({"faults": wrong})
@@ -64,7 +63,7 @@ def command(context: click.Context, shared: Shared, nodes: tuple[str, ...]) -> N
 
 
 def urls_of(nodes: tuple[str, ...]) -> list[str]:
-    """The URLs that are meant: as they are, or of all nodes of a `nodes.env`. Raises InvalidInputError."""
+    """Expand a mix of URLs and `nodes.env` paths into node URLs."""
     urls: list[str] = []
     for node in nodes:
         if "://" in node:
@@ -81,9 +80,9 @@ def _in_file(path: Path) -> list[str]:
         cluster = parse(path.read_text())
     except OSError as error:
         reason = reason_of(error)
-        raise InvalidInputError(f"{path} is no URL and cannot be read as a nodes.env: {reason}") from error
+        raise InvalidInputError(f"{path} is neither a URL nor a readable nodes.env file: {reason}") from error
     except UnicodeDecodeError as error:
-        raise InvalidInputError(f"{path} is no URL and no nodes.env") from error
+        raise InvalidInputError(f"{path} is neither a URL nor a text file") from error
     except InvalidInputError as error:
         raise InvalidInputError(f"{path}: {error.message}") from error
     return [f"https://{bracketed(node.public)}:{cluster.http_port}" for node in cluster.nodes]

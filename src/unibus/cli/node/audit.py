@@ -1,4 +1,4 @@
-"""`unibus audit`: who did what to whom, from where, with what outcome, as the node noted it."""
+"""`unibus audit`: show a node's audit log."""
 
 from typing import TYPE_CHECKING
 
@@ -12,23 +12,24 @@ if TYPE_CHECKING:
     from unibus.model.directory import Directory
     from unibus.model.wire import AuditEntry
 
-WAIT = 3  # seconds that one request waits for news
+WAIT = 3  # seconds
 
 
 @click.command(
     "audit",
-    short_help="who did what, and what was refused",
     epilog=examples("unibus audit --follow", "unibus --json audit --since 1000"),
 )
-@click.option("--since", type=click.IntRange(min=0), default=0, show_default=True, metavar="N", help="after entry N")
-@click.option("--follow", "-f", is_flag=True, help="keep showing new entries; ctrl-c ends it")
+@click.option(
+    "--since", type=click.IntRange(min=0), default=0, show_default=True, metavar="N", help="Start after entry N."
+)
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @pass_shared
-def command(shared: Shared, since: int, follow: bool) -> None:
-    """Show the node's audit trail. For admins."""
+def command(cli: Shared, since: int, follow: bool) -> None:
+    """Show the node's audit log (admins only)."""
 
     async def work() -> None:
         after, away = since, False
-        async with shared.bus() as bus:
+        async with cli.bus() as bus:
             while True:
                 try:
                     entries = await bus.audit_log(after, wait=WAIT if follow else 0)
@@ -36,13 +37,13 @@ def command(shared: Shared, since: int, follow: bool) -> None:
                     if not follow:
                         raise
                     if not away:
-                        note(f"still trying: {printable(error.message)}")
+                        note(f"retrying: {printable(error.message)}")
                     away = True
                     continue
                 away = False
                 for entry in entries:
                     after = entry.number
-                    shared.tell(entry.model_dump(), line(entry, bus.directory))
+                    cli.tell(entry.model_dump(), line(entry, bus.directory))
                 if not entries and not follow:
                     return
 
@@ -50,7 +51,7 @@ def command(shared: Shared, since: int, follow: bool) -> None:
 
 
 def line(entry: "AuditEntry", directory: "Directory") -> str:
-    """One entry as a line; people by their handles where the directory knows them."""
+    """Format an entry as one line, with handles in place of known user keys."""
     when = moment(entry.at)
     who = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
     target = f" {directory.handle_of(entry.target)}" if entry.target else ""

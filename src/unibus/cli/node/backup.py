@@ -1,4 +1,4 @@
-"""`unibus backup`: the whole bus in one file, made while it runs."""
+"""`unibus backup`: back up a running bus to a file."""
 
 from functools import partial
 from pathlib import Path
@@ -14,18 +14,17 @@ from unibus.model.sizes import show_size
 
 @click.command(
     "backup",
-    short_help="the whole bus in one file, made while it runs",
     epilog=examples('unibus backup "bus-$(date +%F).backup"'),
 )
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--allow-message-loss", is_flag=True, help="back up the rest even if the node has lost messages")
+@click.option("--allow-message-loss", is_flag=True, help="Create the backup even if the node has lost messages.")
 @nats_server_option
 @pass_shared
-def command(shared: Shared, file: Path, allow_message_loss: bool, nats_server: Path | None) -> None:
-    """Fetch a backup of the whole bus into the new FILE, signed by your identity. For admins.
+def command(cli: Shared, file: Path, allow_message_loss: bool, nats_server: Path | None) -> None:
+    """Back up the running bus to a new FILE, signed by your identity (admins only).
 
-    FILE is created only if it passes verification, so exit status 0 means that it can be restored.
-    It holds no identities: everybody keeps their own.
+    FILE is created only if it passes verification, so exit status 0 means that it can be restored. It contains no
+    identity files: users back up their own.
     """
     from unibus.server.backup.restore import verify_backup
 
@@ -34,11 +33,11 @@ def command(shared: Shared, file: Path, allow_message_loss: bool, nats_server: P
             raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
 
     async def work() -> tuple[str, int]:
-        async with shared.bus() as bus:
+        async with cli.bus() as bus:
             progress("waiting for the node", 0, None)
             fetching = partial(progress, "fetching")
             return bus.id, await bus.backup(file, progress=fetching, allow_message_loss=allow_message_loss, check=check)
 
     with stages() as progress:
         bus, size = run(work())
-    shared.tell({"bus": bus, "path": str(file), "bytes": size}, f"wrote {printable(str(file))}, {show_size(size)}")
+    cli.tell({"bus": bus, "path": str(file), "bytes": size}, f"wrote {printable(str(file))}, {show_size(size)}")

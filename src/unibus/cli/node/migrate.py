@@ -1,4 +1,4 @@
-"""`unibus migrate-to-kv`: the bus in a data directory moved into a cluster, on the host of its stopped node."""
+"""`unibus migrate-to-kv`: migrate a stopped node's data directory to a cluster."""
 
 import time
 from dataclasses import asdict
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 @click.command(
     "migrate-to-kv",
-    short_help="move a bus from one node into a cluster",
     epilog=examples(
         "unibus --ca authority.pem migrate-to-kv https://n1.example:8470 \\",
         "    --from /var/lib/unibus --token-file n1-token --dry-run",
@@ -37,57 +36,66 @@ if TYPE_CHECKING:
     "data_dir",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     required=True,
-    help="the data directory of the node that the bus is moved from; its daemon must be stopped",
+    help="Data directory of the source node. Its daemon must be stopped.",
 )
 @click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
     default=lambda: Path("local_files") / "bootstrap-token",
     show_default="local_files/bootstrap-token",
-    help="the new node's one-time token, in its data directory; - reads it from standard input",
+    help="Bootstrap token file from the target node's data directory, or - for standard input.",
 )
-@click.option("--dry-run", is_flag=True, help="verify everything and look at the new node, but change nothing")
+@click.option("--dry-run", is_flag=True, help="Verify the source and check the target without changing anything.")
 @nats_server_option
 @pass_shared
 def command(
-    shared: Shared, url: str | None, data_dir: Path, token_file: Path, dry_run: bool, nats_server: Path | None
+    cli: Shared, url: str | None, data_dir: Path, token_file: Path, dry_run: bool, nats_server: Path | None
 ) -> None:
-    """Move the bus of a node that is alone to the cluster of the node at URL, which must not have a bus.
+    """Migrate a single-node bus to the empty cluster at URL.
 
-    Records, keys, messages and blobs are verified one by one on both ends, and keep their numbers: members go on where
-    they are, at the new address. Whatever breaks this off, repeat it. The old data directory stays as it is, but no
-    daemon starts on it any more.
+    Records, keys, messages and blobs are verified on both sides and keep their positions, so clients only need the new
+    address. If interrupted, run the command again to resume. The source data is kept, but a daemon will no longer start
+    on it.
     """
     from unibus.client._admin.migration import move
     from unibus.client._admin.migration_api import reach_target, target_url
     from unibus.server.backup.migration_source import open_source
 
-    token = cache(lambda: read_token(token_file))  # standard input can be read once
-    node = target_url(url or shared.url, shared.ca)
+    token = cache(lambda: read_token(token_file))  # standard input can be read only once
+    node = target_url(url or cli.url, cli.ca)
 
     async def work() -> "tuple[str, Outcome | None]":
         async with (
             open_source(data_dir, nats_server=nats_server, clock=time.time) as source,
-            reach_target(node, token, shared.tls) as target,
+            reach_target(node, token, cli.tls) as target,
         ):
             try:
                 with stages() as progress:
                     return source.bus, await move(source, target, progress, dry_run=dry_run)
             except (StorageUnavailableError, BrokerUnavailableError) as error:
-                raise type(error)(f"{error.message}{await _amiss(node, shared.tls)}") from error
+                raise type(error)(f"{error.message}{await _amiss(node, cli.tls)}") from error
 
     bus, outcome = run(work())
     to = str(node).rstrip("/")
     if outcome is None:
-        shared.tell({"bus": bus, "to": to, "already": True}, f"bus {bus} is at {to} already: nothing is left to do")
+        cli.tell(
+            {"bus": bus, "to": to, "already_migrated": True}, f"bus {bus} was already migrated to {to}; nothing to do"
+        )
         return
     found = outcome.totals
-    begun = "half of it is there: repeat without --dry-run" if outcome.resumed else "there is no bus: it can be moved"
-    done = f"{printable(str(data_dir))} stays as a copy; no daemon starts on it"
-    last = (begun,) if dry_run else (done, "the bus takes requests from a minute after its old node was stopped")
-    shared.tell(
-        {"bus": bus, "to": to, "already": False, "dry_run": dry_run, "resumed": outcome.resumed, **asdict(found)},
-        f"{'would move' if dry_run else 'moved'} bus {bus} to {to}",
+    begun = "partly migrated: repeat without --dry-run" if outcome.resumed else "the target is empty and ready"
+    done = f"{printable(str(data_dir))} is kept as a copy; a daemon will not start on it"
+    last = (begun,) if dry_run else (done, "the bus accepts requests one minute after the source node was stopped")
+    cli.tell(
+        {
+            "bus": bus,
+            "to": to,
+            "already_migrated": False,
+            "dry_run": dry_run,
+            "resumed": outcome.resumed,
+            **asdict(found),
+        },
+        f"{'would migrate' if dry_run else 'migrated'} bus {bus} to {to}",
         f"  records  {found.records} in {found.logs} logs",
         f"  frames   {found.messages}, {show_size(found.message_bytes)}",
         f"  blobs    {found.blobs}, {show_size(found.blob_bytes)}",
@@ -96,7 +104,7 @@ def command(
 
 
 async def _amiss(node: "URL", tls: "SSLContext | None") -> str:
-    """What the new node says of itself after a failure: of a full disk, say, a step shows only a consequence."""
+    """Return the target's health problems as an error suffix. They often show the root cause, such as a full disk."""
     from unibus.client._http.health import fetch_health
     from unibus.model.migration import BEING_MOVED
 
@@ -105,4 +113,4 @@ async def _amiss(node: "URL", tls: "SSLContext | None") -> str:
     except UnibusError:
         return ""
     said = "; ".join(reason for reason in reasons if reason != BEING_MOVED)
-    return f"; the new node says: {said}" if said else ""
+    return f"; the target node reports: {said}" if said else ""

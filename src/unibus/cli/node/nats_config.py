@@ -1,4 +1,4 @@
-"""`unibus nats-config`: what a nats-server of somebody else's needs, to be used with `--nats-url`."""
+"""`unibus nats-config`: print the configuration for an external nats-server."""
 
 import os
 from pathlib import Path
@@ -11,7 +11,6 @@ from unibus.cli.output import examples
 
 @click.command(
     "nats-config",
-    short_help="what an external nats-server needs in its configuration",
     epilog=examples("unibus nats-config --data-dir /var/lib/unibus > unibus.conf"),
 )
 @click.option(
@@ -21,14 +20,14 @@ from unibus.cli.output import examples
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("local_files"),
     show_default=True,
-    help="the daemon's data directory, which keeps the secret halves of the keys",
+    help="The daemon's data directory, where the private keys are stored.",
 )
 @pass_shared
-def command(shared: Shared, data_dir: Path) -> None:
-    """Print the configuration for a nats-server that the daemon does not run itself, for --nats-url.
+def command(cli: Shared, data_dir: Path) -> None:
+    """Print the configuration for an external nats-server, used with the daemon's --nats-url.
 
-    Run it on the daemon's host, as the daemon's user. What is printed holds public keys only; the secret halves are
-    made at the first run, and stay in the data directory.
+    Run this on the daemon's host, as the daemon's user. The output contains only public keys. The private keys are
+    generated on the first run and stay in the data directory.
     """
     from unibus.server.broker.external.config import render
     from unibus.server.broker.key_file import bus_keys
@@ -37,4 +36,4 @@ def command(shared: Shared, data_dir: Path) -> None:
 
     make_private(data_dir)
     text = render(bus_keys(data_dir, os.urandom), BrokerOptions(data_dir).max_payload)
-    shared.tell({"config": text}, text.rstrip("\n"))
+    cli.tell({"config": text}, text.rstrip("\n"))

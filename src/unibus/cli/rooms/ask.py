@@ -1,4 +1,4 @@
-"""`unibus ask`: a question to one member of a room, and the answer of the program that speaks for them."""
+"""`unibus ask`: send a request to one room member and print the reply."""
 
 import os
 
@@ -12,18 +12,24 @@ from unibus.cli.output import examples, printable, text_or_base64
 @click.command(
     "ask",
     cls=TakesText,
-    short_help="ask one member of a room",
     epilog=examples('unibus ask ops bob "are you there?"'),
 )
 @click.argument("room")
 @click.argument("handle")
 @click.argument("text", nargs=-1, required=True)
-@click.option("--deadline", type=click.FloatRange(min=0.1, max=3600), default=5.0, show_default=True, help="in seconds")
+@click.option(
+    "--deadline",
+    "timeout",
+    type=click.FloatRange(min=0.1, max=3600),
+    default=5.0,
+    show_default=True,
+    help="Seconds to wait for the reply.",
+)
 @pass_shared
-def command(shared: Shared, room: str, handle: str, text: tuple[str, ...], deadline: float) -> None:
-    """Ask TEXT of the member HANDLE of ROOM, usually a bot, and show the answer.
+def command(cli: Shared, room: str, handle: str, text: tuple[str, ...], timeout: float) -> None:
+    """Send TEXT as a request to the member HANDLE of ROOM, and print the reply.
 
-    A program of theirs has to be there to answer. Nobody else hears the question, and nothing is stored.
+    The member, usually a bot, must be listening. Other members do not receive the request, and nothing is stored.
     """
-    answer = shared.in_room(room, lambda found: found.request(handle, os.fsencode(" ".join(text)), timeout=deadline))
-    shared.tell({"handle": handle, **text_or_base64(answer)}, printable(answer.decode(errors="replace")))
+    answer = cli.in_room(room, lambda found: found.request(handle, os.fsencode(" ".join(text)), timeout=timeout))
+    cli.tell({"handle": handle, **text_or_base64(answer)}, printable(answer.decode(errors="replace")))

@@ -1,4 +1,4 @@
-"""`unibus room`: rooms and who is in them."""
+"""`unibus room`: manage rooms and their members."""
 
 from typing import TYPE_CHECKING
 
@@ -14,9 +14,12 @@ if TYPE_CHECKING:
     from unibus.model.bodies import History, RoomRole
 
 
-@click.group("room", short_help="rooms and who is in them")
+@click.group("room")
 def command() -> None:
-    """Rooms and who is in them. ROOM is a name or an id. If two have the same name, it means the one not archived."""
+    """Manage rooms and their members.
+
+    ROOM is a name or an id. If an open and an archived room share a name, the name refers to the open one.
+    """
 
 
 def _facts(room: "Room") -> dict[str, object]:
@@ -28,14 +31,13 @@ def _facts(room: "Room") -> dict[str, object]:
         "epoch": state.epoch.number,
         "records": state.head.sequence,
         "state": "archived" if state.archived else "open",
-        "keeps": {"seconds": state.retention.seconds, "bytes": state.retention.bytes},
+        "retention": {"seconds": state.retention.seconds, "bytes": state.retention.bytes},
         "members": room.members,
     }
 
 
 @command.command(
     "create",
-    short_help="make a room, as its owner",
     epilog=examples("unibus room create ops", "unibus room create board --history since-join"),
 )
 @click.argument("name")
@@ -44,23 +46,26 @@ def _facts(room: "Room") -> dict[str, object]:
     type=click.Choice(["shared", "since-join"]),
     default="shared",
     show_default=True,
-    help="shared: new members can read what came before; since-join: only what comes after",
+    help="Whether new members can read earlier messages (shared) or not (since-join).",
 )
 @same_name
 @pass_shared
-def create(shared: Shared, name: str, history: "History", same_name: bool) -> None:
-    """Make a room with you as its owner. Others may have a room of that name that you are not in."""
-    made = _facts(shared.on_bus(lambda bus: bus.create_room(name, history, unique=not same_name)))
-    shared.tell(made, f"made room {name}", f"  id  {made['room']}")
+def create(cli: Shared, name: str, history: "History", same_name: bool) -> None:
+    """Create a room and become its owner.
+
+    Names are not unique across the bus: a room that you are not in may have the same name.
+    """
+    made = _facts(cli.on_bus(lambda bus: bus.create_room(name, history, unique=not same_name)))
+    cli.tell(made, f"created room {name}", f"  id  {made['room']}")
 
 
-@command.command("list", short_help="the rooms that you are in")
+@command.command("list")
 @pass_shared
-def list_rooms(shared: Shared) -> None:
-    """The rooms that you are in.
+def list_rooms(cli: Shared) -> None:
+    """List your rooms.
 
-    "named by" says what to give to commands for ROOM: the name, or the id if the name means another room or could mean
-    several.
+    The "named by" column shows what to pass as ROOM: the name, or the id if the name is ambiguous or refers to another
+    room.
     """
 
     async def work(bus: "Client") -> list[dict[str, object]]:
@@ -68,31 +73,33 @@ def list_rooms(shared: Shared) -> None:
         by_name = await bus.resolvable_by_name(found)
         return [{**_facts(room), "named_by": "name" if room.id in by_name else "id"} for room in found]
 
-    rooms = shared.on_bus(work)
+    rooms = cli.on_bus(work)
     rows = (
         [str(r["name"]), str(len(r["members"])), *(str(r[key]) for key in ("history", "state", "named_by", "room"))]  # type: ignore[arg-type]  # members is sized
         for r in rooms
     )
-    shared.tell_each(rooms, ["name", "members", "history", "state", "named by", "id"], rows)
+    cli.tell_each(rooms, ["name", "members", "history", "state", "named by", "id"], rows)
 
 
-@command.command("show", short_help="who is in a room")
+@command.command("show")
 @click.argument("room")
 @pass_shared
-def show(shared: Shared, room: str) -> None:
-    """Who is in a room, verified from its signed log."""
-    found = shared.on_bus(lambda bus: bus.room(room))
+def show(cli: Shared, room: str) -> None:
+    """Show a room's settings and members.
+
+    They are verified against the room's signed log.
+    """
+    found = cli.on_bus(lambda bus: bus.room(room))
     facts = _facts(found)
     shown = (
         f"{key:8} {printable(str(facts[key]))}" for key in ("name", "room", "state", "history", "epoch", "records")
     )
-    keeps = f"keeps    {kept(found.state.retention.seconds, found.state.retention.bytes)}"
-    shared.tell(facts, *shown, keeps, "", *columns(["member", "role"], sorted(found.members.items())))
+    keeps = f"retains  {kept(found.state.retention.seconds, found.state.retention.bytes)}"
+    cli.tell(facts, *shown, keeps, "", *columns(["member", "role"], sorted(found.members.items())))
 
 
 @command.command(
     "add",
-    short_help="add a user",
     epilog=examples("unibus room add ops bob", "unibus room add ops watcher --role reader"),
 )
 @click.argument("room")
@@ -102,23 +109,26 @@ def show(shared: Shared, room: str) -> None:
     type=click.Choice(["member", "reader", "owner"]),
     default="member",
     show_default=True,
-    help="a reader cannot write; an owner decides who is in the room",
+    help="Readers cannot send. Owners manage the room's members.",
 )
 @pass_shared
-def add(shared: Shared, room: str, handle: str, role: "RoomRole") -> None:
+def add(cli: Shared, room: str, handle: str, role: "RoomRole") -> None:
     """Add a user to a room."""
-    shared.in_room(room, lambda found: found.add(handle, role))
-    shared.tell({"room": room, "added": handle, "role": role}, f"{handle} is in {room}, as {role}")
+    cli.in_room(room, lambda found: found.add(handle, role))
+    cli.tell({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
 
 
-@command.command("remove", short_help="remove a member, now")
+@command.command("remove")
 @click.argument("room")
 @click.argument("handle")
 @pass_shared
-def remove(shared: Shared, room: str, handle: str) -> None:
-    """Remove a member. They are cut off at once, and never get the key of what is sent from then on."""
-    shared.in_room(room, lambda found: found.remove(handle))
-    shared.tell({"room": room, "removed": handle}, f"{handle} is out of {room}, which has a new key")
+def remove(cli: Shared, room: str, handle: str) -> None:
+    """Remove a member from a room.
+
+    The member loses access immediately, and later messages use a new key.
+    """
+    cli.in_room(room, lambda found: found.remove(handle))
+    cli.tell({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
 
 
 for part in (leave, role, rename, rotate, retain, archive, purge):

@@ -1,6 +1,6 @@
-"""`unibus send`: messages into a room, from the command line or one a line from standard input.
+"""`unibus send`: send arguments or lines of standard input as messages.
 
-Bytes go out as they came in: a line that is not text is a message too.
+Bytes are sent unchanged and need not be valid text.
 """
 
 import asyncio
@@ -24,16 +24,15 @@ if TYPE_CHECKING:
     from unibus.client.messages import Position
     from unibus.client.room import Room
 
-UNCONFIRMED = 50_000  # messages on their way before more is read
+UNCONFIRMED = 50_000  # unacknowledged messages at which reading pauses
 CHUNK = 2**16
-LONGEST = 2**20  # more than a message may have: such a line is refused without reading it to its end
-LOOK_SECONDS = 2.0  # a message that waits from one look to the next needs an explanation
+LONGEST = 2**20  # above the message size limit, so a longer line is rejected without being read in full
+LOOK_SECONDS = 2.0  # a message that is pending for a whole interval is reported as stalled
 
 
 @click.command(
     "send",
     cls=TakesText,
-    short_help="send messages into a room",
     epilog=examples(
         'unibus send ops "the door is open"',
         'unibus send ops -- "$TEXT"',
@@ -43,19 +42,18 @@ LOOK_SECONDS = 2.0  # a message that waits from one look to the next needs an ex
 @click.argument("room")
 @click.argument("text", nargs=-1)
 @pass_shared
-def command(shared: Shared, room: str, text: tuple[str, ...]) -> None:
-    """Send TEXT into ROOM; without TEXT, every line of standard input.
+def command(cli: Shared, room: str, text: tuple[str, ...]) -> None:
+    """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
-    After --, TEXT may also look like an option. Returns when the bus has stored it all, or at the first line that it
-    does not store.
+    Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
 
     async def send(found: "Room") -> "tuple[int, Position | None]":
         messages = one(os.fsencode(" ".join(text))) if text else lines(sys.stdin.fileno())
-        return await send_all(found, messages, lambda: hindrance(shared))
+        return await send_all(found, messages, lambda: hindrance(cli))
 
-    count, position = shared.in_room(room, send)
-    if shared.json:
+    count, position = cli.in_room(room, send)
+    if cli.json:
         emit({"room": room, "sent": count, "position": str(position) if position else None})
     elif count == 1:
         say(f"sent {position}")
@@ -66,15 +64,20 @@ def command(shared: Shared, room: str, text: tuple[str, ...]) -> None:
 async def send_all(
     room: "Room", messages: AsyncIterator[bytes], why: Callable[[], Awaitable[str]]
 ) -> "tuple[int, Position | None]":
-    """Send all in their order; how many, and the last one's position.
+    """Send messages in order, stopping at the first failure.
 
-    Nothing more is taken once one has failed, however many there would be. `why` is asked, and the answer said, when
-    nothing is stored for long.
+    Args:
+        room: The destination.
+        messages: The payloads.
+        diagnose: Returns the reason to print when sending stalls.
+
+    Returns:
+        The number of stored messages and the position of the last one.
     """
     stored = 0
     position: Position | None = None
     waiting: deque[PublishFuture] = deque()
-    changed = asyncio.Event()  # a queue of asyncio's would cost as much as all else here
+    changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
 
     async def post_all() -> None:
         async for message in messages:
@@ -85,8 +88,8 @@ async def send_all(
                 changed.clear()
                 await changed.wait()
 
-    explaining = asyncio.create_task(explain(waiting, why), name="explain")
-    posting = asyncio.create_task(post_all(), name="post")
+    explaining = asyncio.create_task(explain(waiting, why), name="report stalls")
+    posting = asyncio.create_task(post_all(), name="publish messages")
     posting.add_done_callback(lambda _: changed.set())
     try:
         while waiting or not posting.done():
@@ -100,10 +103,10 @@ async def send_all(
         await posting
     except UnibusError:
         with contextlib.suppress(UnibusError, TimeoutError):
-            async with asyncio.timeout(0):  # the others that have failed, too: why is said once, and nothing waited for
+            async with asyncio.timeout(0):  # collect the other failures without waiting, so only one is reported
                 await room.flush()
         if stored:
-            note(f"messages stored before this: {stored}")
+            note(f"messages stored before the error: {stored}")
         raise
     finally:
         await end_tasks(posting, explaining)
@@ -111,7 +114,7 @@ async def send_all(
 
 
 async def explain(waiting: "deque[PublishFuture]", why: Callable[[], Awaitable[str]]) -> None:
-    """Say why the first of `waiting` is still not stored, each time that the reason changes, and when it goes on."""
+    """Print a note when sending stalls, when the reason changes and when it resumes."""
     told = ""
     while True:
         first = waiting[0] if waiting else None
@@ -119,28 +122,27 @@ async def explain(waiting: "deque[PublishFuture]", why: Callable[[], Awaitable[s
         stands = first is not None and bool(waiting) and waiting[0] is first
         reason = await why() if stands else ""
         if reason != told:
-            note(f"not stored yet, still trying: {reason}" if reason else "messages are being stored again")
+            note(f"not stored yet, retrying: {reason}" if reason else "messages are being stored again")
         told = reason
 
 
-async def hindrance(shared: Shared) -> str:
-    """What the node itself says is amiss."""
+async def hindrance(cli: Shared) -> str:
+    """Return the problems that the node's health endpoint reports."""
     from unibus.client._http.health import fetch_health
 
     try:
-        found = await fetch_health(shared.url, DEADLINE, shared.tls)
+        found = await fetch_health(cli.url, DEADLINE, cli.tls)
     except UnibusError as error:
         return printable(error.message)
-    return printable("; ".join(found.reasons)) or "the bus does not answer"
+    return printable("; ".join(found.reasons)) or "the bus is not responding"
 
 
 async def one(message: bytes) -> AsyncIterator[bytes]:
-    """Just this message."""
     yield message
 
 
 async def lines(descriptor: int) -> AsyncIterator[bytes]:
-    """Every line that can be read from `descriptor`, as it comes, without its newline."""
+    """Yield lines from a file descriptor as they arrive, without the newline."""
     rest = b""
     while True:
         await _readable(descriptor)
@@ -162,7 +164,7 @@ async def _readable(descriptor: int) -> None:
     try:
         loop.add_reader(descriptor, ready.set)
     except PermissionError:
-        return  # a plain file: epoll does not take it, and it never keeps anybody waiting
+        return  # epoll rejects regular files, which never block
     try:
         await ready.wait()
     finally:

@@ -1,4 +1,4 @@
-"""`unibus tail`: the messages of a room, as they come."""
+"""`unibus tail`: read and follow a room's messages."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
 @click.command(
     "tail",
-    short_help="read the messages of a room",
     epilog=examples(
         "unibus tail ops",
         "unibus tail ops --since start --no-follow | tail -n 20",
@@ -25,24 +24,26 @@ if TYPE_CHECKING:
     ),
 )
 @click.argument("room")
-@click.option("--since", default="now", show_default=True, help="start, now, or a position such as 17.0 to go on after")
-@click.option("--count", type=click.IntRange(min=1), help="end after this many messages")
-@click.option("--no-follow", is_flag=True, help="end after the messages that are stored now")
-@click.option("--signals", is_flag=True, help="show signals instead: what unibus signal sends, which is not stored")
+@click.option(
+    "--since", default="now", show_default=True, help="Where to begin: start, now, or after a position such as 17.0."
+)
+@click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
+@click.option("--no-follow", is_flag=True, help="Exit after the last stored message.")
+@click.option("--signals", is_flag=True, help="Show signals (see `unibus signal`) instead of stored messages.")
 @pass_shared
-def command(shared: Shared, room: str, since: str, count: int | None, no_follow: bool, signals: bool) -> None:
-    """Show the messages of ROOM as they come, each verified. Ctrl-C ends it."""
+def command(cli: Shared, room: str, since: str, count: int | None, no_follow: bool, signals: bool) -> None:
+    """Verify and print the messages of ROOM as they arrive, until Ctrl-C."""
     if signals and (since != "now" or no_follow):
-        raise click.UsageError(f"signals are not stored: leave {'--no-follow' if no_follow else '--since'} away")
+        raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else '--since'} does not apply")
     if no_follow and since == "now":
-        raise click.UsageError("nothing is stored after now: say where to begin, such as --since start")
+        raise click.UsageError("--no-follow requires a starting point, such as --since start")
 
     async def work() -> None:
         from unibus.client.messages import parse_position
 
         begin = since if since in {"start", "now"} else parse_position(since)
         seen, day = 0, datetime.now().astimezone().date()
-        async with shared.bus() as bus:
+        async with cli.bus() as bus:
             found = await bus.room(room)
             coming: AsyncGenerator[Message | EphemeralMessage, None] = (
                 found.signals(on_rejected=_refused)
@@ -51,9 +52,9 @@ def command(shared: Shared, room: str, since: str, count: int | None, no_follow:
             )
             async with aclosing(coming) as messages:
                 async for message in messages:
-                    if not shared.json and (sent := message.sent_at.astimezone().date()) != day:
+                    if not cli.json and (sent := message.sent_at.astimezone().date()) != day:
                         say(str(day := sent))
-                    show(message, as_json=shared.json)
+                    show(message, as_json=cli.json)
                     seen += 1
                     if seen == count:
                         return
@@ -62,11 +63,11 @@ def command(shared: Shared, room: str, since: str, count: int | None, no_follow:
 
 
 def show(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
-    """One message or signal as a line."""
+    """Print a message or signal as one line."""
     if not as_json:
         say(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {printable(message.text)}")
         return
-    position = getattr(message, "position", None)  # a signal stands nowhere
+    position = getattr(message, "position", None)  # signals have no position
     emit(
         {
             "position": position and str(position),
@@ -79,5 +80,5 @@ def show(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
 
 
 def _refused(refusal: "RejectedFrame") -> None:
-    what = refusal.what if refusal.sequence else "refused a signal"
+    what = refusal.what if refusal.sequence else "rejected a signal"
     note(f"{what}: {printable(refusal.error.message)} ({refusal.error.code})")

@@ -1,4 +1,4 @@
-"""`unibus identity`: make, show and carry the identity that everything else acts as."""
+"""`unibus identity`: create and inspect the user's identity."""
 
 import click
 
@@ -7,70 +7,73 @@ from unibus.cli.output import examples
 from unibus.cli.users.identity_transfer import export, fingerprint, import_
 
 
-@click.group("identity", short_help="make, show, move or compare your identity")
+@click.group("identity")
 def command() -> None:
-    """Make, show, move or compare your identity."""
+    """Manage your identity."""
 
 
-@command.command("new", short_help="make an identity")
+@command.command("new")
 @pass_shared
-def new(shared: Shared) -> None:
-    """Make an identity in a file that only you can read. An existing identity is never overwritten."""
+def new(cli: Shared) -> None:
+    """Create an identity.
+
+    Only you can read the file. An existing identity is never overwritten.
+    """
     from unibus.client.identities.identity_file import new_identity
 
-    identity = new_identity(shared.identity_path)
-    shared.tell(
-        {"user": identity.user, "path": str(shared.identity_path)},
-        f"made {identity.user}",
-        f"  in {shared.identity_path}, which is all there is of it: keep a copy in a safe place",
+    identity = new_identity(cli.identity_path)
+    cli.tell(
+        {"user": identity.user, "path": str(cli.identity_path)},
+        f"created {identity.user}",
+        f"  in {cli.identity_path}: back this file up, it cannot be recovered",
     )
 
 
-@command.command("show", short_help="your public key, or your card for an admin")
-@click.option("--card", "what", flag_value="card", help="the card to give to an admin; holds no secret")
-@click.option("--seed", "what", flag_value="seed", help="the secret seed: whoever has it is you")
+@command.command("show")
+@click.option("--card", "field", flag_value="card", help="Print your card: the public keys an admin needs to add you.")
+@click.option("--seed", "field", flag_value="seed", help="Print your secret seed. Anyone who has it can act as you.")
 @pass_shared
-def show(shared: Shared, what: str | None) -> None:
-    """Show your identity: its public key, or with --card the card that an admin admits you by."""
+def show(cli: Shared, field: str | None) -> None:
+    """Show your public key, card or seed."""
     from unibus.client._state.trust_store import TrustStore
 
-    identity = shared.identity()
-    if what == "card":
-        shared.tell({"card": identity.card()}, identity.card())
-    elif what == "seed":
-        shared.tell({"seed": identity.seed}, identity.seed)
+    identity = cli.identity()
+    if field == "card":
+        cli.tell({"card": identity.card()}, identity.card())
+    elif field == "seed":
+        cli.tell({"seed": identity.seed}, identity.seed)
     else:
-        bus = TrustStore(shared.state_path).bus
-        shared.tell(
-            {"user": identity.user, "path": str(shared.identity_path), "bus": bus},
+        bus = TrustStore(cli.state_path).bus
+        cli.tell(
+            {"user": identity.user, "path": str(cli.identity_path), "bus": bus},
             f"user  {identity.user}",
-            f"file  {shared.identity_path}",
+            f"file  {cli.identity_path}",
             f"bus   {bus or 'none yet'}",
         )
 
 
 @command.command(
     "nats-seed",
-    short_help="credentials for a stock NATS client",
     epilog=examples("unibus identity nats-seed", "unibus identity nats-seed --token"),
 )
-@click.option("--token", is_flag=True, help="print the auth token instead of the seed")
+@click.option("--token", is_flag=True, help="Print the auth token instead of the seed.")
 @pass_shared
-def nats_seed(shared: Shared, token: bool) -> None:
-    """Print the secret seed of your NATS login key for this bus.
+def nats_seed(cli: Shared, token: bool) -> None:
+    """Print credentials for a standard NATS client.
 
-    A stock NATS client needs this seed, the token, and the inbox prefix _INBOX_<your public key>. With --json, all are
-    printed. The login key cannot decrypt or sign messages, or change membership.
+    By default, prints the secret seed of your NATS login key for this bus. The client also needs the token and the
+    inbox prefix _INBOX_<your public key>; --json prints all three. The login key cannot decrypt or sign messages, or
+    change membership.
     """
     from unibus.client._state.trust_store import TrustStore
     from unibus.model.subjects import inbox_prefix
 
     async def fetch_bus_id() -> str:
-        async with shared.bus() as bus:
+        async with cli.bus() as bus:
             return bus.id
 
-    login = shared.identity().nats_login(TrustStore(shared.state_path).bus or run(fetch_bus_id()))
-    shared.tell(
+    login = cli.identity().nats_login(TrustStore(cli.state_path).bus or run(fetch_bus_id()))
+    cli.tell(
         {
             "seed": login.seed,
             "nkey": login.key.public,

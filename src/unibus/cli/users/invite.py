@@ -1,4 +1,4 @@
-"""`unibus user invite` and what goes with it: tokens that one person hands to another."""
+"""`unibus user invite|invites|withdraw`."""
 
 import io
 import re
@@ -20,10 +20,14 @@ _UNITS = {"m": 60, "h": 3600, "d": 86400}
 
 
 def parse_duration(text: str) -> int:
-    """Seconds of a duration such as 30m, 1h or 7d. Raises InvalidInputError."""
+    """Parse a duration such as 30m, 1h or 7d into seconds.
+
+    Raises:
+        InvalidInputError: The text is not a duration.
+    """
     match = re.fullmatch(r"([1-9][0-9]{0,5})([mhd])", text)
     if match is None:
-        raise InvalidInputError(f"a duration is a number and m, h or d, such as 30m, 1h or 7d, not {text!r}")
+        raise InvalidInputError(f"invalid duration {text!r}: expected a number followed by m, h or d, such as 30m")
     return int(match[1]) * _UNITS[match[2]]
 
 
@@ -32,30 +36,32 @@ newcomers_role = click.option(
     type=click.Choice(["member", "admin"]),
     default="member",
     show_default=True,
-    help="an admin decides who is on the bus",
+    help="The new user's role. Admins can add and revoke users.",
 )
 
 
 @click.command(
     "invite",
-    short_help="a token that lets somebody in, once",
     epilog=examples(
         "unibus user invite --handle cyd --expires 7d", "unibus user invite --at https://bus.example:8470 --qr"
     ),
 )
 @newcomers_role
-@click.option("--handle", help="fix the newcomer's handle")
-@click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="30m, 1h, 7d …")
-@click.option("--at", "url", metavar="URL", help="the daemon's address as the newcomer sees it, if not --url")
-@click.option("--qr", is_flag=True, help="show the token as a QR code too")
+@click.option("--handle", help="Require the new user to take this handle.")
+@click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
+@click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
+@click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
 @pass_shared
-def invite(shared: Shared, role: "Role", handle: str | None, expires: str, url: str | None, qr: bool) -> None:
-    """Print a token that lets whoever has it onto the bus, once. Pass it on as you would a password."""
+def invite(cli: Shared, role: "Role", handle: str | None, expires: str, url: str | None, qr: bool) -> None:
+    """Create a single-use invite.
+
+    Anyone who has the token can join the bus, so treat it like a password.
+    """
     from unibus.client._http.nodes import is_local, parse_urls
 
     seconds = parse_duration(expires)
-    made = shared.on_bus(lambda bus: bus.invite(role, ttl=seconds, handle=handle, url=url))
-    if shared.json:
+    made = cli.on_bus(lambda bus: bus.invite(role, ttl=seconds, handle=handle, url=url))
+    if cli.json:
         emit({"token": made.text, "invite": made.key.public, "role": role, "seconds": seconds})
         return
     say(f"unibus join {made.text}")
@@ -67,19 +73,19 @@ def invite(shared: Shared, role: "Role", handle: str | None, expires: str, url: 
         code.terminal(shown, compact=True)
         try:
             shown.getvalue().encode(sys.stdout.encoding)
-        except UnicodeEncodeError:  # no half blocks here: colours do as well, and take twice the room
+        except UnicodeEncodeError:  # no half-block characters: fall back to ANSI colours, at twice the size
             shown = io.StringIO()
             code.terminal(shown)
         click.echo(shown.getvalue().rstrip("\n"), color=True)
     if all(map(is_local, parse_urls(made.url))):
         scheme = made.url.partition(":")[0]
-        note(f"it names {made.url}, which is this machine: for a newcomer on another, say --at {scheme}://HOST:PORT")
+        note(f"the invite points to {made.url}, which works only on this machine: use --at {scheme}://HOST:PORT")
 
 
-@click.command("invites", short_help="all invites, and what became of them")
+@click.command("invites")
 @pass_shared
-def invites(shared: Shared) -> None:
-    """All invites, and what became of them."""
+def invites(cli: Shared) -> None:
+    """List all invites and their states."""
 
     async def work(bus: "Client") -> tuple[list[dict[str, str | None]], list[list[str]]]:
         directory, now, values, rows = bus.directory, datetime.now(UTC), [], []
@@ -100,14 +106,17 @@ def invites(shared: Shared) -> None:
             rows.append([shown, found.role, inviter, found.invite])
         return values, rows
 
-    values, rows = shared.on_bus(work)
-    shared.tell_each(values, ["state", "role", "by", "invite"], rows)
+    values, rows = cli.on_bus(work)
+    cli.tell_each(values, ["state", "role", "by", "invite"], rows)
 
 
-@click.command("withdraw", short_help="take an invite back")
+@click.command("withdraw")
 @click.argument("invite")
 @pass_shared
-def withdraw(shared: Shared, invite: str) -> None:
-    """Take back an invite that nobody has used. INVITE is its public key, as unibus user invites shows it."""
-    shared.on_bus(lambda bus: bus.withdraw_invite(invite))
-    shared.tell({"withdrawn": invite}, "the invite no longer works")
+def withdraw(cli: Shared, invite: str) -> None:
+    """Withdraw an unused invite.
+
+    INVITE is its public key, as listed by `unibus user invites`.
+    """
+    cli.on_bus(lambda bus: bus.withdraw_invite(invite))
+    cli.tell({"withdrawn": invite}, "invite withdrawn")

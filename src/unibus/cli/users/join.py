@@ -1,4 +1,4 @@
-"""`unibus join`: come onto a bus by an invite, with keys made here."""
+"""`unibus join`: join a bus with an invite and locally generated keys."""
 
 import sys
 
@@ -8,27 +8,30 @@ from unibus.cli.context import Shared, deadline_for, pass_shared, run
 from unibus.cli.output import examples
 
 
-@click.command("join", short_help="join a bus by an invite", epilog=examples("unibus join unibus1.… --handle cyd"))
+@click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
 @click.argument("token")
-@click.option("--handle", help="your name on the bus, unless the invite fixes it")
-@click.option("--at", "url", metavar="URL", help="the daemon's address, if you cannot reach the one in the invite")
+@click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
+@click.option("--at", "url", metavar="URL", help="Use this daemon address instead of the one in the invite.")
 @pass_shared
-def command(shared: Shared, token: str, handle: str | None, url: str | None) -> None:
-    """Join a bus by the TOKEN of an invite, or - to read it from standard input. Makes an identity if you have none."""
+def command(cli: Shared, token: str, handle: str | None, url: str | None) -> None:
+    """Join a bus with an invite.
+
+    TOKEN can be - to read it from standard input. Creates an identity if you have none.
+    """
     from unibus.client.identities.identity_file import new_identity
     from unibus.client.identities.join import join_bus
     from unibus.crypto.invites import read_token
 
     said = sys.stdin.buffer.read(4096).decode(errors="replace") if token == "-" else token  # noqa: S105 - no secret
-    invite = read_token(said.removeprefix("unibus join "))  # the whole line that `user invite` printed will do, too
-    identity = shared.identity() if shared.identity_path.exists() else new_identity(shared.identity_path)
+    invite = read_token(said.removeprefix("unibus join "))  # also accept the whole line that `user invite` prints
+    identity = cli.identity() if cli.identity_path.exists() else new_identity(cli.identity_path)
     address = url or invite.url
     deadline = deadline_for(address)
-    joining = join_bus(invite, identity, handle, url=url, state=shared.state_path, timeout=deadline, tls=shared.tls)
+    joining = join_bus(invite, identity, handle, url=url, state=cli.state_path, timeout=deadline, tls=cli.tls)
     joined = run(joining)
-    shared.tell(
+    cli.tell(
         {"bus": invite.bus, "user": identity.user, "handle": joined, "url": address},
         f"you are {joined} on bus {invite.bus}",
-        f"  identity  {shared.identity_path}",
-        f"  next      {shared.next_command(address, 'room list')}",
+        f"  identity  {cli.identity_path}",
+        f"  next      {cli.next_command(address, 'room list')}",
     )

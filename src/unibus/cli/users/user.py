@@ -1,4 +1,4 @@
-"""`unibus user`: who is on the bus."""
+"""`unibus user`: manage the users of a bus."""
 
 import sys
 from pathlib import Path
@@ -16,99 +16,111 @@ if TYPE_CHECKING:
     from unibus.model.bodies import Role
 
 
-@click.group("user", short_help="who is on the bus")
+@click.group("user")
 def command() -> None:
-    """Who is on the bus."""
+    """Manage users and invites."""
 
 
 def _card_text(card: str) -> str:
-    """The card in the argument: itself, or a file's content, or standard input's for `-`."""
+    """Resolve a CARD argument: a literal card, a file name, or `-` for standard input."""
     if card.count(".") == 2 and "/" not in card and len(card) > 255:
         return card
     try:
         text = sys.stdin.read(8192) if card == "-" else Path(card).read_text()[:8192]
     except (OSError, UnicodeDecodeError) as error:
         raise InvalidInputError(
-            f"{card!r} is neither a card nor a file with one: the newcomer gets one with identity show --card"
+            f"{card!r} is neither a card nor a readable card file: ask the new user to run identity show --card"
         ) from error
     return text.strip()
 
 
-@command.command("add", short_help="let an identity onto the bus", epilog=examples("unibus user add bob bob.card"))
+@command.command("add", epilog=examples("unibus user add bob bob.card"))
 @click.argument("handle")
 @click.argument("card")
 @newcomers_role
 @pass_shared
-def add(shared: Shared, handle: str, card: str, role: "Role") -> None:
-    """Let an identity onto the bus as HANDLE. CARD is its card, a file with it, or - for standard input."""
+def add(cli: Shared, handle: str, card: str, role: "Role") -> None:
+    """Add a user to the bus.
+
+    CARD is the user's output of `unibus identity show --card`, a file containing it, or - for standard input.
+    """
     text = _card_text(card)
 
     async def work(bus: "Client") -> dict[str, str]:
         await bus.add_user(handle, text, role)
         return {"handle": handle, "user": bus.find_user(handle).user, "role": role, "bus": bus.id}
 
-    done = shared.on_bus(work)
-    shared.tell(
+    done = cli.on_bus(work)
+    cli.tell(
         done,
-        f"{handle} is on the bus, as {role}",
+        f"added {handle} to the bus as {role}",
         f"  user  {done['user']}",
-        f"  bus   {done['bus']}, for {handle} to compare at the first contact",
+        f"  bus   {done['bus']}, for {handle} to compare on first contact",
     )
 
 
-@command.command("list", short_help="all users")
+@command.command("list")
 @pass_shared
-def list_users(shared: Shared) -> None:
-    """All users, by handle."""
-    found = shared.on_bus(lambda bus: bus.users())
+def list_users(cli: Shared) -> None:
+    """List all users."""
+    found = cli.on_bus(lambda bus: bus.users())
     users = [{"handle": user.handle, "role": user.role, "user": user.user} for user in found]
-    shared.tell_each(users, ["handle", "role", "user"], (list(user.values()) for user in users))
+    cli.tell_each(users, ["handle", "role", "user"], (list(user.values()) for user in users))
 
 
-@command.command("revoke", short_help="take a user off the bus, now")
+@command.command("revoke")
 @click.argument("handle")
 @pass_shared
-def revoke(shared: Shared, handle: str) -> None:
-    """Take a user off the bus, now and for good. Their connections are cut. Admins can give the handle to another."""
-    shared.on_bus(lambda bus: bus.revoke_user(handle))
-    shared.tell(
+def revoke(cli: Shared, handle: str) -> None:
+    """Permanently revoke a user.
+
+    The user is disconnected immediately. Admins can reassign the handle.
+    """
+    cli.on_bus(lambda bus: bus.revoke_user(handle))
+    cli.tell(
         {"revoked": handle},
-        f"{handle} is off the bus; each room they were in changes its key before the next message",
+        f"revoked {handle}; each of their rooms rotates its key before the next message",
     )
 
 
-@command.command("show", short_help="one user")
+@command.command("show")
 @click.argument("handle")
 @pass_shared
-def show(shared: Shared, handle: str) -> None:
-    """One user, from the verified directory."""
+def show(cli: Shared, handle: str) -> None:
+    """Show a user's role and public key."""
 
     async def work(bus: "Client") -> dict[str, str]:
         found = bus.find_user(handle)
         return {"handle": found.handle, "role": found.role, "user": found.user}
 
-    found = shared.on_bus(work)
-    shared.tell(found, *(f"{key:6}  {value}" for key, value in found.items()))
+    found = cli.on_bus(work)
+    cli.tell(found, *(f"{key:6}  {value}" for key, value in found.items()))
 
 
-@command.command("role", short_help="make a user an admin or a member", epilog=examples("unibus user role bob admin"))
+@command.command("role", epilog=examples("unibus user role bob admin"))
 @click.argument("handle")
 @click.argument("role", type=click.Choice(["admin", "member"]))
 @pass_shared
-def role(shared: Shared, handle: str, role: "Role") -> None:
-    """Make a user an admin, who decides who is on the bus, or a plain member."""
-    shared.on_bus(lambda bus: bus.set_role(handle, role))
-    shared.tell({"handle": handle, "role": role}, f"{handle} is now {role}")
+def role(cli: Shared, handle: str, role: "Role") -> None:
+    """Change a user's role.
+
+    Admins can add and revoke users.
+    """
+    cli.on_bus(lambda bus: bus.set_role(handle, role))
+    cli.tell({"handle": handle, "role": role}, f"{handle} is now {role}")
 
 
-@command.command("rename", short_help="change a handle", epilog=examples("unibus user rename bob robert"))
+@command.command("rename", epilog=examples("unibus user rename bob robert"))
 @click.argument("handle")
 @click.argument("new")
 @pass_shared
-def rename(shared: Shared, handle: str, new: str) -> None:
-    """Change a user's handle: your own, or as an admin anybody's."""
-    shared.on_bus(lambda bus: bus.rename_user(handle, new))
-    shared.tell({"handle": new, "was": handle}, f"{handle} is now {new}")
+def rename(cli: Shared, handle: str, new: str) -> None:
+    """Change a user's handle.
+
+    Admins can rename anyone, other users only themselves.
+    """
+    cli.on_bus(lambda bus: bus.rename_user(handle, new))
+    cli.tell({"handle": new, "previous_handle": handle}, f"{handle} is now {new}")
 
 
 for part in (invite, invites, withdraw):

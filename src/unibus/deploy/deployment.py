@@ -123,7 +123,7 @@ def _guard(
     stopped: bool,
 ) -> str:
     """Return why the node must not be changed now, or "" if it is safe."""
-    answering = sorted(name for name, one in health.items() if one.answers)
+    answering = sorted(name for name, one in health.items() if one.reachable)
     if stopped:
         return f"the cluster is not stopped: {', '.join(answering)} still responding" if answering else ""
     if refusal := damage_refusal(health, ignore=node.name):

@@ -36,7 +36,7 @@ class NodeHealth:
         damaged: The damaged replicas that the node reports.
     """
 
-    answers: bool = False
+    reachable: bool = False
     ok: bool = False
     quorum: bool = False
     reasons: tuple[str, ...] = ()
@@ -48,9 +48,9 @@ def judge(status: int, body: bytes) -> NodeHealth:
     try:
         health = Health.model_validate_json(body)
     except ValidationError:
-        return NodeHealth(answers=True, reasons=("invalid /healthz response",))
+        return NodeHealth(reachable=True, reasons=("invalid /healthz response",))
     return NodeHealth(
-        answers=True,
+        reachable=True,
         ok=status == 200 and health.status == "ok",
         quorum=health.store.engine == "kv" and bool(health.store.quorum),
         reasons=tuple(health.reasons),

@@ -55,8 +55,8 @@ class HostFacts:
     venv: bool = False
     release: str = ""
     data: bool = False
-    installed: int = 0
-    started: int = 0
+    installed_at: int = 0
+    started_at: int = 0
     sums: dict[str, str] = field(default_factory=dict)
 
 

@@ -72,11 +72,11 @@ def next_action(
     Returns:
         The action to take.
     """
-    if lost := [node.name for node in cluster.nodes if not facts[node.name].installed]:
+    if lost := [node.name for node in cluster.nodes if not facts[node.name].installed_at]:
         return Refuse(f"nothing is installed on {', '.join(lost)}: deploy first")
-    if done and not health.get(done[-1], NodeHealth()).answers:
+    if done and not health.get(done[-1], NodeHealth()).reachable:
         return Wait(f"{done[-1]} is not responding yet")
-    if down := [node.name for node in cluster.nodes if not facts[node.name].started]:
+    if down := [node.name for node in cluster.nodes if not facts[node.name].started_at]:
         # A node that this rollout started and that is down again has crashed.
         ended = [name for name in down if name in done]
         return Refuse(f"{ended[0]} has exited: check its log with journalctl") if ended else Start(down[0])
@@ -92,14 +92,14 @@ def outline(
 ) -> list[Start | Restart]:
     """Return the actions of a whole rollout, assuming that every node becomes healthy."""
     facts = dict(facts)
-    well = {node.name: NodeHealth(answers=True, ok=True, quorum=True) for node in cluster.nodes}
+    well = {node.name: NodeHealth(reachable=True, ok=True, quorum=True) for node in cluster.nodes}
     steps: list[Start | Restart] = []
     while True:
         done = [step.node for step in steps]
         match next_action(cluster, facts, well, done, restart_all=restart_all, new_secret=new_secret):
             case (Start() | Restart()) as step:
                 steps.append(step)
-                facts[step.node] = replace(facts[step.node], started=facts[step.node].installed + 1)
+                facts[step.node] = replace(facts[step.node], started_at=facts[step.node].installed_at + 1)
             case _:
                 return steps
 
@@ -119,7 +119,7 @@ def _restart(
 
 
 def _old(facts: HostFacts) -> bool:
-    return facts.started <= facts.installed
+    return facts.started_at <= facts.installed_at
 
 
 def _unwell(cluster: Cluster, health: Mapping[str, NodeHealth], done: Collection[str], *, new_secret: bool) -> str:

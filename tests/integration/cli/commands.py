@@ -33,7 +33,9 @@ class Ran:
 
 # A first contact, and an invite for this machine only.
 _BESIDES = tuple(
-    start + said for start in ("", '{"note": "') for said in ("this is bus ", "it names http://127.0.0.1:")
+    start + said
+    for start in ("", '{"note": "')
+    for said in ("first contact with bus ", "the invite points to http://127.0.0.1:")
 )
 
 

@@ -156,6 +156,6 @@ async def test_who_saw_more_than_a_restored_bus_has_is_told_how_to_go_on(tmp_pat
         await asyncio.to_thread(bob.does, "user", "list")
         bus.world.logs[DIRECTORY].pop()
         said = await asyncio.to_thread(bob.refused, "user", "list")
-        assert f"move {bob.identity}.state aside, and go on" in said
+        assert f"move {bob.identity}.state aside and retry" in said
         bob.identity.with_name("identity.nk.state").unlink()
         await asyncio.to_thread(bob.does, "user", "list")

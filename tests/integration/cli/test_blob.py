@@ -50,7 +50,7 @@ def test_the_longest_names_can_be_fetched(ada: Person, room: str, name: str) -> 
 def test_standard_input_has_to_be_given_a_name(ada: Person, bob: Person, room: str) -> None:
     assert "--name" in ada.refused("blob", "put", room, "-", stdin=b"x", status=2)
     ada.does("blob", "put", room, "-", "--name", "said", stdin=b"hello\n")
-    assert "not to standard output" in bob.refused("blob", "get", room, "said", "-", status=2)
+    assert "cannot download to standard output" in bob.refused("blob", "get", room, "said", "-", status=2)
     bob.does("blob", "get", room, "said", "here")
     assert (bob.home / "here").read_bytes() == b"hello\n"
 
@@ -59,7 +59,7 @@ def test_a_name_chosen_by_another_makes_no_hidden_file(ada: Person, room: str) -
     for name in (".profile", "-rf", "~root"):
         ada.does("blob", "put", room, "-", f"--name={name}", stdin=b"x")
     for facts in ada.values("blob", "list", room):
-        assert "say where to write it" in ada.refused("blob", "get", room, facts["blob"])
+        assert "pass a destination PATH" in ada.refused("blob", "get", room, facts["blob"])
     ada.does("blob", "get", room, "--", "-rf", "plain")
     assert (ada.home / "plain").read_bytes() == b"x"
 
@@ -73,13 +73,13 @@ def test_a_name_that_is_not_unique_asks_for_an_id(ada: Person, room: str) -> Non
     for _ in range(2):
         ada.does("blob", "put", room, "-", "--name", "twice", stdin=b"x")
     said = ada.refused("blob", "get", room, "twice")
-    assert said.startswith("several blobs are called 'twice': ")
+    assert said.startswith("several blobs are named 'twice': ")
     assert said.endswith(f"; see unibus blob list {room}")
     newest = said.partition("the newest, ")[2].partition(";")[0]
     ada.does("blob", "rm", room, newest)
     ada.does("blob", "rm", room, "twice")
     missing = ada.refused("blob", "get", room, "nothing")
-    assert missing == f"there is no blob 'nothing' in this room: see unibus blob list {room}"
+    assert missing == f"no blob named 'nothing' in this room: see unibus blob list {room}"
 
 
 def test_what_is_no_file_is_refused(ada: Person, room: str) -> None:

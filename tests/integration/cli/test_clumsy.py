@@ -85,7 +85,9 @@ def test_a_closed_standard_input_has_nothing_to_say(person: Person) -> None:
 def test_an_invite_that_only_this_machine_can_use_says_so(ada: Person) -> None:
     here, there = ada.run("user", "invite"), ada.run("user", "invite", "--at", "http://bus.example:8470")
     assert (here.status, there.status) == (0, 0)
-    assert here.err.startswith(f"it names {ada.environment['UNIBUS_URL']}, which is this machine")
+    assert here.err.startswith(
+        f"the invite points to {ada.environment['UNIBUS_URL']}, which works only on this machine"
+    )
     assert there.err == ""
 
 
@@ -97,7 +99,7 @@ def test_the_whole_line_that_an_invite_is_given_in_is_taken(ada: Person, tmp_pat
 def test_what_a_terminal_cannot_show_is_shown_as_what_it_is(ada: Person, tmp_path: Path) -> None:
     latin = Person(tmp_path / "latin", ada.environment["UNIBUS_URL"])
     latin.environment |= {"UNIBUS_IDENTITY": str(ada.identity), "PYTHONIOENCODING": "latin-1"}
-    assert latin.does("room", "create", "☃ snow").startswith("made room \\u2603 snow\n")
+    assert latin.does("room", "create", "☃ snow").startswith("created room \\u2603 snow\n")
     token, *code = latin.run("user", "invite", "--qr").out.splitlines()
     assert token.startswith("unibus join ")
     assert len(code) > 30
@@ -114,7 +116,7 @@ def test_columns_stand_below_each_other_whatever_is_in_them() -> None:
 
 def test_a_file_whose_name_members_cannot_be_shown_is_given_another(ada: Person, room: str) -> None:
     ada.write("a\x1bb", "x")
-    assert ada.refused("blob", "put", room, "a\x1bb").endswith(": give another with --name")
+    assert ada.refused("blob", "put", room, "a\x1bb").endswith(": choose another with --name")
     assert ada.does("blob", "put", room, "a\x1bb", "--name", "ab").startswith("stored ab\n")
 
 

@@ -60,7 +60,7 @@ def test_material_is_made_once_checked_and_renewed(operator: Person) -> None:
     amiss = operator.run("cluster", "certs", "--check")
     assert amiss.status == 1
     assert "is missing" in amiss.out
-    assert amiss.out.endswith(" not both are there\n")
+    assert amiss.out.endswith(" a CA is missing\n")
     assert not (deploy / "tls").exists()
     assert len(operator.values("cluster", "certs")[0]["written"]) == 16
     assert len(operator.values("cluster", "env")[0]["written"]) == 4
@@ -69,13 +69,13 @@ def test_material_is_made_once_checked_and_renewed(operator: Person) -> None:
     assert {stat.S_IMODE(path.stat().st_mode) for path in secret} == {0o600}
 
     before = {name: (deploy / name).read_bytes() for name in MADE}
-    assert operator.does("cluster", "certs") == operator.does("cluster", "env") == "all is there; nothing to do\n"
+    assert operator.does("cluster", "certs") == operator.does("cluster", "env") == "up to date; nothing to do\n"
     assert {name: (deploy / name).read_bytes() for name in MADE} == before
 
     table = operator.does("cluster", "certs", "--check").splitlines()
     assert len(table) == 10
     assert all(line.endswith(" ok") for line in table[1:])
-    assert table[-1].startswith("two different roots ")
+    assert table[-1].startswith("distinct CA keys ")
 
     assert len(operator.values("cluster", "certs", "--renew")[0]["written"]) == 6
     assert operator.values("cluster", "env", "--new-secret")[0]["written"] == ["deploy/cluster/secrets/cluster.pass"]
@@ -93,7 +93,7 @@ def test_no_output_shows_a_secret(operator: Person) -> None:
 
 
 def test_what_excludes_each_other_is_wrong_usage(operator: Person) -> None:
-    assert "exclude each other" in operator.refused("cluster", "certs", "--renew", "--force", status=2)
+    assert "mutually exclusive" in operator.refused("cluster", "certs", "--renew", "--force", status=2)
     assert "no node nobody" in operator.refused("cluster", "deploy", "--node", "nobody", status=2)
 
 
@@ -103,14 +103,14 @@ def test_a_bundle_without_network_blames_no_package(operator: Person) -> None:
     operator.environment |= {"PIP_INDEX_URL": registry, "PIP_RETRIES": "0"}
     ran = operator.run("cluster", "bundle", "--checkout", str(ROOT))
     assert ran.status == 1
-    assert ran.err.splitlines()[-1].startswith("unibus: the package registry, from which pip fetches wheels, does not")
+    assert ran.err.splitlines()[-1].startswith("unibus: pip cannot reach the package registry")
 
 
 def test_a_roll_without_hosts_goes_nowhere(operator: Person) -> None:
     (operator.home / "deploy/cluster/nodes.env").write_text("CLUSTER_NAME=trial\n" + LOOPBACK)
     config = operator.write("ssh_config", "Host *\n  ProxyCommand false\n")
     said = operator.refused("cluster", "roll", "--yes", "--ssh-config", str(config))
-    assert all(f"n{n}: ssh did not succeed" in said for n in range(1, 4))
+    assert all(f"n{n}: ssh failed" in said for n in range(1, 4))
 
 
 def test_the_scripts_use_the_directory_that_they_stand_in(operator: Person, tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ def test_the_scripts_use_the_directory_that_they_stand_in(operator: Person, tmp_
 
     missing = run("generate-cluster-certs")
     assert missing.returncode == 1
-    assert "there is no environment in the checkout yet" in missing.stderr
+    assert "the checkout has no virtual environment" in missing.stderr
     (checkout / ".venv/bin").mkdir(parents=True)
     (checkout / ".venv/bin/unibus").symlink_to(UNIBUS)
     assert run("generate-cluster-certs").returncode == run("generate-cluster-env").returncode == 0

@@ -35,7 +35,7 @@ def test_the_command_in_the_greeting_works_as_it_stands(fresh: Town, tmp_path: P
         f"  next      unibus --url {fresh.url} user add HANDLE CARD",
         f"            unibus --url {fresh.url} room create NAME",
     ]
-    assert ada.does(*said[-1].replace("NAME", "ops").split()[1:]).startswith("made room ops")
+    assert ada.does(*said[-1].replace("NAME", "ops").split()[1:]).startswith("created room ops")
     assert not (fresh.data_dir / "bootstrap-token").exists()
 
 
@@ -65,8 +65,8 @@ def test_what_is_not_the_token_is_refused(fresh: Town, tmp_path: Path) -> None:
     )
     assert eve.refused("init", "eve", "--token-file", "-") == "the bootstrap token in - is empty"
     assert eve.refused("init", "eve") == (
-        "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory. a new daemon has it "
-        "in its data directory: name it with --token-file. if the bus has users already, ask an admin to let you in"
+        "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory. point --token-file "
+        "at the token in the daemon's data directory. if the bus already has users, ask an admin for an invite"
     )
     eve.write("token", b"\xff\xfe")
     assert eve.refused("init", "eve", "--token-file", "token").startswith("cannot read the bootstrap token token: ")

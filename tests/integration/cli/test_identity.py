@@ -21,7 +21,7 @@ def person(tmp_path: Path) -> Person:
 def test_new_makes_a_private_file_and_says_where(person: Person) -> None:
     said = person.does("identity", "new").splitlines()
     user = Identity.from_seed(person.identity.read_text().strip()).user
-    assert said == [f"made {user}", f"  in {person.identity}, which is all there is of it: keep a copy in a safe place"]
+    assert said == [f"created {user}", f"  in {person.identity}: back this file up, it cannot be recovered"]
     assert person.identity.stat().st_mode & 0o777 == 0o600
     assert person.identity.parent.stat().st_mode & 0o777 == 0o700
 
@@ -99,7 +99,7 @@ def test_beside_an_identity_that_is_a_mounted_secret_nothing_is_written(ada: Per
     service.environment |= {"UNIBUS_IDENTITY": "secrets/ada.nk", "UNIBUS_STATE": "kept/ada"}
     service.home.joinpath("secrets").mkdir()
     service.write("secrets/ada.nk", ada.identity.read_bytes())
-    assert service.run("send", room, "the first contact").err.startswith("this is bus ")
+    assert service.run("send", room, "the first contact").err.startswith("first contact with bus ")
     assert service.run("send", room, "and the second").err == ""
     service.does("blob", "put", room, "secrets/ada.nk", "--name", "a file")
     assert [path.name for path in service.home.joinpath("secrets").iterdir()] == ["ada.nk"]

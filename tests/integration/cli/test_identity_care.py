@@ -46,7 +46,7 @@ def typed(person: Person, arguments: list[str], answers: list[str]) -> tuple[int
 def test_there_and_back(person: Person) -> None:
     user = person.values("identity", "show")[0]["user"]
     said = person.does("identity", "export", "me.pem", "--passphrase-file", "phrase").splitlines()
-    assert said == [f"wrote {user}", "  to me.pem: whoever has it and the passphrase is you"]
+    assert said == [f"wrote {user}", "  to me.pem: anyone with this file and the passphrase can act as you"]
     exported = person.home / "me.pem"
     assert exported.stat().st_mode & 0o777 == 0o600
     assert person.does("--identity", "second.nk", "identity", "import", "me.pem", "--passphrase-file", "phrase") == (
@@ -108,7 +108,7 @@ def test_two_different_passphrases_are_asked_for_again(person: Person) -> None:
 
 def test_without_a_terminal_there_is_no_prompt(person: Person) -> None:
     said = person.refused("identity", "export", "me.pem")
-    assert said == "there is no terminal to ask for the passphrase on: give it with --passphrase-file"
+    assert said == "cannot prompt for the passphrase without a terminal: use --passphrase-file"
     assert not (person.home / "me.pem").exists()
 
 
@@ -130,13 +130,13 @@ def test_a_passphrase_that_is_none_is_refused(person: Person, phrase: bytes, sai
 def test_a_passphrase_that_others_can_read_is_refused(person: Person) -> None:
     person.write("a phrase", PHRASE, 0o644)
     said = person.refused("identity", "export", "me.pem", "--passphrase-file", "a phrase")
-    assert said == "others can read the passphrase in a phrase: close it with chmod 600 'a phrase'"
+    assert said == "passphrase file a phrase is accessible to other users: run chmod 600 'a phrase'"
 
 
 def test_an_export_never_overwrites(person: Person) -> None:
     path = person.write("me.pem", "what was there")
     said = person.refused("identity", "export", "me.pem", "--passphrase-file", "phrase")
-    assert said == "there is a file me.pem already: it is kept; name another"
+    assert said == "me.pem already exists: choose another file name"
     assert path.read_text() == "what was there"
 
 
@@ -144,9 +144,7 @@ def test_an_import_never_overwrites(person: Person) -> None:
     person.does("identity", "export", "me.pem", "--passphrase-file", "phrase")
     before = person.identity.read_bytes()
     said = person.refused("identity", "import", "me.pem", "--passphrase-file", "phrase")
-    assert said == (
-        f"there is an identity at {person.identity} already: it is kept; name another place with --identity"
-    )
+    assert said == (f"{person.identity} already exists: choose another path with --identity")
     assert person.identity.read_bytes() == before
 
 

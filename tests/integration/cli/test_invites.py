@@ -73,7 +73,7 @@ def test_an_invite_that_ends_after_all_calendars_hides_no_other(ada: Person, tow
 def test_a_withdrawn_invite_is_good_for_nothing(ada: Person, invited: Person) -> None:
     (made,) = ada.values("user", "invite")
     assert states(ada)[made["invite"]].startswith("until ")
-    assert ada.does("user", "withdraw", made["invite"]) == "the invite no longer works\n"
+    assert ada.does("user", "withdraw", made["invite"]) == "invite withdrawn\n"
     assert states(ada)[made["invite"]] == "withdrawn"
     assert "withdrawn" in invited.refused("join", made["token"], "--handle", "nobody")
     assert ada.refused("user", "withdraw", made["invite"])
@@ -84,7 +84,7 @@ def test_what_is_no_token_or_duration_is_refused(ada: Person, invited: Person) -
     invited.environment["PYTHONIOENCODING"] = "utf-8:strict"  # as in most languages' locales
     assert invited.refused("join", "-", stdin=b"\xff\x00").startswith("this is not an invite")
     assert not invited.identity.exists()
-    assert ada.refused("user", "invite", "--expires", "soon").startswith("a duration is a number and m, h or d")
+    assert ada.refused("user", "invite", "--expires", "soon").startswith("invalid duration 'soon': expected a number")
     for url in ("ftp://x", "", "nonsense"):
         assert ada.refused("user", "invite", "--at", url).startswith("the URL of a daemon looks like ")
 

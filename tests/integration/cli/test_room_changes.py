@@ -29,7 +29,7 @@ def test_a_reader_reads_and_writes_no_more(ada: Person, dee: Person, room: str) 
 
 
 def test_a_name_and_a_key_change(ada: Person, dee: Person, room: str) -> None:
-    assert ada.does("room", "rename", room, room + " anew") == f"{room} is now called {room} anew\n"
+    assert ada.does("room", "rename", room, room + " anew") == f"renamed {room} to {room} anew\n"
     assert dee.values("room", "show", room + " anew")[0]["name"] == room + " anew"
     assert ada.does("room", "rotate", room + " anew") == f"{room} anew has a new key\n"
     assert dee.values("room", "show", room + " anew")[0]["epoch"] == 2
@@ -40,19 +40,19 @@ def test_what_a_room_keeps_is_said_and_done(ada: Person, dee: Person, room: str)
     for number in range(3):
         ada.does("send", room, f"{number}" * 50_000)
     said = ada.does("room", "retain", room, "--age", "30d", "--size", "64k")
-    assert said == f"{room} keeps messages of the last 30 days and up to 64 KiB\n"
-    assert "keeps    messages of the last 30 days and up to 64 KiB\n" in dee.does("room", "show", room)
+    assert said == f"{room} retains messages of the last 30 days and up to 64 KiB\n"
+    assert "retains  messages of the last 30 days and up to 64 KiB\n" in dee.does("room", "show", room)
     (line,) = dee.does("tail", room, "--since", "start", "--count", "1").splitlines()
     assert line.endswith("2" * 50_000)
-    assert ada.does("room", "retain", room) == f"{room} keeps all messages\n"
-    assert "a duration is" in ada.refused("room", "retain", room, "--age", "long")
+    assert ada.does("room", "retain", room) == f"{room} retains all messages\n"
+    assert "invalid duration" in ada.refused("room", "retain", room, "--age", "long")
     assert "a size is" in ada.refused("room", "retain", room, "--size", "large")
     assert "64K to 1024T" in ada.refused("room", "retain", room, "--size", "50k")
 
 
 def test_who_leaves_is_out_and_the_last_owner_names_another(ada: Person, dee: Person, room: str) -> None:
     assert ada.refused("room", "leave", room) == "the last owner names a successor on leaving, or archives the room"
-    assert ada.does("room", "leave", room, "--successor", f"dee-{room}") == f"you are out of {room}\n"
+    assert ada.does("room", "leave", room, "--successor", f"dee-{room}") == f"you left {room}\n"
     (shown,) = dee.values("room", "show", room)
     assert shown["members"] == {f"dee-{room}": "owner"}
     closed = f"'{room}' meant the room {shown['room']}, which is closed to you now"
@@ -96,7 +96,7 @@ def test_what_revoked_people_alone_kept_is_freed_by_an_admin(ada: Person, newcom
     ada.does("user", "revoke", "fay")
     noted = ada.values("audit")
     assert any(entry["action"] == "room.create" and made["room"] in str(entry["facts"]) for entry in noted)
-    assert ada.does("room", "purge", made["room"]) == "its messages and blobs are gone; its records stay\n"
+    assert ada.does("room", "purge", made["room"]) == "deleted the room's messages and blobs; its records are kept\n"
     last = ada.values("audit", "--since", str(noted[-1]["number"]))[0]
     assert (last["action"], last["target"], last["facts"]["messages"]) == ("room.purge", made["room"], 1)
     assert last["facts"]["blob_bytes"] >= 5000

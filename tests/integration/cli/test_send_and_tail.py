@@ -78,7 +78,7 @@ def test_a_line_that_is_not_stored_ends_a_send_whose_input_goes_on(ada: Person, 
     ran = ada.end(process)
     assert ran.out == ""
     assert ran.err.splitlines() == [
-        "messages stored before this: 1",
+        "messages stored before the error: 1",
         f"unibus: the room '{room}' takes no messages from you: it is archived",
     ]
 
@@ -124,7 +124,7 @@ def test_a_message_that_is_too_large_is_refused_and_the_ones_before_it_are_not_l
     assert ran.status == 1
     assert ran.out == ""
     first, second = ran.err.splitlines()
-    assert first == "messages stored before this: 1"
+    assert first == "messages stored before the error: 1"
     assert second.startswith("unibus: a message is at most ")
     assert ada.does("tail", room, "--since", "start", "--count", "1").endswith("  ada  before\n")
 
@@ -146,9 +146,9 @@ def test_a_tail_without_follow_ends_after_what_is_stored(ada: Person, room: str)
         "ada  two",
     ]
     said = ada.refused("tail", room, "--no-follow", status=2)
-    assert said == "nothing is stored after now: say where to begin, such as --since start: see unibus tail --help"
+    assert said == "--no-follow requires a starting point, such as --since start: see unibus tail --help"
     said = ada.refused("tail", room, "--no-follow", "--signals", status=2)
-    assert said == "signals are not stored: leave --no-follow away: see unibus tail --help"
+    assert said == "signals are not stored, so --no-follow does not apply: see unibus tail --help"
 
 
 def test_a_day_other_than_today_has_a_line_of_its_own(ada: Person, town: Town, room: str) -> None:

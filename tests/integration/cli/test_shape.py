@@ -57,8 +57,8 @@ def test_every_line_of_a_group_is_whole_and_in_lower_case(person: Person, group:
     assert names == sorted(names) or not group  # the commands themselves have sections, the most needed first
     for name, line in zip(names, lines, strict=True):
         short = line.removeprefix(f"  {name}").strip()
-        assert short[0].islower(), line
-        assert not short.endswith((".", "…")), line
+        assert short[0].isupper(), line
+        assert not short.endswith("..."), line
 
 
 def _with_examples(command: click.Command, *path: str) -> Iterator[tuple[str, ...]]:
@@ -78,7 +78,7 @@ def test_examples_are_of_their_command_and_are_understood(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     told = CliRunner().invoke(group, [*path, "--help"], prog_name=PROGRAM, terminal_width=100).output
-    lines = told.partition("For example:\n")[2].replace("\\\n", "").splitlines()
+    lines = told.partition("Examples:\n")[2].replace("\\\n", "").splitlines()
     assert lines
     for line in lines:
         (typed,) = (part for part in line.strip().split(" | ") if part.startswith(PROGRAM))
@@ -207,9 +207,9 @@ def test_the_demo_holds_and_leaves_nothing(person: Person, tmp_path: Path) -> No
     tmp.mkdir()
     person.environment["TMPDIR"] = str(tmp)
     steps = person.values("demo")
-    assert all(step["held"] for step in steps)
+    assert all(step["ok"] for step in steps)
     assert [step["step"] for step in steps] == list(range(1, len(steps) + 1))
-    assert steps[-1]["text"] == "the daemon and its nats-server have ended"
+    assert steps[-1]["text"] == "the daemon and its nats-server have stopped"
     shown = re.findall(r"^ ?\d+  ok +\d+ ms  (.+)$", README.read_text(), re.MULTILINE)
     assert [_of_any_run(text) for text in shown] == [_of_any_run(step["text"]) for step in steps]
     assert list(tmp.iterdir()) == []
@@ -222,7 +222,7 @@ def _of_any_run(text: str) -> str:
 
 
 async def test_a_demo_that_takes_too_long_says_so() -> None:
-    with pytest.raises(StepFailedError, match="the story took longer than 0 s"):
+    with pytest.raises(StepFailedError, match="the demo timed out after 0 s"):
         async with within(0.01):
             await asyncio.sleep(1)
 

@@ -15,7 +15,7 @@ def test_a_signal_is_shown_to_who_tails_signals_and_to_nobody_later(ada: Person,
     def signal() -> None:
         # Only the other process knows when it listens: signal until it has heard.
         while not heard.is_set():
-            assert ada.does("signal", room, "ada", "is", "typing\x1b[2J") == "sent to whoever is listening\n"
+            assert ada.does("signal", room, "ada", "is", "typing\x1b[2J") == "signal sent\n"
 
     sending = threading.Thread(target=signal)
     sending.start()

@@ -144,7 +144,7 @@ def test_health_claims_nothing_of_a_bus_that_is_down() -> None:
 def test_health_claims_nothing_of_records_without_a_leader_or_a_disk() -> None:
     store = StoreStatus(engine="kv", replicas=3, current_replicas=2, leader=None)
     shown = dict(rows(Health(status="degraded", initialized=True, store=store, broker=BrokerStatus(up=True))))
-    assert shown["records"] == "kv, 2 of 3 copies current, without a leader"
+    assert shown["records"] == "kv, 2 of 3 replicas current, no leader"
     assert "messages" not in shown
 
 

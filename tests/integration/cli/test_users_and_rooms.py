@@ -19,16 +19,16 @@ def test_a_user_comes_and_is_listed(ada: Person, stranger: Person) -> None:
     bus = ada.values("identity", "show")[0]["bus"]
     said = ada.does("user", "add", "grace-u", "-", stdin=card(stranger).encode()).splitlines()
     assert said == [
-        "grace-u is on the bus, as member",
+        "added grace-u to the bus as member",
         f"  user  {user}",
-        f"  bus   {bus}, for grace-u to compare at the first contact",
+        f"  bus   {bus}, for grace-u to compare on first contact",
     ]
     shown = ada.does("user", "list").splitlines()
     assert shown[0].split() == ["handle", "role", "user"]
     assert ["grace-u", "member", user] in [line.split() for line in shown]
     first = stranger.run("room", "list")
     assert first.err == (
-        f"this is bus {bus}, seen for the first time: compare it with what an admin sees in unibus identity show\n"
+        f"first contact with bus {bus}: compare this id with an admin's output of unibus identity show\n"
     )
     assert first.out.split() == ["name", "members", "history", "state", "named", "by", "id"]
     assert stranger.does("identity", "show").splitlines()[2] == f"bus   {bus}"
@@ -37,8 +37,8 @@ def test_a_user_comes_and_is_listed(ada: Person, stranger: Person) -> None:
 def test_whoever_is_not_on_the_bus_learns_how_to_get_there(stranger: Person) -> None:
     stranger.does("identity", "new")
     assert stranger.refused("room", "list") == (
-        "this identity is not on the bus, or no longer: give the output of unibus identity show --card to an admin, "
-        "for unibus user add"
+        "this identity is unknown to the bus or was revoked: give the output of unibus identity show --card "
+        "to an admin, who can run unibus user add"
     )
 
 
@@ -73,7 +73,7 @@ def test_what_is_no_card_is_refused(ada: Person, stranger: Person) -> None:
         assert ada.refused("user", "add", "eve", wrong).startswith("this is not a whole identity card: "), wrong
     for wrong in ("none.card", ".", "x" * 5000):
         said = ada.refused("user", "add", "eve", wrong)
-        assert said.endswith("is neither a card nor a file with one: the newcomer gets one with identity show --card")
+        assert said.endswith("is neither a card nor a readable card file: ask the new user to run identity show --card")
     assert "codec" not in ada.refused("user", "add", "eve", "-", stdin=b"\xff" * 3000)
     ada.write("binary.card", b"\xff\x00\xfe")
     assert "neither a card" in ada.refused("user", "add", "eve", "binary.card")
@@ -84,23 +84,23 @@ def test_a_revoked_user_is_off_at_once(ada: Person, newcomer: Newcomer) -> None:
     grace = newcomer("grace-r")
     grace.does("room", "list")
     assert ada.does("user", "revoke", "grace-r") == (
-        "grace-r is off the bus; each room they were in changes its key before the next message\n"
+        "revoked grace-r; each of their rooms rotates its key before the next message\n"
     )
-    assert grace.refused("room", "list").endswith("for unibus user add")
+    assert grace.refused("room", "list").endswith("who can run unibus user add")
     assert ada.refused("user", "revoke", "grace-r") == "there is no user 'grace-r': see unibus user list"
 
 
 def test_who_goes_off_the_bus_is_told_that_it_is_done(ada: Person, newcomer: Newcomer) -> None:
-    assert newcomer("gina").does("user", "revoke", "gina").startswith("gina is off the bus; ")
+    assert newcomer("gina").does("user", "revoke", "gina").startswith("revoked gina; ")
     assert "gina" not in ada.does("user", "list")
 
 
 def test_a_room_from_its_making_to_a_removal(ada: Person, newcomer: Newcomer) -> None:
     newcomer("grace-o")
     made = ada.does("room", "create", "ops").splitlines()
-    assert made[0] == "made room ops"
+    assert made[0] == "created room ops"
     room = made[1].removeprefix("  id  ")
-    assert ada.does("room", "add", "ops", "grace-o", "--role", "reader") == "grace-o is in ops, as reader\n"
+    assert ada.does("room", "add", "ops", "grace-o", "--role", "reader") == "added grace-o to ops as reader\n"
     assert ada.does("room", "show", room).splitlines() == [
         "name     ops",
         f"room     {room}",
@@ -108,7 +108,7 @@ def test_a_room_from_its_making_to_a_removal(ada: Person, newcomer: Newcomer) ->
         "history  shared",
         "epoch    1",
         "records  2",
-        "keeps    all messages",
+        "retains  all messages",
         "",
         "member   role",
         "ada      owner",
@@ -117,7 +117,7 @@ def test_a_room_from_its_making_to_a_removal(ada: Person, newcomer: Newcomer) ->
     (facts,) = ada.values("room", "show", "ops")
     assert (facts["room"], facts["members"]) == (room, {"ada": "owner", "grace-o": "reader"})
     assert room in {found["room"] for found in ada.values("room", "list")}
-    assert ada.does("room", "remove", "ops", "grace-o") == "grace-o is out of ops, which has a new key\n"
+    assert ada.does("room", "remove", "ops", "grace-o") == "removed grace-o from ops and rotated the room key\n"
     assert ada.refused("room", "remove", "ops", "grace-o") == "'grace-o' is not in this room: see unibus room show ROOM"
 
 
@@ -189,7 +189,7 @@ def test_a_second_room_of_one_name_has_to_be_asked_for(ada: Person, room: str) -
     assert ada.refused("room", "create", room) == taken
     other = ada.values("room", "create", f"not-{room}")[0]["room"]
     assert ada.refused("room", "rename", other, room) == taken
-    assert ada.does("room", "rename", room, room) == f"{room} is now called {room}\n"  # its own
+    assert ada.does("room", "rename", room, room) == f"renamed {room} to {room}\n"  # its own
     ada.does("room", "rename", other, room, "--same-name")
     assert ada.values("room", "show", room)[0]["room"] == id_  # what the name has meant so far
     assert ada.values("room", "show", other)[0]["name"] == room
@@ -212,8 +212,8 @@ def test_a_room_name_that_cannot_be_shown_is_refused(ada: Person, name: str) -> 
 def test_health_says_what_matters_in_words_and_all_as_json(stranger: Person) -> None:
     rows = dict(line.split(maxsplit=1) for line in stranger.does("health").splitlines())
     assert rows["status"] == "ok"
-    assert rows["access"] == "only users, and only their rooms (enforce)"
-    assert rows["records"] == "sqlite, safe through a power cut"
+    assert rows["access"] == "authenticated users, limited to their rooms (enforce)"
+    assert rows["records"] == "sqlite, durable"
     (found,) = stranger.values("health")
     assert (found["status"], found["acl"]) == ("ok", True)
 
@@ -224,7 +224,7 @@ def test_scripts_are_told_facts_and_no_sentences(ada: Person, newcomer: Newcomer
     changes: dict[tuple[str, ...], dict[str, object]] = {
         ("rotate", room): {},
         ("role", room, "facts-fay", "owner"): {"handle": "facts-fay", "role": "owner"},
-        ("retain", room, "--age", "1h"): {"keeps": {"seconds": 3600, "bytes": None}},
+        ("retain", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
         ("rename", room, f"{room} anew"): {"name": f"{room} anew"},
     }
     for arguments, facts in changes.items():

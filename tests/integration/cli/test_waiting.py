@@ -31,8 +31,8 @@ def test_who_waits_for_the_bus_hears_why(town: Town, tmp_path: Path) -> None:
     patient, hasty = ada.start("send", "ops", "hello"), ada.start("--json", "send", "ops", "now or never")
     assert patient.stderr is not None
     assert hasty.stderr is not None
-    assert patient.stderr.readline().startswith(b"not stored yet, still trying: ")
-    assert json.loads(hasty.stderr.readline())["note"].startswith("not stored yet, still trying: ")
+    assert patient.stderr.readline().startswith(b"not stored yet, retrying: ")
+    assert json.loads(hasty.stderr.readline())["note"].startswith("not stored yet, retrying: ")
     interrupt(hasty)
     ran = ada.end(hasty)
     *_, last = filter(None, ran.err.splitlines())
@@ -51,7 +51,7 @@ def test_who_follows_the_audit_trail_goes_on_when_the_node_is_back(town: Town, t
     assert "bus.create" in following.stdout.readline().decode()
     os.kill(town.pid, signal.SIGSTOP)
     try:
-        assert following.stderr.readline().startswith(b"still trying: ")
+        assert following.stderr.readline().startswith(b"retrying: ")
     finally:
         os.kill(town.pid, signal.SIGCONT)
     ada.does("room", "create", "ops")

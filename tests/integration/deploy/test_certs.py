@@ -12,7 +12,7 @@ from cryptography.x509.oid import NameOID
 
 from tests.integration.deploy.example import GOLDEN, NAMES, NODES, NOW, example, random_bytes
 from unibus.crypto.certificates import read_pair
-from unibus.deploy import certificates as x
+from unibus.deploy import certificates
 from unibus.deploy.certificate_plan import ENDS_SOON, How, Row, make, table
 from unibus.deploy.layout import CLIENT_AUTHORITY, KINDS, ROUTE_AUTHORITY, PairPlace, pair
 from unibus.deploy.nodes import parse
@@ -44,7 +44,7 @@ def troubles(found: Mapping[str, bytes], now: float = NOW) -> dict[str, str]:
 
 def described(certificate: bytes) -> list[str]:
     """What a certificate says, but for keys, serial number and signature."""
-    found = x.load(certificate)
+    found = certificates.load(certificate)
     lines = [f"subject {found.subject.rfc4514_string()}", f"issuer {found.issuer.rfc4514_string()}"]
     lines += [f"from {found.not_valid_before_utc:%F %T} to {found.not_valid_after_utc:%F %T}"]
     ca = found.extensions.get_extension_for_class(x509.BasicConstraints)
@@ -54,7 +54,7 @@ def described(certificate: bytes) -> list[str]:
     if not ca.value.ca:
         purposes = found.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         lines.append(f"for {', '.join(sorted(purpose.dotted_string for purpose in purposes))}")
-        lines.append(f"names {', '.join(sorted(x.hosts_of(certificate)))}")
+        lines.append(f"names {', '.join(sorted(certificates.hosts_of(certificate)))}")
     return lines
 
 
@@ -84,7 +84,9 @@ def test_renewing_keeps_every_key_and_both_authorities(fresh: dict[str, bytes]) 
     renewed = made(fresh, How.RENEW, later, 2)
     assert changed(fresh, renewed) == {name for name in LEAVES if name.endswith(".crt")}
     assert troubles(renewed, later) == {}
-    assert all(x.ends(renewed[name]) > x.ends(fresh[name]) for name in LEAVES if name.endswith(".crt"))
+    assert all(
+        certificates.ends(renewed[name]) > certificates.ends(fresh[name]) for name in LEAVES if name.endswith(".crt")
+    )
 
 
 def test_force_replaces_everything_but_the_client_authority(fresh: dict[str, bytes]) -> None:
@@ -96,7 +98,7 @@ def test_force_replaces_everything_but_the_client_authority(fresh: dict[str, byt
 def test_an_authority_that_was_there_signs_whatever_its_key(fresh: dict[str, bytes]) -> None:
     key = Ed25519PrivateKey.generate()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "of before")])
-    own = x.load(fresh[CLIENT_AUTHORITY.certificate])
+    own = certificates.load(fresh[CLIENT_AUTHORITY.certificate])
     built = x509.CertificateBuilder(name, name, key.public_key(), 1, own.not_valid_before_utc, own.not_valid_after_utc)
     built = built.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     before = {
@@ -110,21 +112,21 @@ def test_an_authority_that_was_there_signs_whatever_its_key(fresh: dict[str, byt
 
 def test_one_key_under_both_roots_is_refused_even_when_it_was_certified_anew(fresh: dict[str, bytes]) -> None:
     key = fresh[CLIENT_AUTHORITY.key]
-    other = x.authority("another name", key, NOW, random_bytes(3))
+    other = certificates.authority("another name", key, NOW, random_bytes(3))
     mixed = {**fresh, ROUTE_AUTHORITY.certificate: other.certificate, ROUTE_AUTHORITY.key: key}
     with pytest.raises(InvalidInputError, match="could join as a node"):
         made(mixed)
-    assert "two different roots" in troubles(mixed)
+    assert "distinct CA keys" in troubles(mixed)
 
 
 @pytest.mark.parametrize(
     ("lost", "reason"),
     [
-        (ROUTE_AUTHORITY.key, "has no cluster/secrets/route-ca.key beside it"),
+        (ROUTE_AUTHORITY.key, "is missing its key cluster/secrets/route-ca.key"),
         (ROUTE_AUTHORITY.certificate, "is missing"),
-        (CLIENT_AUTHORITY.key, "has no tls/ca.key beside it"),
-        (pair("homer", "route").key, "put it back, or --force"),
-        (pair("homer", "server").certificate, "--renew makes one for it"),
+        (CLIENT_AUTHORITY.key, "is missing its key tls/ca.key"),
+        (pair("homer", "route").key, "restore it, or use --force"),
+        (pair("homer", "server").certificate, "use --renew to issue one"),
     ],
 )
 def test_half_of_a_pair_is_never_quietly_replaced(fresh: dict[str, bytes], lost: str, reason: str) -> None:
@@ -140,10 +142,10 @@ def test_a_certificate_is_made_anew_for_a_key_when_asked(fresh: dict[str, bytes]
 @pytest.mark.parametrize(
     ("what", "by", "reason"),
     [
-        (pair("homer", "route").certificate, pair("magnus", "route").certificate, "does not belong to"),
-        (pair("homer", "route").key, pair("magnus", "route").key, "does not belong to"),
-        (ROUTE_AUTHORITY.certificate, CLIENT_AUTHORITY.certificate, "does not belong to"),
-        (ROUTE_AUTHORITY.certificate, pair("homer", "route").certificate, "may not sign certificates"),
+        (pair("homer", "route").certificate, pair("magnus", "route").certificate, "does not match"),
+        (pair("homer", "route").key, pair("magnus", "route").key, "does not match"),
+        (ROUTE_AUTHORITY.certificate, CLIENT_AUTHORITY.certificate, "does not match"),
+        (ROUTE_AUTHORITY.certificate, pair("homer", "route").certificate, "is not a CA certificate"),
     ],
 )
 def test_what_does_not_belong_together_is_refused_and_shown(
@@ -157,31 +159,31 @@ def test_what_does_not_belong_together_is_refused_and_shown(
 
 def test_a_key_that_is_gone_is_shown_as_gone(fresh: dict[str, bytes]) -> None:
     lost = pair("homer", "route").key
-    assert f"has no {lost} beside it" in troubles({name: it for name, it in fresh.items() if name != lost}).values()
+    assert f"is missing its key {lost}" in troubles({name: it for name, it in fresh.items() if name != lost}).values()
 
 
 def test_a_new_address_asks_for_a_renewal(fresh: dict[str, bytes]) -> None:
     moved = parse(NODES.replace("10.9.0.1", "10.9.0.77"))
-    with pytest.raises(InvalidInputError, match=r"does not name 10\.9\.0\.77: --renew"):
+    with pytest.raises(InvalidInputError, match=r"is not valid for 10\.9\.0\.77: use --renew"):
         make(moved, fresh, How.KEEP, NOW, random_bytes(2))
     renewed = {name: it.content for name, it in make(moved, fresh, How.RENEW, NOW, random_bytes(2)).items()}
     assert not any(row.trouble for row in table(moved, {**fresh, **renewed}, NOW))
 
 
 def test_the_table_says_what_ends_and_what_has_ended(fresh: dict[str, bytes]) -> None:
-    end = NOW + x.NODE_LASTS.total_seconds()
+    end = NOW + certificates.NODE_LASTS.total_seconds()
     leaves = {name for name in LEAVES if name.endswith(".crt")}
-    assert troubles(fresh, end - ENDS_SOON + 1) == dict.fromkeys(leaves, "ends soon: renew it")
+    assert troubles(fresh, end - ENDS_SOON + 1) == dict.fromkeys(leaves, "expires soon: renew it")
     assert troubles(fresh, end) == dict.fromkeys(leaves, "has expired")
-    assert Row(ROUTE_AUTHORITY.certificate, int(NOW + x.AUTHORITY_LASTS.total_seconds()), "") in table(
+    assert Row(ROUTE_AUTHORITY.certificate, int(NOW + certificates.AUTHORITY_LASTS.total_seconds()), "") in table(
         example(), fresh, NOW
     )
 
 
 def test_no_certificate_outlives_who_signed_it(fresh: dict[str, bytes]) -> None:
-    later = NOW + x.AUTHORITY_LASTS.total_seconds() - DAY
+    later = NOW + certificates.AUTHORITY_LASTS.total_seconds() - DAY
     renewed = made(fresh, How.RENEW, later, 2)
-    assert {x.ends(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
+    assert {certificates.ends(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
     with pytest.raises(InvalidInputError, match="has expired"):
         made(fresh, How.RENEW, later + DAY, 2)
 
@@ -197,7 +199,7 @@ def test_no_certificate_outlives_who_signed_it(fresh: dict[str, bytes]) -> None:
 )
 def test_a_damaged_file_is_named_and_made_anew_when_asked(fresh: dict[str, bytes], damaged: str) -> None:
     spoilt = {**fresh, damaged: b"nonsense"}
-    with pytest.raises(InvalidInputError, match="there is no") as caught:
+    with pytest.raises(InvalidInputError, match="not a PEM") as caught:
         made(spoilt)
     assert damaged in caught.value.message
     assert any(damaged in f"{what} {trouble}" for what, trouble in troubles(spoilt).items() if "is damaged" in trouble)
@@ -206,7 +208,7 @@ def test_a_damaged_file_is_named_and_made_anew_when_asked(fresh: dict[str, bytes
 
 def test_a_key_that_is_damaged_cannot_be_certified_anew(fresh: dict[str, bytes]) -> None:
     key = pair("homer", "server").key
-    with pytest.raises(InvalidInputError, match=f"{key}: there is no private key"):
+    with pytest.raises(InvalidInputError, match=f"{key}: not a PEM private key"):
         made({**fresh, key: b"nonsense"}, How.RENEW)
 
 
@@ -251,8 +253,10 @@ def test_openssl_takes_a_certificate_for_what_it_is_for(
 
 def test_a_node_cannot_make_another(fresh: dict[str, bytes], tmp_path: Path) -> None:
     place = pair("homer", "route")
-    stolen = x.Made(fresh[place.certificate], fresh[place.key])
-    forged = x.leaf("route", "intruder", ["intruder"], x.new_key(random_bytes(5)), stolen, NOW, random_bytes(6))
+    stolen = certificates.Made(fresh[place.certificate], fresh[place.key])
+    forged = certificates.leaf(
+        "route", "intruder", ["intruder"], certificates.new_key(random_bytes(5)), stolen, NOW, random_bytes(6)
+    )
     for name, content in (("leaf", forged.certificate), ("middle", stolen.certificate)):
         (tmp_path / name).write_bytes(content)
     (tmp_path / "root").write_bytes(fresh[ROUTE_AUTHORITY.certificate])

@@ -98,7 +98,7 @@ def test_a_cluster_is_installed_and_nothing_changes_without_being_told(operator:
     operator.hosts.on("homer", "echo UNIBUS_BUS_AUTH=off >>/opt/unibus/cluster.env")
     mended = operator.does(f"{deploy} --yes")
     assert [line for line in mended.stdout.splitlines() if line.startswith("HUMAN")] == [
-        "HUMAN  homer: send its files cluster.env",
+        "HUMAN  homer: upload files cluster.env",
         "HUMAN  homer: install",
     ]
     assert "UNIBUS_BUS_AUTH=off" not in operator.hosts.on("homer", "cat /opt/unibus/cluster.env")
@@ -184,4 +184,4 @@ def test_a_node_that_was_lost_is_replaced_while_the_others_may_not_be_touched(op
     assert "magnus: the cluster lacks quorum without it" in operator.refused("deploy/cluster/deploy-cluster --yes")
     operator.does(f"{CLUSTER} roll --yes")
     assert operator.is_green()
-    assert "HUMAN  magnus: send its files cluster.env" in operator.does("deploy/cluster/deploy-cluster --yes").stdout
+    assert "HUMAN  magnus: upload files cluster.env" in operator.does("deploy/cluster/deploy-cluster --yes").stdout

@@ -23,8 +23,8 @@ HERE = Local("0123456789abcdef", dict.fromkeys(NAMES, SUMS))
 EMPTY = HostFacts(machine="x86_64", python="3.11", venv=True)
 RUNS = HostFacts("x86_64", "3.12", True, HERE.bundle, True, 100, 200, SUMS)
 STALE = HostFacts("x86_64", "3.12", True, "fedcba9876543210", True, 100, 200, SUMS)
-WELL = NodeHealth(answers=True, ok=True, quorum=True)
-LONELY = NodeHealth(answers=True)
+WELL = NodeHealth(reachable=True, ok=True, quorum=True)
+LONELY = NodeHealth(reachable=True)
 SILENT = NodeHealth()
 
 
@@ -78,9 +78,9 @@ def test_no_node_that_served_is_changed_while_the_others_have_no_quorum(states: 
 
 
 def test_a_refusal_for_want_of_quorum_tells_why_a_node_has_none() -> None:
-    moved = NodeHealth(reasons=("192.0.2.9:8470 does not answer: hostname mismatch",))
+    moved = NodeHealth(reasons=("192.0.2.9:8470 is unreachable: hostname mismatch",))
     said = refused(everywhere(STALE), health(WELL, moved, WELL))
-    assert said.endswith("; homer: 192.0.2.9:8470 does not answer: hostname mismatch")
+    assert said.endswith("; homer: 192.0.2.9:8470 is unreachable: hostname mismatch")
     assert said.count("mismatch") == 1
 
 
@@ -96,14 +96,14 @@ def test_a_fresh_node_beside_one_that_ran_is_not_a_fresh_cluster() -> None:
 
 def test_a_host_that_does_not_answer_may_have_run() -> None:
     remote = {name: EMPTY for name in NAMES if name != "homer"}
-    assert "homer does not answer ssh" in refused(remote, {})
+    assert "homer is unreachable over ssh" in refused(remote, {})
     assert "magnus: the cluster lacks quorum" in refused(remote, {}, only=("magnus",))
 
 
 def test_a_stopped_cluster_is_changed_by_a_persons_word_and_only_if_it_is_stopped() -> None:
     assert len(plan(CLUSTER, HERE, everywhere(STALE), health(SILENT, SILENT, SILENT), stopped=True)) == 9
     said = refused(everywhere(STALE), health(SILENT, LONELY, SILENT), stopped=True)
-    assert "the cluster is not stopped: homer answer" in said
+    assert "the cluster is not stopped: homer still responding" in said
 
 
 def test_named_nodes_only() -> None:
@@ -114,7 +114,7 @@ def test_named_nodes_only() -> None:
 @pytest.mark.parametrize(
     ("facts", "reason"),
     [
-        (HostFacts("aarch64", "3.11", True), "magnus is a aarch64: the bundle is for x86_64"),
+        (HostFacts("aarch64", "3.11", True), "magnus has architecture aarch64: the bundle is for x86_64"),
         (HostFacts("x86_64", "3.9", True), "magnus has python 3.9"),
         (HostFacts("x86_64", "", True), "magnus has python none"),
         (HostFacts("x86_64", "3.11", False), "install python3-venv there"),
@@ -143,7 +143,7 @@ def example_rows() -> list[str]:
     ["nonsense", "sum zz", "machine x86_64; rm -rf /", "machine x86_64 name", "installed soon", "\x1b[2J", "sum a b c"],
 )
 def test_an_answer_that_is_not_understood_is_an_error(text: str) -> None:
-    with pytest.raises(InvalidInputError, match="not understood"):
+    with pytest.raises(InvalidInputError, match="unexpected output"):
         parse_facts(text)
 
 
@@ -214,9 +214,9 @@ def test_what_nodes_env_no_longer_says_is_not_sent(base: Path) -> None:
     with pytest.raises(InvalidInputError) as error:
         check_made(base, moved, now=1.8e9)
     assert error.value.message == (
-        "cluster/out/magnus/cluster.env is not what cluster/nodes.env says now: run generate-cluster-env; "
-        "cluster/out/magnus/route.crt does not name 192.0.2.9: run generate-cluster-certs --renew; "
-        "cluster/out/magnus/server.crt does not name 192.0.2.9: run generate-cluster-certs --renew"
+        "cluster/out/magnus/cluster.env does not match cluster/nodes.env: run generate-cluster-env; "
+        "cluster/out/magnus/route.crt is not valid for 192.0.2.9: run generate-cluster-certs --renew; "
+        "cluster/out/magnus/server.crt is not valid for 192.0.2.9: run generate-cluster-certs --renew"
     )
 
 
@@ -235,12 +235,12 @@ def test_looking_tells_who_does_not_answer() -> None:
         if "deploy@homer.example.org" in command:
             assert command[-1].startswith("sudo -n sh -s -- /srv/unibus/node-2 ")
             return "welcome to homer!\n"
-        raise UnreachableError("ssh did not succeed: no route to host")
+        raise UnreachableError("ssh failed: no route to host")
 
     found, silent = look(CLUSTER, Ssh(), answers)
     assert set(found) == {"magnus"}
-    assert silent["datardos"] == "ssh did not succeed: no route to host"
-    assert "not understood" in silent["homer"]
+    assert silent["datardos"] == "ssh failed: no route to host"
+    assert "unexpected output" in silent["homer"]
 
 
 def test_a_host_may_greet_in_any_encoding() -> None:
@@ -262,5 +262,5 @@ def test_every_piece_has_one_place_of_its_own() -> None:
 
 def test_no_node_is_replaced_while_another_has_a_damaged_replica() -> None:
     replica = ReplicaStatus(node="homer", content="blobs", state="rebuilding")
-    rebuilding = NodeHealth(answers=True, quorum=True, damaged=(replica,))
+    rebuilding = NodeHealth(reachable=True, quorum=True, damaged=(replica,))
     assert str(replica) in refused(everywhere(STALE), health(WELL, rebuilding, WELL))

@@ -23,7 +23,7 @@ from unibus.deploy.nodes import parse
 from unibus.errors import InvalidInputError
 
 GOOD = {"status": "ok", "reasons": [], "store": {"engine": "kv", "quorum": True}}
-WELL = NodeHealth(answers=True, ok=True, quorum=True)
+WELL = NodeHealth(reachable=True, ok=True, quorum=True)
 
 
 def nodes(port: int) -> str:
@@ -85,13 +85,13 @@ def test_a_node_whose_certificate_has_ended_is_heard(tmp_path: Path) -> None:
     make_certs(base, How.KEEP, now=time.time() - NODE_LASTS.total_seconds() - 60, random=os.urandom)
     ended = {**GOOD, "status": "degraded", "reasons": ["the certificate has expired"]}
     with answering(base, pair("ada", "server"), 503, json.dumps(ended).encode()) as port:
-        assert asked(base, port) == NodeHealth(answers=True, quorum=True, reasons=("the certificate has expired",))
+        assert asked(base, port) == NodeHealth(reachable=True, quorum=True, reasons=("the certificate has expired",))
 
 
 def test_a_stranger_in_the_nodes_place_is_not_heard(base: Path) -> None:
     with answering(base, pair("ada", "route"), 200, json.dumps(GOOD).encode()) as port:
         found = asked(base, port)
-    assert not found.answers
+    assert not found.reachable
     assert "certificate verify failed" in found.reasons[0]
 
 
@@ -99,7 +99,7 @@ def test_the_route_authority_vouches_for_no_plane(base: Path) -> None:
     assert (base / ROUTE_AUTHORITY.certificate).read_bytes() != (base / CLIENT_AUTHORITY.certificate).read_bytes()
     with answering(base, pair("ada", "server"), 200, json.dumps(GOOD).encode()) as port:
         cluster = parse(nodes(port))
-        assert not ask(cluster, cluster.nodes[0], base / ROUTE_AUTHORITY.certificate).answers
+        assert not ask(cluster, cluster.nodes[0], base / ROUTE_AUTHORITY.certificate).reachable
 
 
 @pytest.mark.parametrize("content", [None, b"", b"no certificate"])
@@ -109,15 +109,15 @@ def test_an_authority_that_is_none_is_named(base: Path, content: bytes | None) -
     if content is not None:
         path.write_bytes(content)
     cluster = parse(nodes(8470))
-    with pytest.raises(InvalidInputError, match=f"{CLIENT_AUTHORITY.certificate}, which cannot be used"):
+    with pytest.raises(InvalidInputError, match=f"cannot load .*{CLIENT_AUTHORITY.certificate}"):
         ask(cluster, cluster.nodes[0], path)
 
 
 def test_silence_is_no_answer(base: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        assert not asked(base, port, 0.2).answers  # it takes the connection and says nothing
-    assert "does not answer" in asked(base, port).reasons[0]
+        assert not asked(base, port, 0.2).reachable  # it takes the connection and says nothing
+    assert "is unreachable" in asked(base, port).reasons[0]
 
 
 @pytest.mark.parametrize(
@@ -138,14 +138,14 @@ def test_silence_is_no_answer(base: Path) -> None:
 )
 def test_what_does_not_say_quorum_has_none(status: int, body: bytes) -> None:
     found = judge(status, body)
-    assert found.answers
+    assert found.reachable
     assert not found.quorum
 
 
 def test_degraded_with_quorum_is_both() -> None:
     told = {"status": "degraded", "reasons": ["the certificate expires"], "store": {"engine": "kv", "quorum": True}}
     assert judge(503, json.dumps(told).encode()) == NodeHealth(
-        answers=True, quorum=True, reasons=("the certificate expires",)
+        reachable=True, quorum=True, reasons=("the certificate expires",)
     )
     assert not judge(503, json.dumps(GOOD).encode()).ok
 

@@ -28,7 +28,7 @@ def with_row(row: str) -> str:
 def test_the_shipped_file_names_every_placeholder() -> None:
     said = refused(SHIPPED)
     assert said == (
-        "put the real values in place of <MAGNUS_PUBLIC_ADDRESS>, <MAGNUS_WIREGUARD_ADDRESS>, "
+        "replace these placeholders with real values: <MAGNUS_PUBLIC_ADDRESS>, <MAGNUS_WIREGUARD_ADDRESS>, "
         "<HOMER_WIREGUARD_ADDRESS>, <DATARDOS_WIREGUARD_ADDRESS>"
     )
 
@@ -56,39 +56,39 @@ def test_what_is_read() -> None:
 @pytest.mark.parametrize(
     ("row", "reason"),
     [
-        ("magnus 192.0.2.9 10.9.0.9 root /opt/unibus", "the name magnus stands there 2 times"),
-        ("next 192.0.2.1 10.9.0.9 root /opt/unibus", "the address 192.0.2.1 stands there 2 times"),
-        ("next 192.0.2.9 10.9.0.1 root /opt/unibus", "the address 10.9.0.1 stands there 2 times"),
-        ("next 10.9.0.9 10.9.0.9 root /opt/unibus", "the address 10.9.0.9 stands there 2 times"),
-        ("next 2001:0db8:0::3 10.9.0.9 root /opt/unibus", "the address 2001:db8::3 stands there 2 times"),
-        ("next 141.94.69.666 10.9.0.9 root /opt/unibus", "'141.94.69.666' is no IP address or host name"),
-        ("next 192.0.2.9 mesh.example root /opt/unibus", "'mesh.example' is no IP address"),
-        ("next 0.0.0.0 10.9.0.9 root /opt/unibus", "'0.0.0.0' is no IP address"),
-        ("next 192.0.2.9 224.0.0.1 root /opt/unibus", "'224.0.0.1' is no IP address"),
-        ("next 192.0.2.9 fe80::1%eth0 root /opt/unibus", "'fe80::1%eth0' is no IP address"),
-        ("next 192.0.2.9 10.9.0.9/24 root /opt/unibus", "'10.9.0.9/24' is no IP address"),
+        ("magnus 192.0.2.9 10.9.0.9 root /opt/unibus", "the name magnus appears 2 times"),
+        ("next 192.0.2.1 10.9.0.9 root /opt/unibus", "the address 192.0.2.1 appears 2 times"),
+        ("next 192.0.2.9 10.9.0.1 root /opt/unibus", "the address 10.9.0.1 appears 2 times"),
+        ("next 10.9.0.9 10.9.0.9 root /opt/unibus", "the address 10.9.0.9 appears 2 times"),
+        ("next 2001:0db8:0::3 10.9.0.9 root /opt/unibus", "the address 2001:db8::3 appears 2 times"),
+        ("next 141.94.69.666 10.9.0.9 root /opt/unibus", "'141.94.69.666' is not a valid IP address or host name"),
+        ("next 192.0.2.9 mesh.example root /opt/unibus", "'mesh.example' is not a valid IP address"),
+        ("next 0.0.0.0 10.9.0.9 root /opt/unibus", "'0.0.0.0' is not a valid IP address"),
+        ("next 192.0.2.9 224.0.0.1 root /opt/unibus", "'224.0.0.1' is not a valid IP address"),
+        ("next 192.0.2.9 fe80::1%eth0 root /opt/unibus", "'fe80::1%eth0' is not a valid IP address"),
+        ("next 192.0.2.9 10.9.0.9/24 root /opt/unibus", "'10.9.0.9/24' is not a valid IP address"),
         ("next 192.0.2.9 10.9.0.9 root", "not 4 values"),
         ("next 192.0.2.9 10.9.0.9 root /opt/unibus x", "not 6 values"),
-        ("Next 192.0.2.9 10.9.0.9 root /opt/unibus", "'Next' is no name"),
-        ("../x 192.0.2.9 10.9.0.9 root /opt/unibus", "'../x' is no name"),
+        ("Next 192.0.2.9 10.9.0.9 root /opt/unibus", "'Next' is not a valid name"),
+        ("../x 192.0.2.9 10.9.0.9 root /opt/unibus", "'../x' is not a valid name"),
         # what ssh, rsync or a shell would take for something else
-        ("next -oProxyCommand=x 10.9.0.9 root /opt/unibus", "'-oProxyCommand=x' is no IP address"),
-        ("next a@b.example 10.9.0.9 root /opt/unibus", "'a@b.example' is no IP address"),
-        ("next 192.0.2.9 10.9.0.9 -lroot /opt/unibus", "'-lroot' is no user"),
-        ("next 192.0.2.9 10.9.0.9 root;id /opt/unibus", "'root;id' is no user"),
-        ("next 192.0.2.9 10.9.0.9 root /opt/$(id)", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /opt/'unibus'", "is no path"),
+        ("next -oProxyCommand=x 10.9.0.9 root /opt/unibus", "'-oProxyCommand=x' is not a valid IP address"),
+        ("next a@b.example 10.9.0.9 root /opt/unibus", "'a@b.example' is not a valid IP address"),
+        ("next 192.0.2.9 10.9.0.9 -lroot /opt/unibus", "'-lroot' is not a valid user"),
+        ("next 192.0.2.9 10.9.0.9 root;id /opt/unibus", "'root;id' is not a valid user"),
+        ("next 192.0.2.9 10.9.0.9 root /opt/$(id)", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /opt/'unibus'", "is not a valid path"),
         # where rsync --delete must never work
-        ("next 192.0.2.9 10.9.0.9 root /", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /opt", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /etc/unibus", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /opt/../etc", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root opt/unibus", "is no path"),
+        ("next 192.0.2.9 10.9.0.9 root /", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /opt", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /etc/unibus", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /opt/../etc", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root opt/unibus", "is not a valid path"),
         # where the service could not run, or could change what root runs
-        ("next 192.0.2.9 10.9.0.9 root /home/deploy/unibus", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /var/tmp/unibus", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /var/lib/unibus", "is no path"),
-        ("next 192.0.2.9 10.9.0.9 root /var/lib/unibus/node", "is no path"),
+        ("next 192.0.2.9 10.9.0.9 root /home/deploy/unibus", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /var/tmp/unibus", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /var/lib/unibus", "is not a valid path"),
+        ("next 192.0.2.9 10.9.0.9 root /var/lib/unibus/node", "is not a valid path"),
     ],
 )
 def test_a_row_that_does_not_hold_is_refused_by_name(row: str, reason: str) -> None:
@@ -98,10 +98,10 @@ def test_a_row_that_does_not_hold_is_refused_by_name(row: str, reason: str) -> N
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("HTTP_PROT=8470", "'HTTP_PROT' is not known"),
-        ("export HTTP_PORT=8470", "'export HTTP_PORT' is not known"),
-        ("nonsense", "'nonsense' is not known"),
-        ("HTTP_PORT=8471", "HTTP_PORT stands there twice"),
+        ("HTTP_PROT=8470", "'HTTP_PROT' is not a known setting"),
+        ("export HTTP_PORT=8470", "'export HTTP_PORT' is not a known setting"),
+        ("nonsense", "'nonsense' is not a known setting"),
+        ("HTTP_PORT=8471", "HTTP_PORT is set twice"),
     ],
 )
 def test_a_line_that_is_not_known_is_refused(line: str, reason: str) -> None:
@@ -111,15 +111,15 @@ def test_a_line_that_is_not_known_is_refused(line: str, reason: str) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "reason"),
     [
-        ("HTTP_PORT=8470", "HTTP_PORT=0", "HTTP_PORT takes a port"),
-        ("HTTP_PORT=8470", "HTTP_PORT=65536", "HTTP_PORT takes a port"),
-        ("HTTP_PORT=8470", "HTTP_PORT=http", "HTTP_PORT takes a port"),
-        ("HTTP_PORT=8470", "HTTP_PORT=٨٤٧٠", "HTTP_PORT takes a port"),
-        ("HTTP_PORT=8470", "HTTP_PORT=4250", "have to differ"),
-        ("CLUSTER_NAME=example", "CLUSTER_NAME=", "CLUSTER_NAME takes"),
-        ("CLUSTER_NAME=example", 'CLUSTER_NAME="example"', "CLUSTER_NAME takes"),
-        ("KV_REPLICAS=3", "KV_REPLICAS=2", "KV_REPLICAS takes 1, 3 or 5"),
-        ("KV_REPLICAS=3", "KV_REPLICAS=5", "no more than there are nodes"),
+        ("HTTP_PORT=8470", "HTTP_PORT=0", "HTTP_PORT must be a port"),
+        ("HTTP_PORT=8470", "HTTP_PORT=65536", "HTTP_PORT must be a port"),
+        ("HTTP_PORT=8470", "HTTP_PORT=http", "HTTP_PORT must be a port"),
+        ("HTTP_PORT=8470", "HTTP_PORT=٨٤٧٠", "HTTP_PORT must be a port"),
+        ("HTTP_PORT=8470", "HTTP_PORT=4250", "must differ"),
+        ("CLUSTER_NAME=example", "CLUSTER_NAME=", "CLUSTER_NAME must be"),
+        ("CLUSTER_NAME=example", 'CLUSTER_NAME="example"', "CLUSTER_NAME must be"),
+        ("KV_REPLICAS=3", "KV_REPLICAS=2", "KV_REPLICAS must be 1, 3 or 5"),
+        ("KV_REPLICAS=3", "KV_REPLICAS=5", "at most the number of nodes"),
     ],
 )
 def test_a_value_that_does_not_hold_is_refused(old: str, new: str, reason: str) -> None:
@@ -128,17 +128,17 @@ def test_a_value_that_does_not_hold_is_refused(old: str, new: str, reason: str) 
 
 def test_all_mistakes_are_told_at_once() -> None:
     said = refused("HTTP_PORT=0\nNODE=a b\nWHAT=1\n")
-    assert all(part in said for part in ("line 3: 'WHAT'", "HTTP_PORT", "line 2: a NODE row has", "CLUSTER_NAME"))
+    assert all(part in said for part in ("line 3: 'WHAT'", "HTTP_PORT", "line 2: a NODE row needs", "CLUSTER_NAME"))
 
 
 def test_no_node_is_no_cluster() -> None:
-    assert "there is no NODE row" in refused("CLUSTER_NAME=example\n")
+    assert "at least one NODE row is required" in refused("CLUSTER_NAME=example\n")
 
 
 @pytest.mark.parametrize(
     ("text", "warning"),
     [
-        (with_row("next 192.0.2.9 10.9.0.9 root /opt/unibus"), "4 nodes outlive the loss of no more than 3 do"),
+        (with_row("next 192.0.2.9 10.9.0.9 root /opt/unibus"), "4 nodes tolerate no more failures than 3"),
         (NODES.replace("KV_REPLICAS=3", "KV_REPLICAS=1"), "with KV_REPLICAS=1 the loss of one node"),
         (NODES.replace("10.9.0.1", "9.9.9.9"), "magnus: 9.9.9.9 is a public address"),
         (NODES.replace("10.9.0.1", "127.0.0.1"), "magnus: 127.0.0.1 is a loopback address"),

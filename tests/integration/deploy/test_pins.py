@@ -52,7 +52,7 @@ def test_a_package_that_is_not_pinned_is_not_let_through(line: str) -> None:
 
 
 def test_a_dependency_that_is_not_locked_is_named() -> None:
-    with pytest.raises(InvalidInputError, match="has no new-one: make lock"):
+    with pytest.raises(InvalidInputError, match="has no new-one: run make lock"):
         runtime(LOCK, ["new_one>=1"])
 
 

@@ -40,7 +40,7 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
         "tls": "yes",
         "routes": "yes",
         "store": "kv",
-        "copies": "3",
+        "replicas": "3",
         "leader": "a",
         "quorum": "yes",
         "lag": "0",
@@ -52,23 +52,26 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
     ("third", "said"),
     [
         (Asked("https://c:8470", None, "no answer"), ["https://c:8470: no answer"]),
-        (node("c", bus_auth="warn"), ["c: bus auth is warn, not enforce", "c: auth is warn, on most nodes enforce"]),
+        (
+            node("c", bus_auth="warn"),
+            ["c: bus auth is warn, not enforce", "c: auth is warn, but most nodes have enforce"],
+        ),
         (
             node("c", acl=False),
-            ["c: subjects are not limited to members (acl)", "c: acl is no, on most nodes yes"],
+            ["c: subjects are not limited to members (acl)", "c: acl is no, but most nodes have yes"],
         ),
-        (node("c", tls=False), ["c: clients are not served over tls", "c: tls is no, on most nodes yes"]),
+        (node("c", tls=False), ["c: clients are not served over TLS", "c: tls is no, but most nodes have yes"]),
         (
             node("c", route_tls=None),
-            ["c: the routes between the nodes have no mutual tls", "c: route tls is -, on most nodes yes"],
+            ["c: cluster routes do not use mutual TLS", "c: route tls is -, but most nodes have yes"],
         ),
-        (node("c", {"quorum": False}), ["c: there is no quorum"]),
-        (node("c", {"quorum": None}), ["c: there is no quorum"]),
-        (node("c", {"replicas": 1}), ["c: copies is 1, on most nodes 3"]),
-        (node("c", {"durable": False}), ["c: durability is no, on most nodes yes"]),
-        (node("c", version="0.9"), ["c: version is 0.9, on most nodes 1.0"]),
-        (node("c", cluster={"name": "other"}), ["c: cluster is other, on most nodes unibus"]),
-        (node("c", broker={"version": "2.14.0"}), ["c: nats-server is 2.14.0, on most nodes 2.15.1"]),
+        (node("c", {"quorum": False}), ["c: no quorum"]),
+        (node("c", {"quorum": None}), ["c: no quorum"]),
+        (node("c", {"replicas": 1}), ["c: replicas is 1, but most nodes have 3"]),
+        (node("c", {"durable": False}), ["c: durability is no, but most nodes have yes"]),
+        (node("c", version="0.9"), ["c: version is 0.9, but most nodes have 1.0"]),
+        (node("c", cluster={"name": "other"}), ["c: cluster is other, but most nodes have unibus"]),
+        (node("c", broker={"version": "2.14.0"}), ["c: nats-server is 2.14.0, but most nodes have 2.15.1"]),
         (node("c", status="degraded", reasons=["the disk is full"]), ["c: the disk is full"]),
         (
             node(
@@ -76,8 +79,8 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
             ),
             ["c: the bus is down"],
         ),
-        (node("c", status="degraded"), ["c: it is degraded and does not say why"]),
-        (node("a"), ["2 addresses lead to a node called a"]),
+        (node("c", status="degraded"), ["c: degraded, no reason given"]),
+        (node("a"), ["2 addresses report the node name a"]),
     ],
 )
 def test_each_fault_is_told_with_the_node_that_has_it(third: Asked, said: list[str]) -> None:

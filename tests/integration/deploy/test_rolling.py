@@ -12,13 +12,13 @@ from unibus.deploy.rollout import Action, Finished, Refuse, Restart, Start, Wait
 from unibus.model.replicas import ReplicaStatus
 
 CLUSTER = example()
-WELL = NodeHealth(answers=True, ok=True, quorum=True)
-ILL = NodeHealth(answers=True, quorum=True, reasons=("the disk is full",))
-LONELY = NodeHealth(answers=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
+WELL = NodeHealth(reachable=True, ok=True, quorum=True)
+ILL = NodeHealth(reachable=True, quorum=True, reasons=("the disk is full",))
+LONELY = NodeHealth(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
 SILENT = NodeHealth()
-STOPPED = HostFacts(installed=100)
-OLD = HostFacts(installed=100, started=50)
-NEW = HostFacts(installed=100, started=150)
+STOPPED = HostFacts(installed_at=100)
+OLD = HostFacts(installed_at=100, started_at=50)
+NEW = HostFacts(installed_at=100, started_at=150)
 
 State = tuple[HostFacts, NodeHealth]
 
@@ -32,14 +32,16 @@ def act(*states: State, done: tuple[str, ...] = (), **how: bool) -> Action:
 def test_a_cluster_is_brought_up_one_node_at_a_time() -> None:
     off = (STOPPED, SILENT)
     assert act(off, off, off) == Start("magnus")
-    assert act((NEW, SILENT), off, off, done=("magnus",)) == Wait("magnus does not answer yet")
+    assert act((NEW, SILENT), off, off, done=("magnus",)) == Wait("magnus is not responding yet")
     # Too few nodes are never well, and the records of a new cluster need all three: it answers, and that has to do.
     assert act((NEW, LONELY), off, off, done=("magnus",)) == Start("homer")
     assert act((NEW, LONELY), (NEW, LONELY), off, done=("magnus", "homer")) == Start("datardos")
     assert act((NEW, LONELY), (NEW, LONELY), (NEW, LONELY), done=NAMES) == Wait(
-        "magnus is not well yet: waiting for the cluster: 1 of 3 nodes"
+        "magnus is not healthy yet: waiting for the cluster: 1 of 3 nodes"
     )
-    assert act((NEW, WELL), (NEW, WELL), (NEW, ILL), done=NAMES) == Wait("datardos is not well yet: the disk is full")
+    assert act((NEW, WELL), (NEW, WELL), (NEW, ILL), done=NAMES) == Wait(
+        "datardos is not healthy yet: the disk is full"
+    )
     assert act((NEW, WELL), (NEW, WELL), (NEW, WELL), done=NAMES) == Finished()
 
 
@@ -57,8 +59,8 @@ def test_old_ones_are_restarted_one_at_a_time() -> None:
 
 def test_who_runs_what_is_installed_is_restarted_only_when_asked() -> None:
     state = (NEW, WELL)
-    assert act(state, state, state, everyone=True) == Restart("magnus")
-    assert act(state, state, state, done=NAMES, everyone=True) == Finished()
+    assert act(state, state, state, restart_all=True) == Restart("magnus")
+    assert act(state, state, state, done=NAMES, restart_all=True) == Finished()
 
 
 def test_a_stopped_node_is_started_before_a_running_one_is_restarted() -> None:
@@ -72,8 +74,8 @@ def test_no_running_node_is_taken_down_without_quorum() -> None:
 
 
 def test_a_roll_that_is_begun_again_takes_nobody_down_beside_who_is_not_well() -> None:
-    assert act((NEW, ILL), (OLD, WELL), (OLD, WELL)) == Wait("magnus is not well yet: the disk is full")
-    assert act((OLD, WELL), (OLD, ILL), (OLD, ILL)) == Wait("datardos is not well yet: the disk is full")
+    assert act((NEW, ILL), (OLD, WELL), (OLD, WELL)) == Wait("magnus is not healthy yet: the disk is full")
+    assert act((OLD, WELL), (OLD, ILL), (OLD, ILL)) == Wait("datardos is not healthy yet: the disk is full")
     for mended in (ILL, SILENT):  # by the new release, say
         assert act((OLD, WELL), (OLD, mended), (OLD, WELL)) == Restart("homer")
 
@@ -111,18 +113,18 @@ def test_a_new_secret_is_not_begun_without_quorum() -> None:
 def test_the_outline_is_what_a_roll_does_when_all_goes_well() -> None:
     facts = dict(zip(NAMES, (OLD, STOPPED, NEW), strict=True))
     assert outline(CLUSTER, facts) == [Start("homer"), Restart("magnus")]
-    assert outline(CLUSTER, facts, everyone=True) == [Start("homer"), Restart("magnus"), Restart("datardos")]
+    assert outline(CLUSTER, facts, restart_all=True) == [Start("homer"), Restart("magnus"), Restart("datardos")]
 
 
-healths = st.builds(NodeHealth, answers=st.booleans(), ok=st.booleans(), quorum=st.booleans())
-hosts = st.builds(HostFacts, installed=st.sampled_from([0, 100]), started=st.sampled_from([0, 50, 150]))
+healths = st.builds(NodeHealth, reachable=st.booleans(), ok=st.booleans(), quorum=st.booleans())
+hosts = st.builds(HostFacts, installed_at=st.sampled_from([0, 100]), started_at=st.sampled_from([0, 50, 150]))
 
 
 @given(st.tuples(*[st.tuples(hosts, healths)] * 3), st.permutations(NAMES), st.integers(0, 3), st.booleans())
 def test_whatever_is_seen_a_restart_leaves_a_quorum(
-    states: tuple[State, ...], order: list[str], count: int, everyone: bool
+    states: tuple[State, ...], order: list[str], count: int, restart_all: bool
 ) -> None:
-    action = act(*states, done=tuple(order[:count]), everyone=everyone)
+    action = act(*states, done=tuple(order[:count]), restart_all=restart_all)
     if isinstance(action, Restart):
         health = {name: state[1] for name, state in zip(NAMES, states, strict=True)}
         assert can_lose(CLUSTER, [action.node], health)
@@ -132,9 +134,9 @@ def test_whatever_is_seen_a_restart_leaves_a_quorum(
 
 
 @given(st.tuples(*[hosts] * 3), st.booleans(), st.booleans())
-def test_a_roll_ends(facts: tuple[HostFacts, ...], everyone: bool, new_secret: bool) -> None:
-    installed = {name: replace(one, installed=100) for name, one in zip(NAMES, facts, strict=True)}
-    steps = outline(CLUSTER, installed, everyone=everyone, new_secret=new_secret)
+def test_a_roll_ends(facts: tuple[HostFacts, ...], restart_all: bool, new_secret: bool) -> None:
+    installed = {name: replace(one, installed_at=100) for name, one in zip(NAMES, facts, strict=True)}
+    steps = outline(CLUSTER, installed, restart_all=restart_all, new_secret=new_secret)
     assert len({step.node for step in steps}) == len(steps) <= 3
 
 

@@ -136,7 +136,7 @@ def test_a_directory_for_secrets_that_others_can_enter_is_refused(base: Path) ->
 def test_a_directory_for_secrets_that_is_a_link_is_refused(base: Path) -> None:
     (base / "elsewhere").mkdir(mode=0o700)
     (base / "secrets").symlink_to(base / "elsewhere")
-    with pytest.raises(KeyStoreError, match="of yours alone"), holding(base, base / "secrets"):
+    with pytest.raises(KeyStoreError, match="must be a private directory"), holding(base, base / "secrets"):
         pass
 
 
@@ -154,7 +154,7 @@ def test_a_secret_is_not_read_through_a_link_nor_out_of_a_pipe(base: Path) -> No
     with pytest.raises(OSError, match="symbolic links"):
         read(base / "x.key", secret=True)
     os.mkfifo(base / "pipe.key", 0o600)
-    with pytest.raises(KeyStoreError, match="has to be a file"):
+    with pytest.raises(KeyStoreError, match="must be a file"):
         read(base / "pipe.key", secret=True)
 
 

@@ -94,6 +94,6 @@ def test_a_port_that_is_taken_ends_all_with_words(tmp_path: Path, port: int) -> 
         person = Person(tmp_path / "home")
         ran = person.run("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))
     assert ran.status == 1
-    assert "n2 ended with status 1" in ran.err
+    assert "n2 exited with status 1" in ran.err
     assert f"127.0.0.1:{port + 10}" in ran.err
     assert gone(tmp_path / "cluster")

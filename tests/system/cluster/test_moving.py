@@ -51,7 +51,7 @@ async def test_a_bus_is_moved_into_three_nodes(tmp_path: Path) -> None:
         for since, node in enumerate(made.nodes):
             await goes_on(kept, node.url, tmp_path / f"members at {node.name}", made.ca, since=since)
             again = await migrate(source, node.url, tmp_path / "spent", options=("--ca", str(made.ca)))
-            assert again.json == [{"bus": kept.bus, "to": node.url, "already": True}]
+            assert again.json == [{"bus": kept.bus, "to": node.url, "already_migrated": True}]
         await asyncio.gather(*(node.stop() for node in made.nodes))
         first, *others = [written(made, node.name) for node in made.nodes]
         assert all(other == first for other in others)

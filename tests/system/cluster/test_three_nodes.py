@@ -180,7 +180,7 @@ async def test_the_leaders_node_is_killed_under_load_and_nothing_fails(whole: Cl
         assert len(admitted) > 1
         urls = [node.url for node in whole.nodes]
         missing = await asyncio.to_thread(posture, whole, *urls)
-        assert (missing.returncode, "silent" in missing.stdout) == (1, True)
+        assert (missing.returncode, "unreachable" in missing.stdout) == (1, True)
         await leader.start()
         await whole.well()
         async with whole.enter("carol", leader.name, only=True) as again:

@@ -183,13 +183,13 @@ def test_one_appended_flag_makes_it_use_a_server_that_is_there(host: Host) -> No
 def test_a_host_without_namespaces_is_told_what_that_means(host: Host) -> None:
     host.manager.run_as_root("rmdir", "/run/systemd/unit-root")
     said = host.install().stdout
-    assert "sandbox  no: this host lets no user have namespaces" in said
+    assert "sandbox  no: user namespaces are unavailable" in said
     assert host.install().stdout.startswith("nothing to change\n")
     host.manager.run_as_root("mkdir", "/run/systemd/unit-root")
     assert "sandbox  yes" in host.install().stdout
     said = host.install("--no-sandbox").stdout
     assert f"started {UNIT}" in said
-    assert "sandbox  no: you did not want one" in said
+    assert "sandbox  no: disabled by --no-sandbox" in said
 
 
 def test_what_was_killed_is_back_with_all_that_it_knew(host: Host) -> None:

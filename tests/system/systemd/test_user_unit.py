@@ -88,7 +88,7 @@ def with_tools(tmp_path: Path, **scripts: str) -> str:
 def test_root_is_sent_away() -> None:
     status, said = outcome(*AS_ROOT, INSTALL)
     assert (status, said.count("\n")) == (1, 1)
-    assert "install.sh: this is root" in said
+    assert "install.sh: do not run as root" in said
 
 
 def test_where_there_is_no_systemd_it_says_so(tmp_path: Path) -> None:
@@ -96,27 +96,27 @@ def test_where_there_is_no_systemd_it_says_so(tmp_path: Path) -> None:
     unshare = shutil.which("unshare") or "unshare"
     status, said = outcome(unshare, *AS_SOMEBODY[1:], INSTALL, PATH=path)
     assert (status, said.count("\n")) == (1, 1)
-    assert "there is no systemd on this machine" in said
+    assert "systemd is not installed" in said
 
 
 def test_where_systemd_does_not_run_it_says_so() -> None:
     not_booted = "mount -t tmpfs tmpfs /run && exec "
     status, said = outcome(*AS_ROOT, "sh", "-c", f'{not_booted} {" ".join(AS_SOMEBODY)} "$0"', INSTALL)
     assert (status, said.count("\n")) == (1, 1)
-    assert "systemd is installed but does not run this machine" in said
+    assert "systemd is installed but not running" in said
 
 
 def test_where_systemd_is_too_old_it_says_so(tmp_path: Path) -> None:
     path = with_tools(tmp_path, systemctl="echo 'systemd 249 (249.11-0ubuntu3)'") + ":" + os.environ["PATH"]
     status, said = outcome(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_SOMEBODY)} env PATH="$1" "$0"', INSTALL, path)
     assert (status, said.count("\n")) == (1, 1)
-    assert "this is systemd 249: 251 or newer is needed" in said
+    assert "found systemd 249: 251 or newer is required" in said
 
 
 def test_where_the_user_has_no_session_it_says_how_to_get_one() -> None:
     status, said = outcome(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_SOMEBODY)} "$0"', INSTALL)
     assert status == 1
-    assert "systemd has no session of" in said
+    assert "no systemd session for" in said
     assert "loginctl enable-linger" in said
 
 

@@ -114,7 +114,7 @@ async def test_a_bus_is_moved_and_its_members_go_on(kept: Kept, node: Daemon, tm
     assert not (source / "moving").exists()
     await goes_on(kept, node.url, tmp_path / "members")
     again = await migrate(source, node.url, tmp_path / "no-token")
-    assert (again.status, again.json) == (0, [{"bus": kept.bus, "to": node.url, "already": True}])
+    assert (again.status, again.json) == (0, [{"bus": kept.bus, "to": node.url, "already_migrated": True}])
     status, why = await refused(source)
     assert status == 1
     assert f"was moved to {node.url}" in why
@@ -164,7 +164,7 @@ async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, 
     status, why = await refused(source)
     assert (status, "is being moved to" in why) == (1, True)
     done = await migrate(source, node.url, tmp_path / "spent")
-    assert (done.status, done.json[0]["already"]) == (0, True)  # the last one had been heard, to the end
+    assert (done.status, done.json[0]["already_migrated"]) == (0, True)  # the last one had been heard, to the end
     await goes_on(kept, node.url, tmp_path / "members")
 
 

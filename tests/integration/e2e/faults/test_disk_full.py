@@ -123,7 +123,7 @@ async def test_a_bus_that_does_not_fit_onto_its_new_node_is_told_so(
         await daemon.heard("this bus has no users yet")
         ran = await migrate(source, daemon.url, data_dir / "bootstrap-token")
     assert ran.status == 1
-    assert "the new node says: the disk for messages has" in ran.err
+    assert "the target node reports: the disk for messages has" in ran.err
 
 
 @pytest.fixture

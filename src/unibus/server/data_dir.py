@@ -1,7 +1,7 @@
-"""The data directory: private, used by one daemon at a time, with the bootstrap token.
+"""The data directory: its layout, its lock and the bootstrap token.
 
-The lock is the kernel's (flock), so it ends with the process. Whoever gets the lock also cleans up after a crash:
-copies for a backup are deleted, and an interrupted restore is completed or undone.
+The lock is an flock, so it is released when the process dies. Acquiring it also recovers from a crash: temporary copies
+are deleted, and an interrupted restore is completed or rolled back.
 """
 
 import asyncio
@@ -27,50 +27,59 @@ from unibus.server.store.sqlite.files import COMPANIONS
 
 TOKEN = "bootstrap-token"  # noqa: S105 - a file's name
 STORE, BLOBS, MESSAGES = "unibus.sqlite3", "blobs", "nats"
-"""What a bus is made of; the store is moved in last."""
+"""The data of a bus. A restore installs the store last."""
 REPLICA = "replica.sqlite3"
-"""A node's own copy of the records that a cluster keeps; it can be made again."""
+"""The local replica of a cluster's records. It can be rebuilt."""
 BACKUP = "backup"
-"""Copies that are put aside while a backup is made."""
+"""Temporary copies for a backup in progress."""
 MOVING = "moving"
-"""Copies for a move: of what goes out of this directory, or of what comes in."""
+"""Temporary copies for an incoming or outgoing migration."""
 MOVED = "moved"
-"""The file that says where the bus of this directory lives now."""
+"""Records where this directory's bus was migrated to."""
 RESTORING, RESTORED = "restoring", "restored"
-"""Where a restore puts together what it verifies, and the name of that once all of it holds."""
+"""A restore's staging directory, before and after verification."""
 COMMITTED_BLOBS = Path(BLOBS) / "held"
 _TOGETHER = Path(MESSAGES) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
 _LOOK_EVERY = 1.0  # seconds
 
 _REMEDIES = {
-    errno.EACCES: "make it this user's own, or ",
-    errno.EPERM: "make it this user's own, or ",
-    errno.EROFS: "mount its disk for writing (dmesg may say why it is not), or ",
-    errno.ENOSPC: "make room, or ",
-    errno.EDQUOT: "make room, or ",
+    errno.EACCES: "chown it to this user, or ",
+    errno.EPERM: "chown it to this user, or ",
+    errno.EROFS: "remount its disk read-write (check dmesg), or ",
+    errno.ENOSPC: "free disk space, or ",
+    errno.EDQUOT: "free disk space, or ",
 }
 
 
 def make_private(path: Path) -> None:
-    """Make the directory where it is missing. Raises StartupError for one that others may write in, OSError."""
+    """Create the directory if it is missing, and check its permissions.
+
+    Raises:
+        StartupError: Another user owns it or can write to it.
+        OSError: It cannot be created.
+    """
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     if why := unsafe(path, path.stat(), os.geteuid()):
         raise StartupError(why)
 
 
 def unsafe(path: Path, facts: os.stat_result, user: int) -> str | None:
-    """Why the directory `path`, with the facts that its stat gives, is not for the user with that number; or None."""
-    # Whoever may write here could put a bootstrap token of their own choice there, and become the first admin.
+    """Return why the directory is unsafe for `uid`, or None if it is safe."""
+    # Anyone with write access could plant a bootstrap token and become the first admin.
     if facts.st_mode & 0o022:
-        return f"others may write in {path}: make it yours alone with chown and chmod 700"
-    if facts.st_uid not in {0, user}:  # what is put there as root, its owner's daemon could not read
-        return f"{path} belongs to another user (number {facts.st_uid}): run this as that user"
+        return f"{path} is writable by other users: restrict it with chown and chmod 700"
+    if facts.st_uid not in {0, user}:  # the owner's daemon could not read files created by root
+        return f"{path} belongs to another user (uid {facts.st_uid}): run this as that user"
     return None
 
 
 class DataDir:
-    """Holds `path` while it is entered. Raises StartupError when another daemon does, or it cannot be used."""
+    """A context manager that locks the data directory.
+
+    Raises:
+        StartupError: On entry, if the directory is unusable or locked by another process.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -83,7 +92,7 @@ class DataDir:
         except OSError as error:
             remedy = _REMEDIES.get(error.errno or 0, "")
             raise StartupError(
-                f"cannot use the data directory {self.path}: {reason_of(error)}; {remedy}name another --data-dir"
+                f"cannot use the data directory {self.path}: {reason_of(error)}; {remedy}use another --data-dir"
             ) from error
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -92,9 +101,9 @@ class DataDir:
             os.close(self._lock)
             self._lock = None
             raise StartupError(
-                f"another unibus-membershipd (process {holder}) uses {self.path}: stop it, or name another --data-dir"
+                f"another unibus-membershipd (process {holder}) uses {self.path}: stop it, or use another --data-dir"
             ) from error
-        with contextlib.suppress(OSError):  # a full disk: only people read the number, and the rest will say it better
+        with contextlib.suppress(OSError):  # the pid is informational; a full disk is reported elsewhere
             os.ftruncate(self._lock, 0)
             os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
         try:
@@ -102,7 +111,7 @@ class DataDir:
         except OSError as error:
             os.close(self._lock)
             self._lock = None
-            raise StartupError(f"cannot tidy the data directory {self.path}: {reason_of(error)}") from error
+            raise StartupError(f"cannot clean up the data directory {self.path}: {reason_of(error)}") from error
         return self
 
     def _settle(self) -> None:
@@ -117,11 +126,14 @@ class DataDir:
             self._lock = None
 
     async def watch(self) -> None:
-        """Run for as long as the directory is where it was. Raises StorageUnavailableError once it is not.
+        """Poll until the directory disappears.
 
-        What is open is written on even then, and acknowledged, though nobody would find it again.
+        Writes to open files would still succeed and be acknowledged, although the data would be lost.
+
+        Raises:
+            StorageUnavailableError: The directory was moved, replaced or deleted.
         """
-        while self._is_here():  # noqa: ASYNC110 - a file system tells nobody
+        while self._is_here():  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(_LOOK_EVERY)
         raise StorageUnavailableError(
             f"the data directory {self.path} was moved, replaced or deleted while in use: stop the daemon first"
@@ -134,26 +146,26 @@ class DataDir:
             return os.path.samestat(os.fstat(self._lock), (self.path / "lock").stat())
         except (FileNotFoundError, NotADirectoryError):
             return False
-        except OSError:  # a disk that fails: those who need it will say so
+        except OSError:  # disk errors are reported by the stores
             return True
 
     @property
     def holds_bus(self) -> bool:
-        """Whether there is anything of a bus."""
+        """Whether the directory contains any data of a bus."""
         return any((self.path / name).exists() for name in (STORE, BLOBS, MESSAGES, TOKEN))
 
     def commit(self) -> None:
-        """Make what lies in `RESTORING`, synced, this directory's bus. A crash after its first step undoes nothing."""
+        """Install the staged, synced restore. Once the first rename is durable, a crash no longer rolls it back."""
         (self.path / RESTORING).rename(self.path / RESTORED)
         sync(self.path)
         self.move_in()
 
     def move_in(self) -> None:
-        """Bring what lies in `RESTORED` to its places. May be interrupted and done again."""
-        (self.path / MARK).unlink(missing_ok=True)  # it tells of messages that were here before
+        """Move the restored files into place. Safe to repeat after an interruption."""
+        (self.path / MARK).unlink(missing_ok=True)  # it describes the previous messages
         (self.path / DAMAGE_FILE).unlink(missing_ok=True)
         if (self.path / RESTORED / STORE).exists():
-            # What a killed daemon left beside its store, SQLite would write into the one that takes its place.
+            # SQLite would replay a killed daemon's journal files into the restored database.
             for companion in COMPANIONS:
                 (self.path / (STORE + companion)).unlink(missing_ok=True)
             sync(self.path)
@@ -166,46 +178,53 @@ class DataDir:
 
     @property
     def token_path(self) -> Path:
+        """The path of the bootstrap token."""
         return self.path / TOKEN
 
     def bootstrap_token(self) -> str:
-        """The one-time token that founds the bus; made at the first call, readable by the directory's owner only.
+        """Return the one-time token that authorizes creating the bus, generating it (mode 600) if needed.
 
-        Raises StorageUnavailableError.
+        Raises:
+            StorageUnavailableError: The token file cannot be read or written.
         """
         try:
             with contextlib.suppress(FileNotFoundError):
                 if token := self.token_path.read_text().strip():
                     return token
-                self.token_path.unlink()  # its writing was cut off
+                self.token_path.unlink()  # empty after an interrupted write
             token = secrets.token_urlsafe(32)
             write_new(self.token_path, f"{token}\n".encode())
         except OSError as error:
             raise StorageUnavailableError(
-                f"cannot keep the bootstrap token {self.token_path}: {reason_of(error)}"
+                f"cannot read or write the bootstrap token {self.token_path}: {reason_of(error)}"
             ) from error
         return token
 
     def spend_token(self) -> None:
-        """Remove the token: the bus is founded."""
+        """Delete the bootstrap token, once the bus exists."""
         self.token_path.unlink(missing_ok=True)
 
 
 async def open_sqlite(
     data_dir: Path, stack: contextlib.AsyncExitStack, damage: DamageTracker
 ) -> tuple[Store, BlobStore]:
-    """The records and blobs of a node on sqlite, until `stack` is closed. Raises StartupError, StorageUnavailableError."""
+    """Open the SQLite record store and the file blob store until `stack` closes.
+
+    Raises:
+        StartupError: The blob directory of an existing bus is missing.
+        StorageUnavailableError: A store cannot be opened.
+    """
     store = await SqliteStore.open(data_dir / STORE)
     stack.push_async_callback(store.close)
     held = data_dir / COMMITTED_BLOBS
-    if not held.exists() and await store.last(DIRECTORY) is not None:  # it was there when the bus was founded
+    if not held.exists() and await store.last(DIRECTORY) is not None:  # it is created before the first record
         raise StartupError(
             f"the blobs of this bus are not in {held.parent}: mount their disk, or put them back; "
-            f"if they are lost, make an empty directory {held} to go on without them"
+            f"if they are lost, create an empty directory {held} to continue without them"
         )
     return store, await FileBlobs.open(data_dir / BLOBS, damage)
 
 
 def clustered(data_dir: Path) -> bool:
-    """Whether the nats-server of this directory has ever been in a cluster."""
+    """Return whether this directory's nats-server has ever been in a cluster."""
     return (data_dir / _TOGETHER).exists()

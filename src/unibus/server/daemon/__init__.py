@@ -1,1 +1,1 @@
-"""The process `unibus-membershipd`: its options, how its parts are connected, how it starts and stops."""
+"""The `unibus-membershipd` process: configuration, wiring and lifecycle."""

@@ -67,13 +67,13 @@ def start_maintenance(
     held, ready = metrics.totals, state.books.check_current
     for name, work in {
         "data directory watch": state.data_dir.watch(),
-        "loop watch": watch_loop(metrics.loop_lag.set),
-        "measure": measure(state.store, state.blobs, lambda name, value: held[name].set(value)),
-        "claims upkeep": repeat(lambda: state.store.forget_claims(int(time.time())), "expired nonces not dropped"),
-        "audit upkeep": repeat(end_audit_log, "the audit trail still ends when the clock was ahead"),
-        "blobs upkeep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, ready),
-        "abandoned upkeep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, ready),
-        "retention upkeep": drop_old_messages(state.store, state.claims, bus, time.time, ready),
+        "event loop monitor": watch_loop(metrics.loop_lag.set),
+        "storage metrics": measure(state.store, state.blobs, lambda name, value: held[name].set(value)),
+        "claim pruning": repeat(lambda: state.store.forget_claims(int(time.time())), "cannot prune expired nonces"),
+        "audit time repair": repeat(end_audit_log, "cannot correct the audit log's future timestamp"),
+        "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, ready),
+        "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, ready),
+        "message retention": drop_old_messages(state.store, state.claims, bus, time.time, ready),
     }.items():
         tasks.spawn(work, name)
 
@@ -93,11 +93,11 @@ def start_replication(tasks: BackgroundTasks, state: NodeState, bus: Broker, kv:
     following = Following(state.books, bus, state.reload, state.followed)
     kv.heard(following.heard)
     kv.heard(discard_bootstrap_token)
-    tasks.spawn(following.run(), "following")
-    # What other nodes store and delete counts, too: quotas are the bus's.
-    tasks.spawn(repeat(state.blobs.recount, "blobs not counted"), "blobs count")
+    tasks.spawn(following.run(), "follower")
+    # Quotas are cluster-wide, so include what other nodes store and delete.
+    tasks.spawn(repeat(state.blobs.recount, "cannot recount blobs"), "blob recount")
     parts = sweep_parts(state.claims, kv.sweep_parts, time.time, state.books.check_current)
-    tasks.spawn(parts, "parts upkeep")
+    tasks.spawn(parts, "record part sweep")
     if state.engine.link is not None:
-        tasks.spawn(state.engine.link.run(), "blob link")
-    tasks.spawn(join(), "joining", may_finish=True)
+        tasks.spawn(state.engine.link.run(), "blob connection")
+    tasks.spawn(join(), "cluster join", may_finish=True)

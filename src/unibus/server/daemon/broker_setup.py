@@ -1,6 +1,6 @@
-"""Connects the daemon with the bus: options, addresses for clients, and the audit of what the bus refuses.
+"""Wires the broker into the daemon: its options, its advertised address and its audit events.
 
-Must never name somebody as an actor who is not authenticated.
+Only an authenticated identity is ever recorded as an actor.
 """
 
 import os
@@ -60,15 +60,15 @@ def _external(options: Options) -> External | None:
 
 
 def nats_place(options: Options, bus: Broker) -> NatsPlace:
-    """Where clients find the data plane."""
+    """Return the NATS endpoint to advertise to clients."""
     if (url := options.nats_url) is not None:
-        # A server beside the daemon is for clients beside the daemon: they reach it as they reach this node.
+        # A loopback server is on this node's host, so clients use the host name of their HTTP request.
         return NatsPlace(None if url.local else url.host, url.port, url.secure)
     return NatsPlace(None, bus.client_port, options.tls is not None, bus.websocket_port, bus.private)
 
 
 class BusTrail:
-    """Notes connections and deliveries that the bus refused. `mode` is the daemon's `--bus-auth`."""
+    """Records broker events in the audit log and the metrics. `mode` is the value of `--bus-auth`."""
 
     def __init__(self, audit: Audit, metrics: Metrics, books: StateCache, mode: str) -> None:
         self._audit = audit
@@ -77,7 +77,7 @@ class BusTrail:
         self._mode = mode
 
     def decided(self, user: str, host: str, error: UnibusError | None) -> None:
-        """See `server.services.interfaces.Decided`."""
+        """Count a login attempt, and record it if it was rejected."""
         self._metrics.broker_auth.labels(error.code if error else "ok").inc()
         if error is None:
             return
@@ -86,21 +86,21 @@ class BusTrail:
         self._refused("bus.connect", error, proven, None, (user[:64] or None) if proven == NOBODY else None)
 
     def undelivered(self, user: str, room: str | None, error: UnibusError) -> None:
-        """See `server.services.interfaces.Undelivered`."""
+        """Record a rejected delivery request."""
         if error.status >= 500:
-            return  # the bus's own trouble, and no refusal
+            return  # a server failure, not a rejection
         if self._mode == "enforce":
             self._refused("bus.deliver", error, user, room, None)
-        else:  # anybody may ask in anybody's name
+        else:  # without enforcement, anyone can claim any identity
             self._refused("bus.deliver", error, NOBODY, room, user[:64])
 
     async def scaled(self, operator: str, host: str, stream: str, replicas: int) -> None:
-        """See `server.services.interfaces.Scaled`."""
+        """Record an operator's change of a stream's replica count."""
         ORIGIN.set(host)
         await self._audit.done("bus.scale", actor=operator, target=stream, replicas=replicas)
 
     def cut_off(self, user: str, error: UnibusError) -> None:
-        """Note that `user` asked too much of the bus and was cut off."""
+        """Record that `user` was disconnected for exceeding a limit."""
         self._metrics.forced_disconnects.inc()
         self._refused("bus.send", error, user, None, None)
 

@@ -1,8 +1,7 @@
-"""Decides when a node of a cluster may serve, and keeps track of the other nodes.
+"""Tracks a node's peers and decides when it may start serving.
 
-It serves once its copy of the records is proven current, no other node has its name, and all nodes have the same rules.
-Until then, and whenever it cannot prove it, it only answers questions about its health. Must never create a bus because
-it cannot see the existing one.
+A node serves once its replica of the records is proven current, its name is unique, and its settings match those of its
+peers. Otherwise it only serves health checks. It must never create a new bus because it cannot see the existing one.
 """
 
 import asyncio
@@ -25,19 +24,21 @@ if TYPE_CHECKING:
     from unibus.server.store.kv.follower import NodeBeat
 
 LISTEN = 2.5
-"""Seconds in which another node of this name would have spoken twice."""
+"""Long enough for another node with the same name to send two heartbeats."""
 LOOKS = 20
-"""How often one looks meanwhile: each of two that bear a name speaks over the other's last word within a second."""
+"""Poll often, because two nodes with one name overwrite each other's heartbeat within a second."""
 CLOCK_SECONDS = 5.0
-"""From here on `/healthz` tells of a clock that is off."""
+"""Seconds of clock skew above which `/healthz` reports it."""
 AGAIN = 1.0
-"""Seconds until what failed is tried again."""
 
 
 class Joining:
-    """One node's place among the others. `beat` is what it tells them; `draining` is set when it is about to end.
+    """One node's view of its cluster.
 
-    `kv` is the store that they share; it is set once that is open, and stays None on a node with another.
+    Attributes:
+        kv: The shared store, once it is open. Always None with SQLite.
+        draining: Whether this node is shutting down.
+        joined: Whether this node has started serving.
     """
 
     def __init__(self, options: Options, log: FilteringBoundLogger) -> None:
@@ -58,7 +59,7 @@ class Joining:
         self.joined = False
 
     def beat(self) -> bytes:
-        """This node's sign of life."""
+        """Return this node's encoded heartbeat."""
         beat = Beat(
             instance=self._instance,
             version=__version__,
@@ -70,17 +71,21 @@ class Joining:
         return beat.encoded()
 
     def heard(self) -> list[Heard]:
-        """All nodes as they were last heard, by the clock of the cluster: the newest word is from now."""
+        """Return the state of every node, taking the time of the newest heartbeat as the present."""
         nodes = self.kv.nodes() if self.kv is not None else {}
         told = {name: (beat.value, beat.at) for name, beat in nodes.items()}
         return hear(told, max((at for _, at in told.values()), default=0.0))
 
     def alive(self) -> list[str]:
-        """The names of the nodes that were heard of late."""
+        """Return the names of the nodes with a recent heartbeat."""
         return [node.name for node in self.heard() if node.alive]
 
     async def join(self, kv: "KvStore", take_up: Callable[[], Awaitable[None]]) -> None:
-        """Return once this node may serve, and has read all with `take_up`. Raises StartupError."""
+        """Wait until this node may serve and `load_state` has succeeded.
+
+        Raises:
+            StartupError: Another node has the same name or different settings.
+        """
         while not self.joined:
             await kv.wait_current()
             for _ in range(LOOKS):
@@ -90,44 +95,48 @@ class Joining:
             try:
                 await take_up()
             except StorageUnavailableError as error:
-                self._log.warning("the bus is not read yet", reason=error.message)
+                self._log.warning("cannot load records, retrying", reason=error.message)
                 await asyncio.sleep(AGAIN)
             else:
                 self.joined = True
 
     def check_clock(self) -> None:
-        """Raise StorageUnavailableError while this node's clock is so far off that a spent nonce could be fresh to it."""
+        """Check that clock skew cannot make a replayed request look fresh.
+
+        Raises:
+            StorageUnavailableError: The skew exceeds the signature window.
+        """
         told = self.kv.nodes() if self.kv is not None else {}
-        if told != self._told:  # asked at every request, and there are new words once a second
+        if told != self._told:  # runs on every request, but heartbeats change only once a second
             self._told, self._off = told, clock_off(self.heard(), self._name)
         if abs(self._off) > WINDOW:
-            raise StorageUnavailableError(f"this node's clock is {_off(self._off)}: ask another one")
+            raise StorageUnavailableError(f"this node's clock is {_off(self._off)}: use another node")
 
     def clock_right(self) -> bool:
-        """Whether this node's clock agrees with those of the other nodes."""
+        """Return whether this node's clock agrees with those of its peers."""
         return self.joined and abs(clock_off(self.heard(), self._name)) <= CLOCK_SECONDS
 
     def status(self) -> HeartbeatStatus | None:
-        """What `/healthz` shows of the other nodes, with what is wrong about them in `reasons`; None without `kv`."""
+        """Return the peer status for `/healthz`, or None with SQLite."""
         if self.kv is None:
             return None
         heard = self.heard()
-        reasons = [f"node {node.name} was last heard {node.ago:.0f} s ago" for node in heard if not node.alive]
+        reasons = [f"node {node.name} was last seen {node.ago:.0f} s ago" for node in heard if not node.alive]
         if (reason := self._objection(heard)) is not None:
             reasons.append(reason)
         if abs(off := clock_off(heard, self._name)) > CLOCK_SECONDS:
-            reasons.append(f"this node's clock is {_off(off)}: set it right")
+            reasons.append(f"this node's clock is {_off(off)}: check time synchronization")
         if not self.joined and not reasons:
-            reasons.append("this node has not joined the others yet")
+            reasons.append("this node has not joined the cluster yet")
         if self.draining:
-            reasons.append("this node is about to end: use another one")
+            reasons.append("this node is shutting down: use another node")
         return HeartbeatStatus(nodes=shown(heard), reasons=reasons)
 
     def _objection(self, heard: list[Heard]) -> str | None:
         return namesake(heard, self._name, self._instance) or disagreement(heard, self._name, self._rules)
 
     def urls(self) -> list[str]:
-        """Where clients reach the nodes that stay."""
+        """Return the public URLs of the live nodes that are not draining."""
         return urls(self.heard())
 
 

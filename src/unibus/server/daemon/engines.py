@@ -1,7 +1,6 @@
-"""Opens the stores for records and blobs: SQLite and files on a single node, JetStream in a cluster.
+"""Opens the record and blob stores: SQLite and files on a single node, JetStream in a cluster.
 
-Must never open one kind of store on the data of the other: the bus would seem to be gone, and could be created a second
-time.
+One kind of store must never be opened on the other's data: the bus would look empty and could be created again.
 """
 
 import time
@@ -26,14 +25,13 @@ from unibus.server.store.kv.engine import KvStore
 from unibus.server.store.kv.node import Dial
 
 _ALONE = Path(MESSAGES) / "jetstream" / "CORE" / "streams" / "KV_unibus"
-"""Where a nats-server keeps a bucket that it made while it was in no cluster."""
 _BESIDE = (Path(MESSAGES) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
-"""What is made after the store of a node on sqlite, and never without it."""
+"""Created after the SQLite store, so they exist without it only if it was lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class Engine:
-    """The stores for records and blobs. `kv` and `link` are None with SQLite."""
+    """The record and blob stores. `kv` and `blob_connection` are None with SQLite."""
 
     store: Store
     blobs: BlobStore
@@ -52,10 +50,12 @@ async def open_engine(
     full: Callable[[], bool],
     damage: DamageTracker,
 ) -> Engine:
-    """The engine that was asked for, until `stack` is closed. `dial`, `beat` and `durable` are as `KvStore.open` takes
-    them, `full` as `ObjectBlobs` does.
+    """Open the configured stores until `stack` closes.
 
-    Raises StartupError.
+    `dial`, `heartbeat` and `is_durable` are passed to the KV store, and `is_full` to the object store.
+
+    Raises:
+        StartupError: The data directory does not match the options, or a store cannot be opened.
     """
     check_data(options.data_dir, options.store, in_cluster=options.cluster is not None)
     try:
@@ -80,30 +80,33 @@ async def open_engine(
 
 
 def check_data(data_dir: Path, store: str, *, in_cluster: bool) -> None:
-    """Return if what lies in `data_dir` is this engine's, or nothing. Raises StartupError."""
+    """Check that `data_dir` is empty or matches the store type and topology.
+
+    Raises:
+        StartupError: It does not, or its bus has been migrated.
+    """
     check_not_moved(data_dir)
     if store == "kv" and (data_dir / STORE).exists():
         raise StartupError(
-            f"{data_dir} holds a bus on sqlite: "
-            "start with another --data-dir, and move the bus with unibus migrate-to-kv"
+            f"{data_dir} contains a SQLite store: use another --data-dir and migrate with `unibus migrate-to-kv`"
         )
     if store == "sqlite" and (data_dir / REPLICA).exists():
-        raise StartupError(f"{data_dir} belongs to a node with --store kv: say so, or name another --data-dir")
+        raise StartupError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
     records = data_dir / STORE
     lost = store == "sqlite" and not (records.exists() and records.stat().st_size)
     if lost and any((data_dir / made).exists() for made in _BESIDE):
-        # A new store would know none of the rooms, and what is in no room's records is cleared away.
+        # A new store would know no rooms, and maintenance deletes the data of unknown rooms.
         raise StartupError(
-            f"{data_dir} holds messages and blobs, but {STORE} is gone or empty: "
+            f"{data_dir} contains messages and blobs, but {STORE} is missing or empty: "
             "put it back, or move the directory away and restore a backup"
         )
     if in_cluster and (data_dir / _ALONE).exists() and not clustered(data_dir):
         raise StartupError(
-            f"{data_dir} holds a bus of one node, which nats-server does not take into a cluster: "
-            "start with another --data-dir, and move the bus with unibus migrate-to-kv"
+            f"{data_dir} contains a standalone node's data, which nats-server cannot use in a cluster: "
+            "use another --data-dir and migrate with `unibus migrate-to-kv`"
         )
     if not in_cluster and clustered(data_dir):
-        # nats-server does not load what several were to keep, and would begin anew in its place.
+        # A standalone nats-server does not load replicated streams and would create empty ones instead.
         raise StartupError(
-            f"{data_dir} belongs to a node of a cluster: start it with --cluster-name, --routes and the rest, as before"
+            f"{data_dir} belongs to a cluster node: start it with its cluster flags (--cluster-name, --routes, ...)"
         )

@@ -14,7 +14,7 @@ from unibus.server.http.routes.health import health, unready
 
 
 class NodeHealth:
-    """The health and readiness of one node. `started` is its start time on the monotonic clock."""
+    """The health and readiness of one node. `started_at` is on the monotonic clock."""
 
     def __init__(self, state: NodeState, bus: Broker, certificates: NodeCertificates, started: float) -> None:
         self._state = state
@@ -23,7 +23,7 @@ class NodeHealth:
         self._started = started
 
     async def report(self) -> Health:
-        """What `/healthz` shows."""
+        """Return the report for `/healthz`."""
         state = self._state
         try:
             store = await state.store.posture()
@@ -35,7 +35,7 @@ class NodeHealth:
             uptime=time.monotonic() - self._started,
             founded=state.founded,
             store=store,
-            bus=self._bus.status(),
+            broker=self._bus.status(),
             tls=self._certificates.status(),
             nodes=state.joining.status(),
             route_trouble=self._certificates.route_trouble,
@@ -45,11 +45,11 @@ class NodeHealth:
         )
 
     def readiness_errors(self) -> list[str]:
-        """What `/readyz` shows: why no client should be sent here now."""
+        """Return the reasons why this node cannot serve clients, for `/readyz`."""
         state = self._state
         return unready(
             records=_refusal(state.books.check_current),
-            bus=self._bus.status(),
+            broker=self._bus.status(),
             joined=state.engine.kv is None or state.joining.joined,
             draining=state.joining.draining,
             clock=_refusal(state.joining.check_clock),
@@ -61,7 +61,6 @@ class NodeHealth:
 
 
 def _refusal(check: Callable[[], None]) -> str | None:
-    """Why `check` refuses, None if it does not."""
     try:
         check()
     except (StorageUnavailableError, RestoreCooldownError) as error:

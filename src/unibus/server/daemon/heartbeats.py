@@ -1,11 +1,12 @@
-"""What the nodes of a cluster tell each other every second, and what follows from it. Pure.
+"""The heartbeats that cluster nodes publish every second, and pure functions that evaluate them.
 
-A node must not serve if another one has its name, or if its rules differ from those of the others: one node would then
-admit a member whom another has removed. Must never contain a secret, or the name of a user.
+A node must not serve if its name is taken or its settings differ from its peers': it could admit a member that another
+node has removed. A heartbeat never contains a secret or a user's name.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from statistics import median
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
@@ -13,11 +14,11 @@ from unibus.crypto.encoding import dump_json
 from unibus.model.health import NodeStatus
 
 ALIVE = 5.0
-"""Seconds for which a node counts as alive after it was last heard."""
+"""Seconds without a heartbeat after which a node counts as down."""
 
 
 class Rules(BaseModel):
-    """What must be the same on all nodes. `protocol` changes when two versions must not serve together."""
+    """Settings that must match on all nodes. `protocol` changes when two versions cannot run together."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -29,9 +30,9 @@ class Rules(BaseModel):
 
 
 class Beat(BaseModel):
-    """A node's sign of life. `instance` is random and new at each start; `url` is the node's address for clients.
+    """A node's heartbeat.
 
-    `now` is the node's own clock, in Unix seconds.
+    `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -44,15 +45,19 @@ class Beat(BaseModel):
     now: float = 0.0
 
     def encoded(self) -> bytes:
-        """As it is told."""
+        """Serialize to JSON."""
         return dump_json(self.model_dump())
 
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """A node's last sign of life: how many seconds ago by the cluster's clock, and its contents, if understood.
+    """A node's latest heartbeat.
 
-    `ahead` is how many seconds the node's clock was ahead of the cluster's.
+    Attributes:
+        name: The node's name.
+        age: Seconds since the heartbeat, by the cluster's clock.
+        heartbeat: Its contents, or None if it could not be parsed.
+        clock_offset: Seconds by which the node's clock was ahead of the cluster's.
     """
 
     name: str
@@ -62,12 +67,12 @@ class Heard:
 
     @property
     def alive(self) -> bool:
-        """Whether it was heard of late."""
+        """Whether the heartbeat is recent."""
         return self.ago <= ALIVE
 
 
 def hear(told: Mapping[str, tuple[bytes, float]], now: float) -> list[Heard]:
-    """The nodes in `told` (their last signs of life, and when), sorted; `now` is by the same clock, in seconds."""
+    """Parse each node's (payload, timestamp) pair, sorted by name. `now` is on the timestamps' clock."""
     found = []
     for name, (value, at) in sorted(told.items()):
         beat = _read(value)
@@ -76,27 +81,25 @@ def hear(told: Mapping[str, tuple[bytes, float]], now: float) -> list[Heard]:
 
 
 def clock_off(heard: Sequence[Heard], own: str) -> float:
-    """How many seconds this node's clock is ahead of the median of all running nodes; negative if it is behind."""
-    from statistics import median  # here: a node alone has no use for it
-
+    """Return the seconds by which this node's clock is ahead of the live nodes' median; negative if behind."""
     clocks = {node.name: node.ahead for node in heard if node.alive and node.beat is not None}
     return clocks[own] - median(clocks.values()) if own in clocks else 0.0
 
 
 def namesake(heard: Sequence[Heard], own: str, instance: str) -> str | None:
-    """Why this node, whose process is `instance`, must not serve under its name; None if nobody else uses it.
+    """Return an error message if another process uses this node's name.
 
-    Only the newest sign of life is known for each name. If it comes from another process although this one sends too,
-    the other one is running.
+    Only the newest heartbeat per name is stored. If it is from another instance although this one is publishing too,
+    that instance is running.
     """
     for node in heard:
         if node.name == own and node.beat is not None and node.beat.instance != instance:
-            return f"another node of this cluster is called {own}: give each its own --node-name"
+            return f"another node of this cluster is called {own}: set a unique --node-name"
     return None
 
 
 def disagreement(heard: Sequence[Heard], own: str, rules: Rules) -> str | None:
-    """How this node's rules differ from those of the others; None if they agree."""
+    """Return an error message if a live peer has different settings."""
     for node in heard:
         if node.name == own or not node.alive or node.beat is None:
             continue
@@ -104,12 +107,12 @@ def disagreement(heard: Sequence[Heard], own: str, rules: Rules) -> str | None:
         for name, value in ours.items():
             if theirs[name] != value:
                 what = name.replace("_", " ")
-                return f"{what} is {_word(value)} here and {_word(theirs[name])} on {node.name}: make them agree"
+                return f"{what} is {_word(value)} here and {_word(theirs[name])} on {node.name}: they must match"
     return None
 
 
 def shown(heard: Sequence[Heard]) -> list[NodeStatus]:
-    """The nodes as `/healthz` shows them."""
+    """Convert peer states for `/healthz`."""
     return [
         NodeStatus(
             name=node.name,
@@ -123,7 +126,7 @@ def shown(heard: Sequence[Heard]) -> list[NodeStatus]:
 
 
 def urls(heard: Sequence[Heard]) -> list[str]:
-    """Where clients reach the nodes that are there to stay."""
+    """Return the public URLs of the live nodes that are not draining."""
     found = {node.beat.url for node in heard if node.alive and node.beat and node.beat.url and not node.beat.draining}
     return sorted(found)
 

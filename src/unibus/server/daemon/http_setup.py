@@ -1,4 +1,4 @@
-"""Connects the HTTP side of a node: operations, services, limits, metrics, and the listener."""
+"""Wires a node's services into its HTTP server."""
 
 import errno
 import secrets
@@ -46,10 +46,9 @@ from unibus.server.services.state_cache import StateCache
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What the operations need. `look` gathers the health, `hindrances` the reasons why the node is not ready.
+    """The services and callbacks that the HTTP handlers use.
 
-    `nats` tells where NATS listens now, `nodes` gives the URLs of all nodes. While this node is `draining`, each
-    connection ends with its next answer.
+    While `draining` returns True, each connection is closed after its next response.
     """
 
     options: Options
@@ -75,7 +74,11 @@ class Parts:
 
 
 async def serve(parts: Parts, stack: AsyncExitStack) -> int:
-    """Serve until `stack` is closed; the port. Raises StartupError when the address cannot be had."""
+    """Serve HTTP until `stack` closes, and return the bound port.
+
+    Raises:
+        StartupError: The address cannot be bound.
+    """
     limits = parts.options.limits
     limiter = Limiter(limits, time.monotonic)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
@@ -91,8 +94,8 @@ async def serve(parts: Parts, stack: AsyncExitStack) -> int:
         return await stack.enter_async_context(listener.listen(host, port))
     except OSError as error:
         why = reason_by_number(error)
-        taken = "end what listens there, or " if error.errno == errno.EADDRINUSE else ""
-        raise StartupError(f"cannot listen on --http-bind {host}:{port}: {why}; {taken}name another") from error
+        taken = "stop the process using it, or " if error.errno == errno.EADDRINUSE else ""
+        raise StartupError(f"cannot listen on --http-bind {host}:{port}: {why}; {taken}use another address") from error
 
 
 def _operations(parts: Parts, limiter: Limiter, nonces: ServerNonces) -> list[Operation]:

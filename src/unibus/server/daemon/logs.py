@@ -1,7 +1,6 @@
-"""Structured logs on standard error, one line for each event: readable on a terminal, JSON elsewhere.
+"""Structured logging to standard error: human-readable on a terminal, JSON otherwise.
 
-They contain text from strangers (paths, names in nats-server's lines), which must never control the operator's
-terminal.
+Events contain untrusted text (request paths, nats-server's output), which must never control the operator's terminal.
 """
 
 import logging
@@ -11,7 +10,7 @@ import structlog
 
 
 def escape(_logger: object, _name: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """The event with everything that a terminal would act on shown as an escape, such as \\x1b."""
+    """Escape unprintable characters in the event's string values."""
     return {name: _plain(value) if isinstance(value, str) else value for name, value in event.items()}
 
 

@@ -1,4 +1,4 @@
-"""`unibus-membershipd`: reads the options, runs one node, and turns an error into a single line."""
+"""The `unibus-membershipd` entry point: parses flags, runs a node and handles signals."""
 
 import asyncio
 import os
@@ -31,9 +31,8 @@ log = structlog.stdlib.get_logger("unibus.node")
 
 PROGRAM = "unibus-membershipd"
 OPEN_FILES = 65_536
-"""As many as the units of `deploy` allow. A shell's 1024 are too few for the HTTP connections that are refused, so
-whoever opened those would keep the node from its own files."""
-_STOPS_WITHIN = 120.0  # seconds, generously: members leave, what is written is flushed, nats-server ends
+"""Matches the systemd units. With a shell's default of 1024, a connection flood could exhaust file descriptors."""
+_STOPS_WITHIN = 120.0  # seconds to disconnect clients, flush writes and stop nats-server
 
 
 @click.command(
@@ -44,16 +43,16 @@ _STOPS_WITHIN = 120.0  # seconds, generously: members leave, what is written is 
 )
 @click.version_option(__version__, prog_name=PROGRAM)
 def command(**values: object) -> None:
-    """The unibus daemon: an HTTP control plane and a supervised nats-server with JetStream.
+    """Run a unibus node: an HTTP control plane and a supervised nats-server with JetStream.
 
-    Every option can also be given as a variable: UNIBUS_ and the option's name in capitals, such as UNIBUS_HTTP_BIND.
+    Every option can also be set in the environment: --http-bind is UNIBUS_HTTP_BIND.
     """
     manager = Manager(service_manager(), os.getpid())
     try:
         options = resolve(Flags.model_validate(values))
         configure()
         usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if 0 <= usual < OPEN_FILES:  # below 0 is no limit
+        if 0 <= usual < OPEN_FILES:  # negative means unlimited
             resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES if most < 0 else min(OPEN_FILES, most), most))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a crash must not write the daemon's keys to disk
         sys.exit(uvloop.run(run(options, manager)))
@@ -64,13 +63,13 @@ def command(**values: object) -> None:
 
 
 def main() -> None:
-    """Parse and run the daemon to its end; this does not return."""
+    """Run the daemon and exit with its status."""
     try:
         sys.exit(command.main(prog_name=PROGRAM, standalone_mode=False))
     except click.ClickException as error:
         _complain(usage_line(error))
         sys.exit(error.exit_code)
-    except click.Abort:  # an interrupt before there was anything to end
+    except click.Abort:  # interrupted before startup
         sys.exit(130)
 
 
@@ -79,10 +78,15 @@ def _complain(what: str) -> None:
 
 
 async def run(options: Options, manager: Manager) -> int:
-    """Run one node until SIGTERM or SIGINT (0), or until a part of it fails for good (70, sysexits' EX_SOFTWARE).
+    """Run a node until it is stopped or fails.
 
-    Either signal ends a start that is still going on, too. SIGHUP renews the node's certificate meanwhile. Raises
-    UnibusError where a start was refused, or where a part of the node gave up for a reason that a person can mend.
+    SIGTERM and SIGINT stop it, even during startup. SIGHUP reloads its certificates.
+
+    Returns:
+        The exit status: 0 after a signal, 70 (EX_SOFTWARE) after an unexpected failure.
+
+    Raises:
+        UnibusError: Startup or a component failed for a reason that the operator can fix.
     """
     loop = asyncio.get_running_loop()
     asked = asyncio.Event()
@@ -91,7 +95,7 @@ async def run(options: Options, manager: Manager) -> int:
     hangups = asyncio.Event()
     loop.add_signal_handler(signal.SIGHUP, hangups.set)
     serving = asyncio.create_task(_serve(options, hangups, manager), name="node")
-    ending = asyncio.create_task(asked.wait(), name="end")
+    ending = asyncio.create_task(asked.wait(), name="stop signal")
     try:
         await asyncio.wait({serving, ending}, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -104,9 +108,9 @@ async def run(options: Options, manager: Manager) -> int:
 
 
 async def _serve(options: Options, hangups: asyncio.Event, manager: Manager) -> int:
-    """Run one node until it fails, which is what the status says, or this is cancelled."""
+    """Run a node until it is cancelled, or return the exit status when it fails."""
     async with open_node(options) as node:
-        # A node of a kv does not know yet whether there are users; its log says so once it has joined.
+        # A KV node cannot tell yet whether there are users. It logs that after joining.
         founded = node.state.founded or options.store == "kv"
         _say(greeting(options, node.http_port, node.bus.client_port, founded=founded, program=_program()))
         manager.tell(READY="1")
@@ -119,7 +123,7 @@ async def _serve(options: Options, hangups: asyncio.Event, manager: Manager) -> 
         error = node.tasks.failed.exception()
         if isinstance(error, UnibusError):
             raise error
-        log.critical("a part of the node failed", exc_info=error)
+        log.critical("node component failed", exc_info=error)
     return 70
 
 
@@ -127,8 +131,8 @@ def _say(lines: list[str]) -> None:
     try:
         for line in lines:
             click.echo(line)
-    except OSError:  # a full disk, or a reader that has had enough: no reason to serve nobody
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # what is still buffered must go somewhere
+    except OSError:  # a full disk or a closed pipe is no reason to stop serving
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # lets the buffer flush at exit
 
 
 async def _renew_at(hangups: asyncio.Event, node: Node, manager: Manager) -> None:
@@ -141,12 +145,12 @@ async def _renew_at(hangups: asyncio.Event, node: Node, manager: Manager) -> Non
 
 
 def status(where: str, bus: BrokerStatus) -> str:
-    """The one line that a service manager shows: where the node listens, and what is wrong with its bus."""
-    return f"{where}, bus-auth {bus.auth}" + ("" if bus.ready else f"; the bus is down: {bus.reason}")
+    """Return the status line for the service manager."""
+    return f"{where}, bus-auth {bus.auth}" + ("" if bus.ready else f"; the broker is down: {bus.reason}")
 
 
 def greeting(options: Options, http_port: int, nats_port: int, *, founded: bool, program: str) -> list[str]:
-    """What a person at the terminal is told at the start; on a bus without users, the one command to type next."""
+    """Return the startup banner. For a bus without users, it includes the `unibus init` command."""
     lines = [
         f"unibus {__version__}",
         f"  http  {host_port(options.http_host, http_port)}",
@@ -159,11 +163,11 @@ def greeting(options: Options, http_port: int, nats_port: int, *, founded: bool,
         command = [program, *(["--url", url] if url != "http://127.0.0.1:8470" else []), "init", "YOUR-HANDLE"]
         if options.data_dir != Path("local_files"):
             command += ["--token-file", str(options.data_dir / TOKEN)]
-        told = ["this bus has no users yet. become its first admin, in another terminal:"]
+        told = ["this bus has no users yet. To create the first admin, run in another terminal:"]
         if options.tls is not None:
             told = [
-                "this bus has no users yet. become its first admin, in another terminal,",
-                "by a name that the certificate has, and with --ca only for an authority of your own:",
+                "this bus has no users yet. To create the first admin, run in another terminal",
+                "(use a host name from the certificate; --ca is needed only for a private CA):",
             ]
             command[1:1] = ["--ca", "AUTHORITY.pem"]
             if options.tls.authorities is not None:

@@ -33,7 +33,7 @@ from unibus.server.services.queries import Reading
 log = structlog.get_logger("unibus.node")
 
 DRAINING = 1.5
-"""Seconds that a node of a cluster serves on after it was told to end: each second it gives the others a sign."""
+"""How long a cluster node keeps serving after a stop request: enough for one more heartbeat."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
-"""Tells systemd how this process is, by sd_notify(3), and feeds its watchdog.
+"""Reports status to systemd and pings its watchdog, using sd_notify(3).
 
-Must never let text from others become a field of its own, nor block the event loop.
+Untrusted text must never inject a field, and sending must never stall the event loop.
 """
 
 import asyncio
@@ -14,77 +14,76 @@ from unibus.server.broker.process.backoff import LONGEST
 from unibus.server.broker.session.scope import READY_WITHIN, STOP_GRACE
 
 STUCK_AFTER = READY_WITHIN + LONGEST + 6 * STOP_GRACE
-"""Seconds in which nats-server is either up or was started once more, however badly the machine is doing."""
+"""Seconds within which nats-server is either up or restarted again, even on an overloaded machine."""
 _LONGEST_STATUS = 250
 _SEND_WITHIN = 0.2
 _STATUS_EVERY = 15.0
 
 
 def message(fields: Mapping[str, str]) -> bytes:
-    """One datagram of sd_notify(3). What no line can hold is a blank in it: a status must not bring fields along."""
+    """Encode a datagram. Unprintable characters become spaces, so that a value cannot inject fields."""
     return "\n".join(f"{name}={_one_line(value)}" for name, value in fields.items()).encode("utf-8", "replace")
 
 
 def address(name: str) -> str | None:
-    """The socket's address for a NOTIFY_SOCKET: a path, or `@` and an abstract name; None for what is neither."""
+    """Convert NOTIFY_SOCKET, a path or `@` and an abstract name, to a socket address. Return None if it is neither."""
     if name.startswith("@"):
         return "\0" + name[1:]
     return name if name.startswith("/") else None
 
 
 def watchdog_interval(variables: Mapping[str, str], pid: int) -> float | None:
-    """Seconds between two feedings, half of what the manager waits (sd_watchdog_enabled(3)); None if it does not."""
+    """Return half the watchdog timeout in seconds (sd_watchdog_enabled(3)), or None if it is disabled."""
     wanted = variables.get("WATCHDOG_USEC", "")
     if not (wanted.isascii() and wanted.isdigit()) or int(wanted) == 0:
         return None
     if variables.get("WATCHDOG_PID", str(pid)) != str(pid):
-        return None  # meant for whoever started this process
+        return None  # inherited from a parent process
     return int(wanted) / 2e6
 
 
 @dataclass(frozen=True, slots=True)
 class Pulse:
-    """The last look at the bus, and when it last showed signs of being cared for (`at`, seconds of a monotonic clock).
+    """When the broker's supervisor last made progress, on the monotonic clock.
 
-    That includes a bus that is down while the daemon tries to restart it: a full disk or a lost quorum is no reason to
-    restart the daemon.
+    A restart attempt counts as progress: a full disk or a lost quorum is no reason to restart the daemon.
     """
 
     at: float
     restarts: object = 0
 
     def after(self, bus: BrokerStatus, now: float) -> "Pulse":
-        """The pulse after a look at the bus."""
+        """Return the state after observing `broker`."""
         cared_for = bus.up or bus.restarts != self.restarts
         return replace(self, at=now, restarts=bus.restarts) if cared_for else self
 
     def alive(self, now: float) -> bool:
-        """Whether there is any point in going on as we are."""
+        """Return whether the supervisor has made progress recently."""
         return now - self.at < STUCK_AFTER
 
 
 class Manager:
-    """The service manager that started this process, found in `variables`. Without one, nothing is sent."""
+    """Sends notifications to the service manager, or does nothing if `environment` names none."""
 
     def __init__(self, variables: Mapping[str, str], pid: int) -> None:
         self._address = address(variables.get("NOTIFY_SOCKET", ""))
         self.interval = watchdog_interval(variables, pid)
 
     def tell(self, **fields: str) -> None:
-        """Send `fields`, such as READY="1", in one message. A manager that does not take it is not waited for."""
+        """Send `fields`, such as READY="1", in one message. Errors are ignored."""
         if self._address is None:
             return
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to_manager:
-            to_manager.settimeout(_SEND_WITHIN)  # its queue is short, and may be full for a moment
+            to_manager.settimeout(_SEND_WITHIN)  # the receiver's queue is short and may be briefly full
             to_manager.sendto(message(fields), self._address)
 
     async def keep_informed(
         self, look: Callable[[], BrokerStatus], said: Callable[[BrokerStatus], str], clock: Callable[[], float]
     ) -> None:
-        """Tell what is `said` of each `look` at the bus, and feed the watchdog from this loop while there is a pulse.
+        """Report the broker's status periodically, and ping the watchdog while the supervisor makes progress.
 
-        `clock` is monotonic. Nothing that strangers can use up (connections, a listener's queue) is asked here: whoever
-        could starve the watchdog from outside could restart the daemon at will.
+        `clock` is monotonic. The check uses nothing that clients can exhaust, such as connections: an attacker who
+        could starve the watchdog could restart the daemon at will.
         """
         pulse = Pulse(clock())
         while True:

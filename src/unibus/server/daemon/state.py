@@ -51,14 +51,19 @@ class NodeState:
         return None if self.founded else self.data_dir.bootstrap_token()
 
     async def load(self) -> None:
-        """Load the state at startup and check the options against it. Raises StartupError, StorageUnavailableError."""
+        """Load the state at startup and check the options against it.
+
+        Raises:
+            StartupError: An operator key belongs to a user.
+            StorageUnavailableError: The store cannot be read.
+        """
         await self.reload()
         for key in filter(self.books.directory.active, self.options.nats_operators):
             # An identity key must never log in to NATS, and this login would outlive the user's revocation.
             raise StartupError(f"--nats-operator {key} is a user of this bus: give the operator a key of its own")
 
     async def reload(self) -> None:
-        """Read what the store has. Users are let in as soon as the books are loaded, so those come last."""
+        """Reload from the store. The cache comes last, because users can log in as soon as it is loaded."""
         self.books.restored = await floor(self.store)
         await self.blobs.recount()
         await self.books.load()

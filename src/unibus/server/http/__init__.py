@@ -1,1 +1,1 @@
-"""The control plane's HTTP adapter: routes, request signatures, problems. Never decides who may do what."""
+"""The HTTP control plane: routing, authentication, limits and errors. Authorization is left to the services."""

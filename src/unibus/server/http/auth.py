@@ -1,14 +1,15 @@
-"""Authenticates signed requests. The order of the checks gives strangers as little as possible:
+"""Authenticates signed requests (RFC 9421).
 
-1. Form, bus, time, and whether a nonce of this process is still known. These cost next to nothing.
-2. The signature over method, address and the body's digest.
-3. Whether the signer is a user. Only now, because an earlier answer would tell strangers who is on the bus.
-4. The body, which is read only now and must have that digest.
-5. The nonce, which is claimed last: only a user can fill the store with claims, and nobody can use up another's nonce.
+The checks are ordered to cost and reveal as little as possible to unknown clients:
 
-For a body that is stored as it arrives (`authenticate_stream`), the nonce is claimed before it is read. A request that
-names a nonce of this process is claimed in memory (`server.http.nonces`); any other in the store, which all nodes share. Must
-never use anything of a request that the signature does not cover, except to refuse it.
+1. Syntax, bus id, timestamp and server nonce, which are cheap.
+2. The signature over the method, URL and content digest.
+3. Whether the signer is a user. Checking this earlier would reveal who is on the bus.
+4. The body, which is read only now and must match the digest.
+5. The nonce claim. It comes last so that only users can create claims and nobody can use up another's nonce.
+
+`authenticate_stream` claims the nonce before reading the body. Requests with a server nonce are claimed in memory (see
+`nonces`), others in the shared store. Unsigned parts of a request are only ever used to reject it.
 """
 
 import math
@@ -42,20 +43,20 @@ from unibus.server.http.nonces import ServerNonces
 from unibus.server.services.audit import ACTOR
 
 _INPUT, _SIGNATURE, _DIGEST = istr("Signature-Input"), istr("Signature"), istr("Content-Digest")
-# A Host with a slash in it would move part of the path into the authority: other request, same signed address.
+# A slash in Host would move part of the path into the authority, giving two requests the same signed URL.
 _HOST = re.compile(r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?")
-_OTHER_BODY = "the body is not the one that was signed"
+_OTHER_BODY = "the body does not match the signed Content-Digest"
 _USED = "this signed request was used before; sign it again with a new nonce"
 
 
 class Claims(Protocol):
-    """What this needs of the services: `unibus.server.services.claims.Claims` implements it."""
+    """Nonce claims shared by all nodes. Implemented in `services.claims`."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """Claim `name` until the Unix time `expires_at`; False if it is claimed already."""
+        """Claim `name` until the Unix time `expires_at`. Return False if it is already claimed."""
 
     async def catch_up(self) -> None:
-        """Return once this node knows everything that any node has acknowledged before."""
+        """Wait until this node has seen every write that any node has acknowledged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,13 +68,21 @@ class Caller:
 
 
 class Authenticator:
-    """Checks signed requests.
+    """Verifies signed requests.
 
-    `bus_id` gives this bus's id, or None before there is a bus; `clock` gives Unix seconds. `stranger` is the error for
-    a signer who is no user. `body_seconds` is how long a body may take, `held_bodies` how many bytes of bodies one user
-    may have in transit. `pace` raises RateLimitedError when a user asks too often; `unpace` takes that back for a request
-    that may be a copy made by somebody else. Signatures up to the time that `floor` gives (Unix seconds) are refused:
-    after a restore, it is not known which nonces were used before.
+    Args:
+        claims: The shared store of used nonces.
+        nonces: This process's server nonces.
+        bus_id: Returns the bus id, or None before the bus is created.
+        is_user: Returns whether a public key may make requests.
+        clock: Returns Unix seconds.
+        unknown_signer_error: Raised if `is_user` returns False.
+        body_timeout: Seconds allowed for reading a body.
+        charge: Counts a request against a user's rate limit, and raises if it is exceeded.
+        refund: Undoes `charge` for a request that someone else may have replayed.
+        signature_cutoff: Returns the Unix time up to which signatures are rejected, because a restore loses the record
+            of used nonces.
+        max_in_flight_bytes: Limit on the total size of one user's incomplete bodies.
     """
 
     def __init__(
@@ -103,15 +112,29 @@ class Authenticator:
         self._body_seconds = body_seconds
         self._pace = pace
         self._unpace = unpace
-        # The window, the body's time to arrive, and a window for the clocks of other nodes: by then the signature is
-        # too old everywhere, and its claim may be forgotten.
+        # Keep a claim until its signature has expired on every node: one window, the body timeout, and another window
+        # for clock skew.
         self._claim_seconds = 2 * httpsig.WINDOW + math.ceil(body_seconds)
 
     async def authenticate(self, request: web.BaseRequest, limit: int = 0) -> Caller:
-        """The sender of `request`, and its body of at most `limit` bytes. Succeeds once for each signature.
+        """Verify a request and read its body. Each signature is accepted only once.
 
-        Whether the sender may do what they ask is decided by the services. Raises SignatureMissingError, SignatureInvalidError,
-        SignatureStaleError, WrongBusError, UnknownUserError, NonceUnknownError, NonceReplayedError, RateLimitedError, and what `read_body` raises.
+        Args:
+            request: The request.
+            limit: Maximum body size in bytes. See `read_body` for body errors.
+
+        Returns:
+            The signer and the verified body. Authorization is left to the services.
+
+        Raises:
+            SignatureMissingError: The request is unsigned.
+            SignatureInvalidError: The signature or the content digest is wrong.
+            SignatureStaleError: The timestamp is outside the window.
+            WrongBusError: The request was signed for another bus.
+            UnknownUserError: The signer is not an active user.
+            NonceUnknownError: The server nonce has expired.
+            NonceReplayedError: The request was already used.
+            RateLimitedError: The user exceeded a limit.
         """
         signed = await self._admitted(request)
         body = await self._body(request, limit, signed) if signed.digest is not None else b""
@@ -121,14 +144,19 @@ class Authenticator:
     async def authenticate_stream(
         self, request: web.BaseRequest, limit: int, *, named: bool = False
     ) -> tuple[str, AsyncGenerator[bytes, None]]:
-        """The sender of `request`, and its body of at most `limit` bytes, as it arrives. For large bodies.
+        """Verify a request like `authenticate`, but stream its body.
 
-        `named` says that the signed address contains the hash that the body must have. Then no Content-Digest is
-        needed, and the caller has to compare the hash.
+        The nonce is claimed before the body is read, so a replay has no effect.
 
-        If the body ends with an error, the caller must undo what it did with it: SignatureInvalidError when it is not the
-        signed one, and what `read_pieces` raises. The nonce is claimed before the body is read, so that a replayed
-        request has no effect. Raises as `authenticate`.
+        Args:
+            request: The request.
+            limit: Maximum body size in bytes.
+            digest_in_url: The signed URL contains the body's hash, which the caller must verify. Content-Digest is then
+                optional.
+
+        Returns:
+            The signer and the body's chunks. A digest mismatch is raised only after the last chunk, so the caller must
+                undo its work if iteration fails.
         """
         signed = await self._admitted(request, named=named)
         if signed.digest is None and not named:
@@ -138,20 +166,19 @@ class Authenticator:
         return signed.user, pieces if signed.digest is None else _checked(pieces, signed.digest)
 
     async def _admitted(self, request: web.BaseRequest, *, named: bool = False) -> httpsig.Signed:
-        """What a user signed who may ask now."""
         signed = self._verified(request, named=named)
         if not self._is_user(signed.user):
-            await self._claims.catch_up()  # another node may have taken somebody in just now
+            await self._claims.catch_up()  # another node may have just added the user
             if not self._is_user(signed.user):
                 raise self._stranger
         if self._pace is not None:
-            self._pace(signed.user)  # only now: nobody else can use up what a user may ask
+            self._pace(signed.user)  # after verification, so that nobody can use up another user's rate
         ACTOR.set(signed.user)
         return signed
 
     async def _body(self, request: web.BaseRequest, limit: int, signed: httpsig.Signed) -> bytes:
         try:
-            # Of a copy no body is waited for: it would take of what its signer may have on their way.
+            # Reject a replay before reading its body, which would count against the signer's in-flight limit.
             if signed.server_nonce and self._nonces.is_claimed(signed.server_nonce, signed.user, signed.nonce):
                 raise NonceReplayedError(_USED)
             body = await self._hold_body(request, limit, signed.user)
@@ -163,10 +190,10 @@ class Authenticator:
         return body
 
     async def _hold_body(self, request: web.BaseRequest, limit: int, user: str) -> bytes:
-        # A nonce is claimed only after its body, so one signature can begin any number of bodies.
+        # The nonce is claimed after the body, so one signature can start any number of uploads.
         size = min(limit, limit if request.content_length is None else request.content_length)
         if self._held[user] + size > self._most_held:
-            raise RateLimitedError("you send too much at once: go on when some of it has arrived", retry_after=1.0)
+            raise RateLimitedError("too many request bytes in flight; wait for earlier requests", retry_after=1.0)
         self._held[user] += size
         try:
             return await read_body(request, limit, self._body_seconds)
@@ -185,10 +212,10 @@ class Authenticator:
             self._give_back(signed)
             raise NonceReplayedError(_USED)
         if signed.server_nonce is not None:
-            await self._claims.catch_up()  # a claim in the store has done so on its way
+            await self._claims.catch_up()  # a claim in the store catches up implicitly
 
     def _give_back(self, signed: httpsig.Signed) -> None:
-        # Whoever repeats what they overheard, with this body or another, must not use up what its signer may ask.
+        # Replaying a captured request, with any body, must not use up its signer's rate.
         if self._unpace is not None:
             self._unpace(signed.user)
 
@@ -196,7 +223,7 @@ class Authenticator:
         headers = request.headers
         signature_input, signature = _single(headers, _INPUT), _single(headers, _SIGNATURE)
         if signature_input is None or signature is None:
-            raise SignatureMissingError("this request must be signed; use the unibus client or see docs/protocol.md")
+            raise SignatureMissingError("this request must be signed; use the unibus client or see /docs")
         signed = httpsig.parse(signature_input, signature, _single(headers, _DIGEST))
         if signed.digest is None and request.body_exists and not named:
             raise SignatureInvalidError("a request with a body must send and sign its content-digest")
@@ -208,7 +235,7 @@ class Authenticator:
         check_open(floor, now)
         if signed.created <= floor:
             raise SignatureStaleError(
-                "the request was signed before the bus was restored or moved: sign it again", server_time=int(now)
+                "the request was signed before the bus was restored or migrated: sign it again", server_time=int(now)
             )
         if signed.server_nonce is not None:
             self._nonces.check(signed.server_nonce)
@@ -217,12 +244,14 @@ class Authenticator:
 
 
 def check_open(floor: int, now: float) -> None:
-    """Return if anybody can have signed a request by `now` that `floor` does not refuse. Raises RestoreCooldownError."""
-    if now < floor + 1:  # signatures name whole seconds
+    """Check that a signature created now would be newer than the cutoff.
+
+    Raises:
+        RestoreCooldownError: The bus was restored or migrated too recently.
+    """
+    if now < floor + 1:  # signature timestamps are whole seconds
         left = math.ceil(floor + 1 - now)
-        raise RestoreCooldownError(
-            f"the bus was restored or moved a moment ago, and takes requests in {left} s", retry_after=float(left)
-        )
+        raise RestoreCooldownError(f"the bus was just restored or migrated; retry in {left} s", retry_after=float(left))
 
 
 async def _checked(pieces: AsyncGenerator[bytes, None], digest: str) -> AsyncGenerator[bytes, None]:
@@ -235,7 +264,6 @@ async def _checked(pieces: AsyncGenerator[bytes, None], digest: str) -> AsyncGen
 
 
 def _single(headers: MultiMapping[str], name: istr) -> str | None:
-    """The header's value, None if it is absent. Raises SignatureInvalidError if it occurs twice."""
     values = headers.getall(name, None)
     if values is None:
         return None
@@ -245,7 +273,7 @@ def _single(headers: MultiMapping[str], name: istr) -> str | None:
 
 
 def _target_uri(request: web.BaseRequest) -> str:
-    """The address as the sender must have signed it (RFC 9421 section 2.2.2): nothing is decoded or normalized."""
+    """Return the URL exactly as the client signed it, without normalization (RFC 9421 section 2.2.2)."""
     host, path = _single(request.headers, hdrs.HOST), request.raw_path
     if host is None or not _HOST.fullmatch(host) or not path.startswith("/"):
         raise InvalidInputError(
@@ -255,8 +283,12 @@ def _target_uri(request: web.BaseRequest) -> str:
 
 
 def bootstrap_token(request: web.Request) -> str:
-    """The bootstrap token in a request. Raises BootstrapTokenError without one."""
+    """Extract the bootstrap token from the Authorization header.
+
+    Raises:
+        BootstrapTokenError: The request has no bearer token.
+    """
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     if scheme.lower() != "bearer" or not token:
-        raise BootstrapTokenError("this takes the bootstrap token, as a bearer token")
+        raise BootstrapTokenError("this request requires the bootstrap token as a bearer token")
     return token

@@ -1,6 +1,6 @@
 """Reads request bodies and writes response bodies, with size and time limits.
 
-Must never hold more than the limit and what aiohttp has read in memory, whatever the headers claim.
+Memory use is bounded by the limit plus aiohttp's buffer, whatever the headers claim.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from unibus.model.bodies import Strict
 from unibus.server.http.limits import BODY_SECONDS
 
 SLOWEST = 32 * 1024
-"""Bytes a second that a large body must have on average, apart from the time that every body has."""
+"""The average rate required of a streamed body, on top of the base timeout."""
 STALL_SECONDS = 60.0
 """Seconds that a client may take to accept a block."""
 
@@ -23,33 +23,35 @@ Model = TypeVar("Model", bound=Strict)
 
 
 async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_SECONDS) -> bytes:
-    """The whole body, `limit` bytes at most.
+    """Read a whole body of at most `limit` bytes.
 
-    Raises TooLargeError, at once where Content-Length already says so; InvalidInputError for a cut, badly chunked or compressed
-    body; and RequestTimeoutError if it takes longer than `seconds`.
+    Raises:
+        TooLargeError: The body or its Content-Length exceeds the limit.
+        InvalidInputError: The body is truncated, badly chunked or compressed.
+        RequestTimeoutError: Reading took longer than `seconds`.
     """
     return b"".join([piece async for piece in _pieces(request, limit, seconds)])
 
 
 def read_pieces(request: web.BaseRequest, limit: int, seconds: float = BODY_SECONDS) -> AsyncGenerator[bytes, None]:
-    """The body, of at most `limit` bytes, as it arrives. A large `limit` means more time. Raises as `read_body`."""
+    """Stream a body with the checks of `read_body`. The timeout grows with `limit`."""
     return _pieces(request, limit, seconds + limit / SLOWEST)
 
 
 async def _pieces(request: web.BaseRequest, limit: int, seconds: float) -> AsyncGenerator[bytes, None]:
     if hdrs.CONTENT_ENCODING in request.headers:
-        raise InvalidInputError("send the body as it is, without a content-encoding")
+        raise InvalidInputError("Content-Encoding is not supported; send the body uncompressed")
     if (request.content_length or 0) > limit:
         raise _too_large(limit)
     size, content = 0, request.content
     deadline = asyncio.get_running_loop().time() + seconds
     try:
         while True:
-            if content.is_eof():  # most bodies come with their headers: nothing to wait for
+            if content.is_eof():  # most bodies arrive with their headers and need no timer
                 piece = content.read_nowait()
             else:
                 async with asyncio.timeout_at(deadline):
-                    piece = await content.readany()  # not chunk by chunk: a sender may make millions of them
+                    piece = await content.readany()  # not per HTTP chunk: a client can send millions
             if not piece:
                 return
             size += len(piece)
@@ -59,9 +61,9 @@ async def _pieces(request: web.BaseRequest, limit: int, seconds: float) -> Async
     except TimeoutError as error:
         raise RequestTimeoutError(f"the body did not arrive within {seconds:g} s; send it again") from error
     except (web.RequestPayloadError, ConnectionError) as error:
-        # By this aiohttp's error holds itself, and what was read, until somebody looks for garbage.
+        # The traceback forms a reference cycle that would keep the body in memory until the next GC.
         error.__traceback__ = None
-        raise InvalidInputError("the body is cut short or badly framed; send it again") from error
+        raise InvalidInputError("the body is truncated or badly framed; send it again") from error
 
 
 def _too_large(limit: int) -> TooLargeError:
@@ -69,31 +71,40 @@ def _too_large(limit: int) -> TooLargeError:
 
 
 def read_model(model: type[Model], body: bytes) -> Model:
-    """The JSON `body` as a `model`. Raises InvalidInputError or ListTooLongError, naming the first field that is wrong."""
-    # All that is amiss is found before the first can be named: of 4 MB of members that took ten seconds and a gigabyte.
-    # What may be many, records and sealed keys, is long.
+    """Parse a JSON body.
+
+    Raises:
+        InvalidInputError: A field is invalid. The message names the first one.
+        ListTooLongError: The body has too many items.
+    """
+    # Pydantic collects all errors before reporting any, which takes 10 s and 1 GB for 4 MB of unknown fields.
+    # Legitimate bodies have few commas, because their repeated items (records, sealed keys) are long.
     if body.count(b",") > 256 + len(body) // 1024:
-        raise ListTooLongError("the body has more members than a request can have")
+        raise ListTooLongError("the request body has too many JSON items")
     try:
         return model.model_validate_json(body)
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
         where = ".".join(str(part) for part in first["loc"])
         kind = ListTooLongError if first["type"] == "too_long" else InvalidInputError
-        raise kind(f"the body is amiss at {where[:80]!r}: {first['msg'].lower()}") from error
+        raise kind(f"invalid request body at {where[:80]!r}: {first['msg'].lower()}") from error
 
 
 def answer(model: Strict, status: int = 200) -> web.Response:
-    """`model` as a JSON response that no cache stores."""
+    """Serialize `model` as an uncacheable JSON response."""
     return web.json_response(
         body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}
     )
 
 
 async def send_block(response: web.StreamResponse, block: bytes) -> None:
-    """Send a block. Raises ClientConnectionResetError if the client is gone or does not read."""
+    """Write one block of a streamed response.
+
+    Raises:
+        ClientConnectionResetError: The client disconnected or stopped reading.
+    """
     try:
         async with asyncio.timeout(STALL_SECONDS):
             await response.write(block)
     except (ConnectionError, TimeoutError):
-        raise ClientConnectionResetError("nobody takes the answer any more") from None
+        raise ClientConnectionResetError("the client disconnected or stopped reading") from None

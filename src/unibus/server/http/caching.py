@@ -1,13 +1,13 @@
 """ETags, conditional requests, range requests and gzip (RFC 9110 sections 8.8, 12.5.3, 13 and 14).
 
-The tag is a hash of the answer, so it changes with it. If-None-Match and Accept-Encoding are not signed: whoever could
-change them could as well drop the answer. The tag is compared only after the handler has authenticated the request.
+The ETag is a hash of the response and is compared only after the handler has authenticated the request. If-None-Match
+and Accept-Encoding are unsigned: an attacker who could change them could as well drop the response.
 
-A compressed answer must never hold a secret beside something that a stranger chooses (the BREACH attack). Records and
-sealed keys are no secrets, and these answers repeat nothing from the request.
+A compressed response must never mix secrets with attacker-chosen data (BREACH). Records and sealed keys are not secret,
+and these responses echo nothing from the request.
 
-Only a single range of bytes is supported. Any other Range header is ignored, as the RFC allows, because many or
-overlapping ranges can be used to overload a server.
+Only a single byte range is supported. Other Range headers are ignored, as the RFC allows, because many or overlapping
+ranges can overload a server.
 """
 
 import asyncio
@@ -23,7 +23,6 @@ from unibus.crypto.encoding import b64u
 from unibus.server.http.operations import Handler
 
 WORTH_IT = 1024
-"""Bytes from which on an answer is compressed."""
 LEVEL = 5
 
 _RANGE = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
@@ -32,7 +31,7 @@ _GZIP = re.compile(r"(?:^|,)\s*(?:gzip|\*)\s*(?:;\s*q=(?P<weight>[0-9.]+)\s*)?(?
 
 
 def takes_gzip(accepted: str) -> bool:
-    """Whether an Accept-Encoding header lets an answer be compressed."""
+    """Return whether an Accept-Encoding header allows gzip."""
     found = _GZIP.search(accepted)
     return found is not None and (found["weight"] or "1").strip("0.") != ""
 
@@ -42,12 +41,12 @@ def _tag(body: bytes) -> str:
 
 
 def _compressed_tag(tag: str) -> str:
-    # RFC 9110 section 8.8.3.3: other bytes, other strong tag.
+    # RFC 9110 section 8.8.3.3: each encoding needs its own strong ETag.
     return f'{tag[:-1]}-gzip"'
 
 
 def conditional(handler: Handler) -> Handler:
-    """Wraps `handler`: its 200 answers get an ETag, become 304 for who has them, and are compressed if large enough."""
+    """Add ETags, 304 responses and gzip compression to a handler's 200 responses."""
 
     @wraps(handler)
     async def tagged(request: web.Request) -> web.StreamResponse:
@@ -73,7 +72,7 @@ def conditional(handler: Handler) -> Handler:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """Send the bytes from `start` up to, but not including, `stop`; `partial` if a range was requested."""
+    """The bytes to send, with `stop` exclusive. `partial` is True if the client requested a range."""
 
     start: int
     stop: int
@@ -81,7 +80,7 @@ class Slice:
 
 
 class NotModified:
-    """The client has it: 304."""
+    """The client's cached copy is current: 304."""
 
 
 class Unsatisfiable:
@@ -89,7 +88,7 @@ class Unsatisfiable:
 
 
 def tag_matches(if_none_match: str | None, *tags: str) -> bool:
-    """Whether an If-None-Match header names one of `tags`, which include their quotes."""
+    """Return whether an If-None-Match header matches one of the quoted `tags`."""
     found = if_none_match or ""
     return found.strip() == "*" or not set(tags).isdisjoint(_TAG.findall(found))
 
@@ -97,7 +96,7 @@ def tag_matches(if_none_match: str | None, *tags: str) -> bool:
 def choose(
     size: int, etag: str, *, wanted: str | None, if_none_match: str | None, if_range: str | None
 ) -> Slice | NotModified | Unsatisfiable:
-    """What to answer for content of `size` bytes with the strong `etag`. A header is None if it is absent."""
+    """Evaluate the conditional and range headers for content of `size` bytes with a strong `etag`."""
     if tag_matches(if_none_match, etag):
         return NotModified()
     whole = Slice(0, size, partial=False)

@@ -1,8 +1,8 @@
-"""Limits the number of open connections, in total and for each address, and decides who makes room for a new one. Pure.
+"""Limits open connections, in total and per address, and chooses which to evict. No I/O.
 
-Clients keep connections open for later requests that often never come, and strangers open some without any request.
-Those must not keep others out: an idle connection is closed when a new one needs its place. Whoever gets no place may
-still send one request, which is answered with an error, unless there are too many of those as well.
+Idle keep-alive connections and connections that never send a request must not lock others out, so they are evicted for
+new ones. If none can be evicted, the new connection may send one request and gets an error response, unless there are
+too many such connections as well.
 """
 
 import math
@@ -13,28 +13,28 @@ from operator import itemgetter
 from typing import Protocol
 
 FIRST_REQUEST_SECONDS = 5.0
-"""For so long a connection without a request so far gives way only to addresses that have fewer."""
+"""For this long, a new or sending connection is evicted only for an address with fewer connections."""
 
 
 class Closable(Protocol):
     """A connection that can be closed."""
 
     def force_close(self) -> None:
-        """End it."""
+        """Close the connection immediately."""
 
 
 class Place(Enum):
-    """What a new connection may do."""
+    """The decision about a new connection."""
 
     INSIDE = auto()
     TOLD = auto()
-    """There is no room: it may send one request, soon, which is answered with that error."""
+    """Over the limit: read one request and respond with an error."""
     NONE = auto()
-    """There is no room for such connections either: close it."""
+    """Far over the limit: close without a response."""
 
 
 class _Tally:
-    """At most `most` connections, and no more than half of them from one address. Loopback (None) may have all."""
+    """Up to `capacity` connections, at most half from one address. Loopback (None) may use all."""
 
     def __init__(self, most: int) -> None:
         self._most = most
@@ -60,27 +60,27 @@ class _Tally:
 
 
 class ConnectionLimit:
-    """The connections of one listener: `most` that are served, and as many that are told that there is no room.
+    """Tracks a listener's connections: `capacity` that are served, and as many that await a rejection.
 
-    When it is full, an idle connection is closed: the longest idle one of the address that has the most, if that has
-    more than the newcomer's address. So whoever holds many connections cannot keep out anybody who holds few. `clock`
-    gives seconds of a monotonic clock.
+    When full, it evicts the longest idle connection of the address that has the most, provided that is more than the
+    new client's address has. A client with many connections therefore cannot lock out one with few. `clock` returns
+    monotonic seconds.
     """
 
     def __init__(self, most: int, clock: Callable[[], float]) -> None:
         self._inside = _Tally(most)
         self._told = _Tally(most)
         self._clock = clock
-        # By address, the longest idle first, each with the time from which it makes room for any other.
+        # Per address, longest idle first. The value is the time at which the grace period ends.
         self._idle: dict[str | None, dict[Closable, float]] = {}
         self._taking: set[Closable] = set()
-        """Those of them that are not really idle yet, because their answer is still being sent."""
+        """The connections in `_idle` whose response is still being sent."""
 
     def __len__(self) -> int:
         return len(self._inside.open) + len(self._told.open)
 
     def enter(self, connection: Closable, address: str | None) -> Place:
-        """Count a new connection, and close an idle one for it if needed."""
+        """Count a new connection, evicting an idle one if needed."""
         self._inside.add(connection, address)
         if not self._inside.fits(address):
             idle = self._makes_room(address)
@@ -95,20 +95,20 @@ class ConnectionLimit:
         return Place.TOLD if self._told.fits(address) else Place.NONE
 
     def rests(self, connection: Closable) -> None:
-        """The connection is idle: its last request was answered."""
+        """Record that the response was sent completely."""
         self._taking.discard(connection)
         if connection in self._inside.open:
             self._idle.setdefault(self._inside.open[connection], {})[connection] = -math.inf
 
     def answers(self, connection: Closable) -> None:
-        """The connection's answer is being sent. A client that reads slowly must not keep others out."""
+        """Record that a response is being sent. The connection becomes evictable, in case the client reads slowly."""
         if connection in self._inside.open:
             idle = self._idle.setdefault(self._inside.open[connection], {})
             idle[connection] = self._clock() + FIRST_REQUEST_SECONDS
             self._taking.add(connection)
 
     def works(self, connection: Closable) -> None:
-        """The connection has sent a request."""
+        """Protect the connection from eviction while its request is handled."""
         self._taking.discard(connection)
         address = self._inside.open.get(connection)
         idle = self._idle.get(address)
@@ -118,25 +118,25 @@ class ConnectionLimit:
                 del self._idle[address]
 
     def leave(self, connection: Closable) -> None:
-        """The connection is closed. Safe to call twice."""
+        """Stop counting a connection. Idempotent."""
         self.works(connection)
         self._inside.discard(connection)
         self._told.discard(connection)
 
     def _makes_room(self, address: str | None) -> Closable | None:
-        """The connection to close for a new one from `address`, which is counted already; None if there is none."""
+        """Return the connection to evict, if any, for an already counted one from `address`."""
         now, too_many = self._clock(), self._inside.too_many(address)
         if self._idle and not too_many:
             heaviest = max(self._idle, key=self._inside.of.__getitem__)
             if self._inside.of[heaviest] > self._inside.of[address]:
                 return _first(self._idle[heaviest].items())
         mine = self._idle.get(address, {})
-        # Whoever has idle ones does not take others' places, too; nor whoever has the half of all.
+        # An address that has idle connections, or half of the capacity, can only evict its own.
         own = too_many or any(since <= now or each not in self._taking for each, since in mine.items())
         crowds = [mine] if own else self._idle.values()
         return _first((each, since) for idle in crowds for each, since in idle.items() if since <= now)
 
 
 def _first(idle: Iterable[tuple[Closable, float]]) -> Closable | None:
-    """The longest idle connection. One whose answer is still being sent is closed only if there is no other."""
+    """Return the longest idle connection, preferring any that is not still sending."""
     return min(idle, key=itemgetter(1), default=(None, 0.0))[0]

@@ -1,37 +1,37 @@
-"""All limits of the HTTP side in one place: sizes, numbers and times. Pure.
+"""Size, rate and time limits of the HTTP server.
 
-Those that depend on how a bus is used have options: `--rate-per-user`, `--appends-per-user`, `--rate-per-address` and
-`--max-connections`. Clients rely on the others, which are part of the protocol.
+Rates and the connection limit depend on the workload. Clients rely on the default sizes and timeouts, which are part of
+the protocol.
 """
 
 from dataclasses import dataclass
 
 BURST_SECONDS = 10
-"""At once, everybody may ask as often as their rate allows in so many seconds."""
+"""A rate limit allows a burst of this many seconds' worth of requests."""
 BODY_SECONDS = 30.0
-"""How long a whole body may take to arrive; parts of blobs have more, by their size."""
+"""Seconds allowed for reading a body. Blob parts get more, depending on their size."""
 HELD_BODIES = 64 * 2**20
-"""Bytes of one user's bodies on their way at once, parts of blobs apart."""
+"""Total size of one user's incomplete request bodies, excluding blob parts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Sizes in bytes, times in seconds, rates in requests a second. A rate of 0 means no limit."""
+    """Sizes in bytes, times in seconds, rates in requests per second. A rate of 0 means no limit."""
 
-    target: int = 4096  # the request's address without scheme and host
+    target: int = 4096  # path and query
     header: int = 8192  # a header's name or value
     headers: int = 64
     record_body: int = 131_072
-    sealed_body: int = 32 * 2**20  # sealed keys of 10,000 members and room to spare
+    sealed_body: int = 32 * 2**20  # enough for the sealed keys of 10,000 members
     held_bodies: int = HELD_BODIES
     body_seconds: float = BODY_SECONDS
-    request_seconds: float = 60.0  # from headers to answer, where no blob is moved
-    idle_seconds: float = 75.0  # for the next complete set of headers, and for taking any of an answer
-    linger_seconds: float = 2.0  # how long the rest of a refused body is dropped, so that its sender sees the answer
-    connections: int = 500  # few enough where the system allows 1024 files and no more
+    request_seconds: float = 60.0  # from headers to response, except blob transfers
+    idle_seconds: float = 75.0  # to send the next request's headers, or to read any of a response
+    linger_seconds: float = 2.0  # time spent draining a rejected body, so that the client sees the response
+    connections: int = 500  # fits a limit of 1024 file descriptors
     rate_per_user: int = 200
-    appends_per_user: int = 10  # records, which are kept for good
+    appends_per_user: int = 10  # low, because records are stored permanently
     append_burst: int = 2000
-    rate_per_address: int = 500  # loopback is exempt: there the address is a proxy's
-    refusal_cost: int = 10  # requests that one from a stranger, or a TLS handshake, counts as
-    remembered: int = 100_000  # users, and addresses, whose rate is known; less than 20 MB
+    rate_per_address: int = 500  # loopback is exempt, since it may be a proxy
+    refusal_cost: int = 10  # a failed authentication or a TLS handshake counts as this many requests
+    remembered: int = 100_000  # users, and addresses, that are tracked; under 20 MB

@@ -82,11 +82,11 @@ class Metrics:
         self.registry.register(_StateCollector(directory, broker_status))
 
     def begins(self, request: web.Request) -> None:
-        """See `Watcher.begins`."""
+        """Do nothing: requests are counted when they finish."""
 
     def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
-        """See `Watcher.ends`: every request is counted."""
-        # The pattern, not the path: paths hold room ids, and a stranger could make any number of them.
+        """Record a request's status, duration and authentication outcome."""
+        # Label by route pattern: paths contain room ids, and a client can invent any number of them.
         resource = request.match_info.route.resource
         route = resource.canonical if resource is not None else "none"
         self._requests.labels(route, status).inc()
@@ -99,12 +99,17 @@ class Metrics:
                 self._auth.labels("ok").inc()
 
     def operation(self) -> Operation:
-        """The route for Prometheus."""
+        """Return the `/metrics` operation."""
 
         async def metrics(_request: web.Request) -> web.Response:
-            """What this node did, for Prometheus."""
+            """Get this node's Prometheus metrics."""
             return web.Response(body=generate_latest(self.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
         return Operation(
-            "GET", "/metrics", metrics, Asker.ANYBODY, [Answer(200, "the metrics", "text/plain")], head=True
+            "GET",
+            "/metrics",
+            metrics,
+            Asker.ANYBODY,
+            [Answer(200, "Metrics in the text format", "text/plain")],
+            head=True,
         )

@@ -1,8 +1,8 @@
-"""Server nonces (RFC 9449 section 8), and which requests were accepted under each.
+"""Server nonces (RFC 9449 section 8) and in-memory replay protection.
 
-A request that names one is accepted only by the process that issued it, and only while that remembers the nonce and all
-requests under it. So no request is accepted twice, not even after a restart or by another node, although nothing is
-written to disk. Must never forget a request and still accept its nonce.
+A request with a server nonce is accepted only by the process that issued the nonce, and only while it remembers all
+requests made with it. Replays therefore fail even after a restart or on another node, without any disk write. A server
+nonce must never outlive its claims.
 """
 
 from collections.abc import Callable
@@ -14,15 +14,15 @@ from unibus.crypto.httpsig import NONCE_HEADER
 from unibus.errors import NonceUnknownError
 
 HEADER = istr(NONCE_HEADER)
-"""The header that carries the newest nonce in every answer."""
+"""Carries the current server nonce in every response."""
 MOST = 50_000
-"""Requests after which a new nonce is issued. They take about 4 MB, and the ones under the nonce before as much."""
+"""Requests after which the nonce is rotated. The claims of each of the two valid nonces take about 4 MB."""
 SECONDS = 120.0
-"""After so many seconds a new nonce is issued as well: signatures from before are too old by then."""
+"""Seconds after which the nonce is rotated. Older signatures have expired by then."""
 
 
 class ServerNonces:
-    """The newest two nonces are accepted. `random` gives random bytes, `clock` seconds of a monotonic clock."""
+    """Issues server nonces and accepts the latest two. `clock` returns monotonic seconds."""
 
     def __init__(
         self,
@@ -40,33 +40,39 @@ class ServerNonces:
         self._begin()
 
     def newest(self) -> str:
-        """The nonce to issue now: 128 random bits in base64url. Normally it is accepted for at least `seconds`."""
+        """Return the nonce to issue: 128 random bits in base64url, normally valid for a full rotation interval."""
         if self._clock() - self._began >= self._seconds and any(self._claims.values()):
             self._begin()
         return self._newest
 
     def check(self, server_nonce: str) -> None:
-        """Raise NonceUnknownError if `server_nonce` is not accepted (any more)."""
+        """Check that `server_nonce` is still valid.
+
+        Raises:
+            NonceUnknownError: It has expired, or another process issued it.
+        """
         if server_nonce not in self._claims:
-            raise NonceUnknownError(
-                "this node does not know the nonce that it gave you (any more): sign the request again"
-            )
+            raise NonceUnknownError("the server nonce is unknown or has expired: sign the request again")
 
     def is_claimed(self, server_nonce: str, user: str, nonce: str) -> bool:
-        """Whether `claim` would return False."""
+        """Return whether the request was already claimed."""
         return hash((user, nonce)) in self._claims.get(server_nonce, ())
 
     def claim(self, server_nonce: str, user: str, nonce: str) -> bool:
-        """Record `user`'s `nonce` under `server_nonce`: True the first time. Raises NonceUnknownError."""
+        """Claim a user's request nonce. Return False if it was already claimed.
+
+        Raises:
+            NonceUnknownError: The server nonce is not valid.
+        """
         self.check(server_nonce)
-        # A number is the smallest thing to remember, and the same each time in one process, so nothing is taken twice.
-        # Two that share one refuse a good request, whose nonce nobody could foresee: once in 10^14 requests.
+        # Storing only a hash saves memory. It is stable within the process, so no replay is missed. A collision rejects
+        # one valid request in 10^14, and cannot be provoked because nonces are unpredictable.
         name = hash((user, nonce))
         claims = self._claims[server_nonce]
         if name in claims:
             return False
         claims.add(name)
-        self._claimed += 1  # under either: claims under the older must not grow without end
+        self._claimed += 1  # counts both nonces, so that the older one's claims are bounded too
         if self._claimed >= self._most:
             self._begin()
         return True

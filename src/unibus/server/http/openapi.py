@@ -1,4 +1,4 @@
-"""Generates the API's description (OpenAPI 3.1) from the operations and the models of their handlers. Pure."""
+"""Generates the OpenAPI 3.1 document from the declared operations."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from http import HTTPStatus
@@ -13,15 +13,13 @@ from unibus.server.http.operations import Answer, Asker, Operation, Parameter
 from unibus.server.http.parameters import IF_NONE_MATCH
 
 _ABOUT = """\
-The control plane of a unibus node: who is on the bus, who is in which room, the sealed keys of rooms, and encrypted
-blobs. Messages do not go this way, they go over NATS.
+The control plane of a unibus node: users, room membership, sealed room keys and encrypted blobs. Messages are sent over
+NATS, not through this API.
 
-Do not trust what a node answers: verify every record. `docs/protocol.md` says how, with test vectors, and this page
-does not replace it.
+Clients must not trust the node and must verify every record. The protocol reference explains how, with test vectors.
 
-Every refusal is problem details (RFC 9457). For a method that an address does not take (405) and an unknown expectation
-(417) the problem's type is `about:blank`. If you accept gzip, answers with an ETag are compressed from 1 KiB on, blobs
-apart.
+Errors are problem details (RFC 9457). Statuses 405 and 417 have the type `about:blank`. Responses with an ETag, except
+blobs, are compressed from 1 KiB up if the client accepts gzip.
 """
 
 _SCHEMES = {
@@ -32,11 +30,11 @@ _SCHEMES = {
             "scheme": "signature",
             "description": "HTTP Message Signatures (RFC 9421) in one narrow profile. `Signature-Input` is "
             '`unibus=("@method" "@target-uri" "content-digest");created=…;nonce="…";alg="ed25519";keyid="U…";'
-            'tag="unibus:<bus id>"`, with `content-digest` (RFC 9530, SHA-256) exactly where there is a body; '
-            "`Signature` is `unibus=:…:`. `created` is within 60 s of the node's clock, a nonce is 16 random bytes in "
-            "base64url and good once, `keyid` is the signer's public nkey. After a dot the nonce may name what the "
-            "node's answers have in `Unibus-Nonce`: then no other node takes the request, and this one keeps the claim "
-            "in memory. The whole profile and its test vectors: docs/protocol.md, “Signed requests”.",
+            'tag="unibus:<bus id>"`, with `content-digest` (RFC 9530, SHA-256) only if there is a body; '
+            "`Signature` is `unibus=:…:`. `created` must be within 60 s of the node's clock, `nonce` is 16 random, "
+            "single-use bytes in base64url, and `keyid` is the signer's public nkey. Append a dot and the value of "
+            "the `Unibus-Nonce` response header to the nonce to bind the request to this node, which saves a disk "
+            "write. See “Signed requests” in the protocol reference for details and test vectors.",
         },
     ),
     Asker.INVITED: (
@@ -58,13 +56,13 @@ _SCHEMES = {
 }
 
 _PROBLEM_HEADERS: Mapping[int, tuple[str, str]] = {
-    401: ("WWW-Authenticate", "names the scheme `Signature`"),
-    429: ("Retry-After", "seconds to wait"),
+    401: ("WWW-Authenticate", "The `Signature` scheme"),
+    429: ("Retry-After", "Seconds to wait"),
 }
 
 
 def describe(operations: Sequence[Operation], version: str) -> dict[str, Any]:
-    """The whole document, ready for JSON."""
+    """Return the JSON-serializable OpenAPI document."""
     models: set[type[BaseModel]] = {Problem}
     for operation in operations:
         bodies = (operation.takes, *(answer.body for answer in operation.answers))
@@ -107,8 +105,8 @@ def _operation(operation: Operation) -> dict[str, Any]:
     parameters = list(operation.parameters)
     if operation.tagged:
         parameters.append(IF_NONE_MATCH)
-        made["responses"]["200"]["headers"] = {"ETag": _header("names this answer, to the byte")}
-        made["responses"]["304"] = {"description": "nothing has changed since the answer with that ETag"}
+        made["responses"]["200"]["headers"] = {"ETag": _header("Strong validator for this response")}
+        made["responses"]["304"] = {"description": "Not modified"}
     if more:
         made["description"] = " ".join(more.split())
     if parameters:
@@ -119,7 +117,7 @@ def _operation(operation: Operation) -> dict[str, Any]:
 
 
 def _headless(operation: dict[str, Any]) -> dict[str, Any]:
-    """The same for HEAD: no answer has a body."""
+    """Derive the HEAD operation from a GET by removing the response bodies."""
     bare = {
         status: {name: value for name, value in answer.items() if name != "content"}
         for status, answer in operation["responses"].items()
@@ -160,7 +158,7 @@ def _refusals(operation: Operation) -> dict[str, dict[str, Any]]:
     by_status: dict[int, list[type[UnibusError]]] = {400: []}
     for problem in operation.all_problems():
         by_status.setdefault(problem.status, []).append(problem)
-    # A status that also answers when all is not well but all is said, such as 503 of the health, keeps both bodies.
+    # A status that is also a regular response, such as 503 from /healthz, lists both bodies.
     spoken_for = {answer.status: answer for answer in operation.answers}
     return {str(status): _refusal(status, by_status[status], spoken_for.get(status)) for status in sorted(by_status)}
 
@@ -171,7 +169,7 @@ def _refusal(status: int, problems: Iterable[type[UnibusError]], other: Answer |
     said = [f"`{problem.code}`: {problem.title}" for problem in listed]
     if status == 400:
         kinds.append("about:blank")
-        said.append("`about:blank`: this is no readable HTTP request")
+        said.append("`about:blank`: malformed HTTP request")
     narrowed = {"type": "object", "properties": {"type": {"enum": kinds}, "status": {"const": status}}}
     schema = {"allOf": [{"$ref": f"#/components/schemas/{Problem.__name__}"}, narrowed]}
     text = [other.text] if other is not None else [HTTPStatus(status).phrase]

@@ -1,7 +1,6 @@
-"""Declares each operation once: what it accepts, answers and refuses. Routes and description are generated from that.
+"""Declarations of API operations, from which both the routes and the OpenAPI document are generated.
 
-The declaration is next to its handler. The tests send the real daemon everything that the description allows, to find
-where the two differ.
+The tests fuzz a real daemon against that document to find any difference.
 """
 
 import inspect
@@ -64,16 +63,16 @@ _SIGNED: Problems = (
 
 
 class Asker(Enum):
-    """Who may use an operation, which determines how a request authenticates."""
+    """The authentication that an operation requires."""
 
-    ANYBODY = "anybody"
-    FOUNDER = "founder"
-    INVITED = "invited"
+    ANYBODY = "none"
+    FOUNDER = "bootstrap"
+    INVITED = "invite"
     USER = "user"
 
     @property
     def problems(self) -> Problems:
-        """How the proof may fail."""
+        """The errors that this kind of authentication can raise."""
         match self:
             case Asker.USER:
                 return (*_SIGNED, UnknownUserError)
@@ -85,7 +84,7 @@ class Asker(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """A part of the address, or a header, that the handler reads. `form` is a JSON schema."""
+    """A path, query or header parameter, with its JSON schema."""
 
     name: str
     place: str
@@ -96,7 +95,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A successful answer. `body` is its model, or the media type of anything else."""
+    """A regular response. `body` is a model, or a media type for other content."""
 
     status: int
     text: str
@@ -106,11 +105,14 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One method on one path, for `asker`.
+    """One HTTP method on one path.
 
-    `takes` is the body's model or media type. `problems` are errors beyond those that apply to all such operations.
-    Answers that are `tagged` have an ETag, and `head` allows HEAD requests. `moves_blobs` means that its time depends
-    on sizes, so that only each block has a time limit.
+    Attributes:
+        request_body: The body's model or media type.
+        errors: Errors beyond those implied by `auth` and `request_body`.
+        etag: Whether responses get an ETag and compression.
+        allow_head: Whether the handler also serves HEAD.
+        long_running: Whether the duration depends on data size, so that only individual blocks time out.
     """
 
     method: str
@@ -127,17 +129,17 @@ class Operation:
 
     @property
     def name(self) -> str:
-        """The handler's name, which is unique."""
+        """The operation id: the handler's name, which must be unique."""
         return self.handler.__name__
 
     @property
     def text(self) -> str:
-        """Its description: the handler's docstring."""
+        """The handler's docstring."""
         return inspect.getdoc(self.handler) or ""
 
     def all_problems(self) -> Problems:
-        """All errors that it may be answered with."""
+        """Return every error that the operation can respond with."""
         body = _BODY if self.takes else ()
         found = (*_ANY, *self.asker.problems, *body, *self.problems)
-        # In a cluster the store says with this one that no majority is there, whatever was asked of it.
+        # In a cluster, any store access can fail for lack of a quorum.
         return tuple(dict.fromkeys((*found, NoQuorumError) if StorageUnavailableError in found else found))

@@ -1,7 +1,7 @@
-"""Turns errors into answers: every failed request gets problem details (RFC 9457).
+"""Converts errors to problem details responses (RFC 9457).
 
-Must never reveal the text, type or traceback of an unexpected error. It is logged under an incident number, and the
-client gets only that number.
+The message, type and traceback of an unexpected error are never revealed. They are logged under an incident id, and the
+client gets only that id.
 """
 
 import json
@@ -20,14 +20,14 @@ from unibus.model.problem import CONTENT_TYPE, plain_problem, to_problem
 from unibus.server.services.log_throttle import Allowance
 
 LEFT = 499
-"""The status that is counted when a client did not wait for its answer (as nginx does)."""
+"""The status recorded when a client disconnects before the response is complete, as in nginx."""
 FAILED_AT_ONCE = 60
-"""Failures of one kind that are logged at once, and then in an hour: in an outage every request fails."""
+"""Failures of one kind that are logged in a burst, and per hour after that. In an outage, every request fails."""
 
 
 def problem_response(error: UnibusError) -> web.Response:
-    """The answer for `error`."""
-    # RFC 9110 section 15.5.2: a 401 names the scheme that is asked for.
+    """Create the response for `error`."""
+    # RFC 9110 section 15.5.2: a 401 must name the authentication scheme.
     headers: dict[str, str] = {hdrs.WWW_AUTHENTICATE: 'Signature realm="unibus"'} if error.status == 401 else {}
     retry_after = error.extra.get("retry_after")
     if isinstance(retry_after, float):
@@ -36,36 +36,43 @@ def problem_response(error: UnibusError) -> web.Response:
 
 
 def _from_http_exception(error: web.HTTPException) -> web.Response:
-    """The answer for an error that aiohttp found: unknown route, wrong method, body too large."""
     if error.status < 400:  # a redirect
         return web.Response(status=error.status, headers=error.headers)
     match error.status:
         case 404:
-            return problem_response(NotFoundError("there is no such address here"))
+            return problem_response(NotFoundError("no such endpoint"))
         case 413:
             return problem_response(TooLargeError())
         case 405:
             allowed = error.headers.get(hdrs.ALLOW, "")
-            return plain_response(405, f"this address takes {allowed}", {hdrs.ALLOW: allowed})
+            return plain_response(405, f"allowed methods: {allowed}", {hdrs.ALLOW: allowed})
         case status:
             return plain_response(status, error.text or error.reason)
 
 
 def plain_response(status: int, detail: str, headers: Mapping[str, str] | None = None) -> web.Response:
-    """The answer for an error that has no code of its own."""
+    """Create a problem response of type `about:blank`."""
     return _answer(status, plain_problem(status, detail), headers or {})
 
 
 class Watcher(Protocol):
-    """Is called at the beginning and the end of every request."""
+    """Hooks that run before and after every request."""
 
     def begins(self, request: web.Request) -> None:
-        """A request has arrived. Raises UnibusError to refuse it."""
+        """Observe a new request.
+
+        Raises:
+            UnibusError: To reject the request.
+        """
 
     def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
-        """The request was answered with `status`, `seconds` after it came, because of `error` if any. Must not raise.
+        """Observe a request's outcome. Must not raise.
 
-        The status is `LEFT` if the client was gone before a streamed answer was complete.
+        Args:
+            request: The request.
+            status: The response status, or `CLIENT_CLOSED_REQUEST` if the client left during a streamed response.
+            error: The expected error that caused the status, if any.
+            seconds: The request's duration.
         """
 
 
@@ -75,10 +82,13 @@ def error_middleware(
     *watchers: Watcher,
     clock: Callable[[], float] = time.perf_counter,
 ) -> Middleware:
-    """Create the middleware that turns errors into responses. `incident` returns a new id for an unexpected error.
+    """Create the middleware that converts errors to responses.
 
-    `watchers` are called in their order at the beginning of a request, and in the reverse order at its end, also when
-    one of them refuses it. `clock` gives seconds of a monotonic clock.
+    Args:
+        log: Receives server errors.
+        new_incident_id: Generates the id for an unexpected error.
+        *observers: Called in order before a request and in reverse order after it, even if one rejects it.
+        clock: Returns monotonic seconds.
     """
     failures = _Failures(log, incident)
 
@@ -99,12 +109,12 @@ def error_middleware(
             return problem_response(error)
         except web.HTTPException as error:
             status = error.status
-            error.__traceback__ = None  # a routing error is held by the request, which its traceback holds in turn
+            error.__traceback__ = None  # break the cycle: request -> routing error -> traceback -> request
             _check_nothing_is_out(request)
             return _from_http_exception(error)
         except ClientConnectionResetError:
             status = LEFT
-        except Exception:  # noqa: BLE001 - whatever it was, who asked is answered
+        except Exception:  # noqa: BLE001 - every request gets a response
             return failures.broken(request, began)
         else:
             return response
@@ -112,15 +122,16 @@ def error_middleware(
             seconds = clock() - began
             for watcher in reversed(watchers):
                 watcher.ends(request, status, refused, seconds)
-            refused = None  # it holds this frame by its traceback, and must not be held by it in turn
-        # The client left. aiohttp has this error hold itself: raised above, it would also hold what was being sent.
+            refused = None  # break the cycle between this frame and the error's traceback
+        # The client left. Raising inside the except block would chain the original error, and aiohttp's reference cycle
+        # would then keep the unsent data in memory.
         raise ConnectionAbortedError
 
     return middleware
 
 
 class _Failures:
-    """Logs what this node failed to do."""
+    """Logs server errors at a limited rate."""
 
     def __init__(self, log: structlog.stdlib.BoundLogger, incident: Callable[[], str]) -> None:
         self._log = log
@@ -130,30 +141,28 @@ class _Failures:
     def note(self, error: UnibusError, request: web.Request, now: float) -> None:
         """Log an expected error, unless there were too many of the same kind."""
         if isinstance(error, TooManyConnectionsError):
-            return  # what any stranger can bring about: `/metrics` counts it
+            return  # anyone can cause this, so it is only counted in /metrics
         left_out = self._allowed[error.code].note(now)
         if left_out is not None:
             told = {"method": request.method, "path": request.path, "error": error.message}
             self._log.warning("request failed", **told, left_out=left_out)
 
     def broken(self, request: web.Request, now: float) -> web.Response:
-        """Log the unexpected error that is being handled, and return its answer. Raises ConnectionAbortedError."""
+        """Log the exception being handled and return a 500 response."""
         left_out = self._allowed[UnibusError.code].note(now)
-        if left_out is None:  # whoever found out how to bring it about must not fill a disk with it
+        if left_out is None:  # a client that can trigger the bug must not fill the disk
             _check_nothing_is_out(request)
-            return problem_response(
-                UnibusError("the server made a mistake, as often before; its log has the first ones")
-            )
+            return problem_response(UnibusError("internal server error; the server log has earlier occurrences"))
         number = self._incident()
         told = {"method": request.method, "path": request.path}
-        self._log.exception("request broke", incident=number, **told, left_out=left_out)
+        self._log.exception("unhandled error", incident=number, **told, left_out=left_out)
         _check_nothing_is_out(request)
-        message = f"the server made a mistake; tell its operator the number {number}, its log has more"
+        message = f"internal server error; ask the operator to look up incident {number} in the log"
         return problem_response(UnibusError(message, incident=number))
 
 
 def _check_nothing_is_out(request: web.Request) -> None:
-    """Raise ConnectionAbortedError if part of an answer was sent already: only that tells the client that it failed."""
+    """Abort the connection if the response has started, since nothing else can signal the failure."""
     if request.writer.output_size > 0:
         raise ConnectionAbortedError from None
 

@@ -1,7 +1,7 @@
-"""Rate limits: for each user by name, and for each address.
+"""Rate limits per user and per IP address.
 
-The address is that of the connection; X-Forwarded-For is never read, because anybody can write it. On loopback, where
-proxies and local tools are, only users are limited.
+X-Forwarded-For is ignored because it can be forged. Loopback connections, which come from proxies and local tools, are
+limited only per user.
 """
 
 import math
@@ -37,13 +37,13 @@ _FROM_STRANGERS = (
     WrongBusError,
 )
 _DEAR = frozenset({"/metrics", "/openapi.json", "/docs"})
-"""Addresses that anybody may ask for, and whose answers cost about ten times as much as others for strangers."""
+"""Public paths that cost about ten times as much as other unauthenticated requests."""
 
 
 class Limiter:
-    """The rate limits of one node.
+    """The HTTP rate limits of one node.
 
-    `clock` gives seconds of a monotonic clock. `key` gives what an address is counted as, None if it is not limited.
+    `clock` returns monotonic seconds. `key` maps an address to its bucket, or to None if it is exempt.
     """
 
     def __init__(
@@ -57,35 +57,47 @@ class Limiter:
         self._key = key
 
     def pace(self, user: str) -> None:
-        """Count a request of `user`. Raises RateLimitedError."""
-        _refuse(self._users.wait(user, self._clock()), "you ask")
+        """Count a user's request.
+
+        Raises:
+            RateLimitedError: The user is over the limit.
+        """
+        _refuse(self._users.wait(user, self._clock()), "requests from this user")
 
     def unpace(self, user: str) -> None:
-        """Take back what `pace` counted: the request may be a copy made by somebody else."""
+        """Undo `charge_user` for a request that someone else may have replayed."""
         self._users.give_back(user, self._clock())
 
     def pace_append(self, user: str, records: int) -> None:
-        """Count records that `user` wants to append. Raises RateLimitedError, and then counts none."""
-        _refuse(self._appends.wait(user, self._clock(), records), "you append records")
+        """Count the records that a user wants to append.
+
+        Raises:
+            RateLimitedError: The user is over the limit. Nothing was counted.
+        """
+        _refuse(self._appends.wait(user, self._clock(), records), "writes from this user")
 
     def begins(self, request: web.Request) -> None:
-        """See `Watcher.begins`: counts a request for its address, and refuses it if there are too many connections."""
+        """Enforce the connection limit and the per-address rate."""
         if isinstance(request.protocol, Connection) and request.protocol.over_limit:
-            raise TooManyConnectionsError("the node has as many connections as it takes; try again in a moment")
+            raise TooManyConnectionsError("the node has too many connections; retry shortly")
         address = self._key(request.remote)
         if address is not None:
             cost = self._cost if request.path in _DEAR or request.path.startswith("/docs/") else 1
-            _refuse(self._addresses.wait(address, self._clock(), cost), "this address asks")
+            _refuse(self._addresses.wait(address, self._clock(), cost), "requests from this address")
 
     def charge(self, peer: str | None) -> None:
-        """Count something expensive that proves nothing, such as a TLS handshake. Raises RateLimitedError."""
+        """Count expensive unauthenticated work, such as a TLS handshake.
+
+        Raises:
+            RateLimitedError: The address is over the limit.
+        """
         address = self._key(peer)
         if address is not None:
-            _refuse(self._addresses.wait(address, self._clock()), "this address asks")
+            _refuse(self._addresses.wait(address, self._clock()), "requests from this address")
             self._addresses.charge(address, self._cost - 1, self._clock())
 
-    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - a Watcher's signature
-        """See `Watcher.ends`: a request that failed to authenticate counts several times."""
+    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - protocol signature
+        """Charge a penalty for a failed authentication."""
         if error is not None and isinstance(error, _FROM_STRANGERS):
             address = self._key(request.remote)
             if address is not None:
@@ -94,4 +106,4 @@ class Limiter:
 
 def _refuse(wait: float, who: str) -> None:
     if wait:
-        raise RateLimitedError(f"{who} too often; go on in {math.ceil(wait)} s", retry_after=round(wait, 3))
+        raise RateLimitedError(f"too many {who}; retry in {math.ceil(wait)} s", retry_after=round(wait, 3))

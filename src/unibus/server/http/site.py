@@ -40,7 +40,7 @@ class ListenerOptions:
 
     Attributes:
         limits: Size, time and connection limits.
-        charge: Counts a handshake or an invalid request against an address. Raises RateLimitedError.
+        charge: Counts a handshake or an invalid request against an address, and raises if it is over its limit.
         tls: The server's TLS context, or None for plain HTTP.
         draining: While this returns True, each connection is closed after its next response.
         clock: Monotonic time in seconds.
@@ -149,7 +149,7 @@ class Connection(web.RequestHandler, PendingConnection):
         try:
             self._options.charge(peer)
         except RateLimitedError:
-            self._listener.log_rejection("handshakes too often", peer=peer)
+            self._listener.log_rejection("handshake rate limited", peer=peer)
             return False
         return self._register(transport)
 
@@ -255,7 +255,7 @@ class Connection(web.RequestHandler, PendingConnection):
             except RateLimitedError as rate_limited:
                 return problem_response(rate_limited)
         self._listener.log_rejection(
-            "unreadable request", peer=request.remote, status=status, reason=type(error).__name__
+            "malformed request", peer=request.remote, status=status, reason=type(error).__name__
         )
         # Without a route, aiohttp handles Expect itself: it echoes the value, and fails if that is not UTF-8.
         if hdrs.EXPECT in request.headers and isinstance(error, web.HTTPExpectationFailed | UnicodeError):
@@ -285,33 +285,32 @@ def _parse_error_response(status: int, error: BaseException | None, limits: Limi
     # aiohttp has no separate exception types for these. If it changes their arguments, the response is a plain 400.
     match error:
         case LineTooLong(args=(_, limits.target, _)):
-            return problem_response(UriTooLongError(f"an address has at most {limits.target} bytes here"))
+            return problem_response(UriTooLongError(f"the request target exceeds {limits.target} bytes"))
         case LineTooLong():
-            return problem_response(HeadersTooLargeError(f"a header has at most {limits.header} bytes here"))
+            return problem_response(HeadersTooLargeError(f"a header exceeds {limits.header} bytes"))
         case BadHttpMessage() if error.message.startswith("Too many headers"):
-            return problem_response(HeadersTooLargeError(f"a request has at most {limits.headers} headers here"))
-    return plain_response(status, "this is not a readable HTTP/1.1 request")
+            return problem_response(HeadersTooLargeError(f"the request has more than {limits.headers} headers"))
+    return plain_response(status, "malformed HTTP/1.1 request")
 
 
 def _has_unsent_data(transport: asyncio.WriteTransport, size: int) -> bool:
-    """Whether part of an answer of `size` bytes may still wait for the client to read.
+    """Return whether part of a response of `size` bytes may still be buffered.
 
-    With TLS, a transport tells only about data that is not encrypted yet, so a large answer always counts as such.
+    A TLS transport reports only data that is not yet encrypted, so a large response always counts as unsent.
     """
     encrypted = transport.get_extra_info("sslcontext") is not None
     return transport.get_write_buffer_size() > 0 or (encrypted and size > SOCKET_BUFFER_BYTES)
 
 
 def _peer(transport: asyncio.BaseTransport) -> str | None:
-    """The client's address; None if it is gone."""
     found = transport.get_extra_info("peername")
     return found[0] if found else None
 
 
 def _set_send_timeout(transport: asyncio.BaseTransport, seconds: float) -> None:
-    """Have the kernel close the connection if the client acknowledges no data for so many seconds.
+    """Have the kernel drop the connection if the client acknowledges no data for `seconds`.
 
-    Nothing else would: it is not idle, and no handler is running. This also works after it was closed on our side.
+    No other timeout applies: the connection is not idle and no handler is running. This also works after close().
     """
     connection = transport.get_extra_info("socket")
     if connection is not None:

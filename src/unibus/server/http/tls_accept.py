@@ -1,7 +1,7 @@
-"""Accepts TLS connections so that each is counted as soon as it comes, and not only after its handshake.
+"""Accepts TLS connections so that they count against the connection limit before their handshake.
 
-asyncio reports a connection only after the handshake, and until then strangers could hold any number of them. So the
-listener accepts plain connections, and each socket is then passed on to a TLS handshake. Must never read a byte itself.
+asyncio reports a TLS connection only after the handshake, so an attacker could open any number of pending ones. The
+listener therefore accepts plain TCP and hands each socket to a TLS handshake, without reading from it.
 """
 
 import asyncio
@@ -20,28 +20,25 @@ class PendingConnection(asyncio.Protocol):
 
     @abstractmethod
     def accept(self, transport: asyncio.BaseTransport) -> bool:
-        """Count the connection; whether it may begin the handshake."""
+        """Count the connection and return whether it may start the handshake."""
 
     @abstractmethod
     def handshaking(self, handshake: asyncio.Task[None]) -> None:
-        """The task `handshake` has begun; cancel it to close the connection before it is complete."""
+        """Store the handshake task. Cancelling it closes the connection."""
 
     @abstractmethod
     def release(self) -> None:
-        """The connection is closed: count it no longer."""
+        """Stop counting the connection."""
 
 
 class TlsAcceptor(asyncio.Protocol):
-    """The protocol of the plain connection, until its socket is passed on to the handshake for `guest`.
-
-    `shaking` holds the handshakes that are under way.
-    """
+    """Hands a new TCP socket to a TLS handshake for `connection`, and tracks the task in `handshakes`."""
 
     def __init__(self, guest: PendingConnection, tls: ssl.SSLContext, shaking: set[asyncio.Task[None]]) -> None:
         self._guest, self._tls, self._shaking = guest, tls, shaking
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Pass the socket on, if the handshake may begin, and close this transport."""
+        """Start the handshake if the connection is accepted."""
         held = _second(transport.get_extra_info("socket")) if self._guest.accept(transport) else None
         if held is not None:
             handshake = asyncio.create_task(self._shake_hands(held), name="handshake")
@@ -50,7 +47,7 @@ class TlsAcceptor(asyncio.Protocol):
             self._guest.handshaking(handshake)
         else:
             self._guest.release()
-        transport.close()  # this one: the socket stays open
+        transport.close()  # the duplicate keeps the socket open
 
     async def _shake_hands(self, held: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -59,14 +56,14 @@ class TlsAcceptor(asyncio.Protocol):
                 lambda: self._guest, held, ssl=self._tls, ssl_handshake_timeout=HANDSHAKE_SECONDS
             )
         except OSError:
-            self._guest.release()  # no client of ours, or gone: nothing to tell
+            self._guest.release()  # failed handshakes are not logged
         except BaseException:
             self._guest.release()
             raise
 
 
 def _second(held: socket.socket) -> socket.socket | None:
-    """A duplicate of the socket, which stays open when the original is closed; None without a free file descriptor."""
+    """Duplicate the socket, or return None if no file descriptor is free."""
     try:
         second = socket.socket(fileno=os.dup(held.fileno()))
     except OSError:

@@ -1,6 +1,6 @@
-"""The options about NATS, checked: our own nats-server or somebody else's, and its limits.
+"""Validates the NATS flags, for an embedded or an external nats-server.
 
-An option for our own server is refused, and not ignored, if somebody else's is used.
+With an external server, flags for the embedded one are rejected rather than ignored.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ _PORT = 4222
 
 @dataclass(frozen=True, slots=True)
 class NatsUrl:
-    """The address of somebody else's nats-server; `secure` means TLS, with the authorities in `ca` or the system's."""
+    """An external nats-server's address. If `secure`, it uses TLS with the CAs in `ca` or the system's."""
 
     host: str
     port: int
@@ -29,50 +29,62 @@ class NatsUrl:
 
     @property
     def local(self) -> bool:
-        """Whether it is on this machine, so that what is sent there passes no wire."""
+        """Whether the host is a loopback address."""
         return is_loopback(self.host)
 
 
 @dataclass(frozen=True, slots=True)
 class NatsLimits:
-    """Limits of our own server: number of `connections`, and bytes of messages (`store`), None for most of the disk."""
+    """Limits of the embedded server. `store` is in bytes; None allows most of the disk."""
 
     connections: int = DEFAULT_NATS_CONNECTIONS
     store: int | None = None
 
 
 def parse_url(text: str, ca: Path | None) -> NatsUrl:
-    """The place in `--nats-url`. Raises StartupError."""
+    """Parse `--nats-url`.
+
+    Raises:
+        StartupError: The URL is invalid, contains credentials, or lacks TLS where it is required.
+    """
     try:
         url = urlsplit(text)
         port = url.port
     except ValueError:
-        raise StartupError("--nats-url takes tls://HOST:PORT, or nats:// on this machine") from None
+        raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback") from None
     if url.scheme not in {"nats", "tls"} or not url.hostname or url.path.strip("/") or url.query or url.fragment:
-        raise StartupError("--nats-url takes tls://HOST:PORT, or nats:// on this machine")
+        raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback")
     if url.username is not None or url.password is not None:
-        raise StartupError("--nats-url takes no user and no password: the daemon has keys, see unibus nats-config")
+        raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config`")
     place = NatsUrl(url.hostname, port or _PORT, url.scheme == "tls", ca)
     if not place.secure and not place.local:
-        raise StartupError(f"--nats-url to another host needs tls: write tls://{place.host}:{place.port}")
+        raise StartupError(f"a remote --nats-url requires TLS: use tls://{place.host}:{place.port}")
     if ca is not None and not place.secure:
-        raise StartupError("--nats-ca is for tls:// in --nats-url")
+        raise StartupError("--nats-ca requires tls:// in --nats-url")
     return place
 
 
 def external_server(flags: Flags) -> NatsUrl | None:
-    """Return the external server's address, or None if the daemon runs its own. Raises StartupError."""
+    """Return the external server's address, or None if the daemon runs its own.
+
+    Raises:
+        StartupError: The flags are invalid or conflict.
+    """
     if flags.nats_url is None:
         if flags.nats_ca is not None:
-            raise StartupError("--nats-ca is for --nats-url")
+            raise StartupError("--nats-ca requires --nats-url")
         return None
     if conflicts := changed_flags(flags, EmbeddedNatsFlags):
-        raise StartupError(f"{conflicts[0]} is for a nats-server of the daemon's own: leave it or --nats-url out")
+        raise StartupError(f"{conflicts[0]} applies only to the embedded nats-server: remove it or --nats-url")
     return parse_url(flags.nats_url, flags.nats_ca)
 
 
 def nats_limits(connections: int, store: str | None) -> NatsLimits:
-    """The limits behind the flags. Raises StartupError."""
+    """Parse the embedded server's limits.
+
+    Raises:
+        StartupError: `--nats-max-store` is invalid or too small.
+    """
     if store is None:
         return NatsLimits(connections)
     try:
@@ -80,15 +92,19 @@ def nats_limits(connections: int, store: str | None) -> NatsLimits:
     except InvalidInputError as error:
         raise StartupError(f"--nats-max-store: {error.message}") from error
     if size < LEAST_STORE:
-        raise StartupError(f"--nats-max-store takes at least {LEAST_STORE >> 20}M")
+        raise StartupError(f"--nats-max-store must be at least {LEAST_STORE >> 20}M")
     return NatsLimits(connections, size)
 
 
 def operators(keys: Sequence[str]) -> tuple[str, ...]:
-    """The public nkeys in `--nats-operator`, each once. Raises StartupError, which never repeats a seed."""
+    """Validate and deduplicate the `--nats-operator` keys.
+
+    Raises:
+        StartupError: A key is invalid. The message omits it, since it might be a seed.
+    """
     for key in keys:
         try:
             decode_public(key)
         except InvalidInputError as error:
-            raise StartupError(f"--nats-operator takes a public user nkey (U…): {error.message}") from error
+            raise StartupError(f"--nats-operator must be a public user nkey (U…): {error.message}") from error
     return tuple(dict.fromkeys(keys))

@@ -1,6 +1,6 @@
-"""The options of a node in a cluster, checked. Anything that would weaken the cluster is refused with a reason.
+"""Validates the cluster flags and rejects insecure combinations.
 
-Must never put a secret into an error, a warning or a repr.
+The cluster secret must never appear in an error, a warning or a repr.
 """
 
 import math
@@ -28,13 +28,13 @@ from unibus.server.daemon.tls.files import RouteTlsFiles, read_file
 _LEAST_BITS = 128
 _LEAST_LENGTH = 22
 _LEAST_DISTINCT = 10
-_SECRET = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server takes what begins with a dollar sign for a hash
-_MAKE_ONE = "make one with: openssl rand -hex 32"
+_SECRET = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server treats a leading dollar sign as a hash
+_MAKE_ONE = "generate one with: openssl rand -hex 32"
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterOptions:
-    """The checked options. `peers` are the hosts and ports of the other nodes' routes; `warnings` are for the log."""
+    """Validated cluster settings. `peers` are the other nodes' route addresses; `warnings` should be logged."""
 
     name: str
     bind: tuple[str, int]
@@ -45,64 +45,74 @@ class ClusterOptions:
 
 
 def read(flags: RouteFlags, *, node: str, bus_auth: str, store: str, external: bool) -> ClusterOptions | None:
-    """The node's part in a cluster, None if it has none. Reads the secret's file. Raises StartupError."""
+    """Validate the cluster flags and read the secret. Return None for a standalone node.
+
+    Raises:
+        StartupError: The flags are invalid, incomplete or insecure.
+    """
     if flags.cluster_name is None:
         for flag in changed_flags(flags, RouteFlags):
-            if flag != "--cluster-pass":  # in the environment it may be meant for another of this user's programs
-                raise StartupError(f"{flag} is for a cluster: name it with --cluster-name, the same on all nodes")
+            if flag != "--cluster-pass":  # the environment variable may be meant for another program
+                raise StartupError(f"{flag} requires --cluster-name, with the same value on all nodes")
         return None
     if not NODE.fullmatch(flags.cluster_name):
         raise StartupError(
-            f"--cluster-name takes 1 to 63 of a-z 0-9 - and begins with a letter, not {flags.cluster_name!r}"
+            f"--cluster-name must be 1 to 63 characters (a-z, 0-9, -) starting with a letter: {flags.cluster_name!r}"
         )
     _refuse_weak(node=node, bus_auth=bus_auth, store=store, external=external)
     if flags.routes is None:
-        raise StartupError(f"a node of a cluster needs --routes to the others, such as {ROUTES_EXAMPLE}")
+        raise StartupError(f"a cluster node requires --routes to its peers, such as {ROUTES_EXAMPLE}")
     host, port = parse_place(flags.cluster_bind or f"0.0.0.0:{DEFAULT_ROUTE_PORT}", "--cluster-bind")
     urls = [_url(text.strip()) for text in flags.routes.split(",") if text.strip()]
     peers = tuple(dict.fromkeys((str(url.hostname), url.port or DEFAULT_ROUTE_PORT) for url in urls))
     others = tuple(peer for peer in peers if not is_own(peer, (host, port)))
     if not others:
-        raise StartupError("--routes leads only to this node itself: name the others'")
+        raise StartupError("--routes points only to this node: add the other nodes")
     tls = _route_tls(flags, [host, *(peer for peer, _ in others)])
     secret, warnings = _secret(flags, urls)
     return ClusterOptions(flags.cluster_name, (host, port), others, secret, tls, warnings)
 
 
 def replicas(asked: int | None, *, store: str, clustered: bool) -> int:
-    """On how many nodes records and messages are kept. Raises StartupError."""
+    """Return the replica count for records and messages.
+
+    Raises:
+        StartupError: `--kv-replicas` is invalid for this store or topology.
+    """
     if asked is None:
         return 3 if clustered else 1
     if store != "kv":
-        raise StartupError("--kv-replicas is for --store kv")
+        raise StartupError("--kv-replicas requires --store kv")
     if asked not in REPLICAS:
-        raise StartupError(
-            f"--kv-replicas takes 1, 3 or 5, not {asked}: an even number outlives no more than the odd one below it"
-        )
+        raise StartupError(f"--kv-replicas must be 1, 3 or 5, not {asked}: an even count adds no fault tolerance")
     if asked > 1 and not clustered:
-        raise StartupError(f"--kv-replicas {asked} needs {asked} nodes: name the cluster with --cluster-name")
+        raise StartupError(f"--kv-replicas {asked} needs {asked} nodes: join a cluster with --cluster-name")
     return asked
 
 
 def public_url(text: str | None, *, clustered: bool) -> str | None:
-    """Where clients reach this node. Raises StartupError."""
+    """Validate `--public-url` and strip trailing slashes.
+
+    Raises:
+        StartupError: The URL is invalid, or the node is not in a cluster.
+    """
     if text is None:
         return None
     if not clustered:
-        raise StartupError("--public-url is for a node of a cluster: clients of one node know where it is")
+        raise StartupError("--public-url requires --cluster-name: a standalone node does not advertise its URL")
     try:
         url = urlsplit(text)
         port = url.port
     except ValueError:
-        raise StartupError(f"--public-url takes https://HOST:PORT, not {text!r}") from None
+        raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}") from None
     named = url.scheme in {"http", "https"} and url.hostname and url.username is None and port != 0
     if not named or url.path.strip("/") or url.query or url.fragment:
-        raise StartupError(f"--public-url takes https://HOST:PORT, not {text!r}")
+        raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}")
     return text.rstrip("/")
 
 
 def is_strong(secret: str) -> bool:
-    """Whether guessing `secret` is hopeless: 128 bits if each character is taken for a random one of its kind."""
+    """Return whether `secret` has 128 bits of entropy, assuming that its characters are random."""
     kinds = (string.digits, "0123456789abcdef", "0123456789ABCDEF", string.ascii_lowercase + string.digits)
     alphabet = next((len(kind) for kind in kinds if set(secret) <= set(kind)), 64)
     long_enough = len(secret) >= _LEAST_LENGTH and len(secret) * math.log2(alphabet) >= _LEAST_BITS
@@ -110,9 +120,10 @@ def is_strong(secret: str) -> bool:
 
 
 def parse_place(text: str, flag: str) -> tuple[str, int]:
-    """Host and port of `HOST:PORT`; an IPv6 host stands in brackets. Raises StartupError.
+    """Parse `HOST:PORT`, with an IPv6 host in brackets.
 
-    A port is needed: one that changes with each start is no place for others to find.
+    Raises:
+        StartupError: The address is invalid. Port 0 is too, because peers need a stable port.
     """
     try:
         url = urlsplit(f"//{text}")
@@ -120,13 +131,13 @@ def parse_place(text: str, flag: str) -> tuple[str, int]:
             return url.hostname, url.port
     except ValueError:
         pass
-    raise StartupError(f"{flag} takes HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")
+    raise StartupError(f"{flag} must be HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")
 
 
 def is_own(place: tuple[str, int], bind: tuple[str, int]) -> bool:
-    """Whether who binds `bind` is found at `place`, as far as the addresses tell.
+    """Return whether `address` reaches a listener on `bind`, without resolving names.
 
-    Each loopback address is a place of its own, unless all addresses are bound.
+    Loopback addresses are distinct from each other, unless `bind` is a wildcard.
     """
     (host, port), (own, own_port) = place, bind
     any_address = own in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
@@ -134,7 +145,6 @@ def is_own(place: tuple[str, int], bind: tuple[str, int]) -> bool:
 
 
 def _literal(host: str) -> str:
-    """One spelling for each address."""
     try:
         return str(ip_address(host))
     except ValueError:
@@ -143,15 +153,13 @@ def _literal(host: str) -> str:
 
 def _refuse_weak(*, node: str, bus_auth: str, store: str, external: bool) -> None:
     if external:
-        raise StartupError("a cluster is of nodes with their own nats-server: leave --nats-url or --cluster-name out")
+        raise StartupError("a cluster requires the embedded nats-server: remove --nats-url or --cluster-name")
     if bus_auth != "enforce":
-        raise StartupError(
-            f"a node with --bus-auth {bus_auth} would open the whole cluster: join it with --bus-auth enforce"
-        )
+        raise StartupError(f"--bus-auth {bus_auth} on one node would expose the whole cluster: use --bus-auth enforce")
     if store != "kv":
-        raise StartupError(f"--store {store} is of one node: use --store kv in a cluster, which all nodes share")
+        raise StartupError(f"--store {store} supports only a single node: use --store kv in a cluster")
     if node == DEFAULT_NODE_NAME:
-        raise StartupError("a node of a cluster needs a name of its own: give it one with --node-name")
+        raise StartupError("a cluster node requires a unique --node-name")
 
 
 def _url(text: str) -> SplitResult:
@@ -162,7 +170,7 @@ def _url(text: str) -> SplitResult:
             return url
     except ValueError:
         pass
-    raise StartupError(f"--routes takes {ROUTES_EXAMPLE}, and no more than host and port in each")
+    raise StartupError(f"--routes must be URLs with only a host and a port, such as {ROUTES_EXAMPLE}")
 
 
 def _route_tls(flags: RouteFlags, hosts: Sequence[str]) -> RouteTlsFiles | None:
@@ -172,17 +180,17 @@ def _route_tls(flags: RouteFlags, hosts: Sequence[str]) -> RouteTlsFiles | None:
         case None, None, None:
             pass
         case _:
-            raise StartupError("--route-tls-cert, --route-tls-key and --route-tls-ca go together: name all three")
+            raise StartupError("--route-tls-cert, --route-tls-key and --route-tls-ca must be set together")
     if abroad := next((host for host in hosts if not is_loopback(host)), None):
         raise StartupError(
-            f"routes over {abroad} need certificates at both ends: "
-            "name --route-tls-cert, --route-tls-key and --route-tls-ca, or stay on 127.0.0.1"
+            f"routes over {abroad} require mutual TLS: "
+            "set --route-tls-cert, --route-tls-key and --route-tls-ca, or use only loopback addresses"
         )
     return None
 
 
 def _secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, ...]]:
-    """The one secret that all that was given agrees on, and what to warn of."""
+    """Return the secret, on which all sources must agree, and warnings about unsafe sources."""
     found: list[str] = []
     warnings = []
     if flags.cluster_pass_file is not None:
@@ -195,14 +203,14 @@ def _secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str, tuple[
     if flags.cluster_pass is not None:
         found.append(flags.cluster_pass.text)
         if flags.cluster_pass.on_command_line:
-            warnings.append("the cluster's secret is in --cluster-pass, where all users of this machine can read it")
+            warnings.append("--cluster-pass exposes the cluster secret to all users of this machine")
     if inside := [unquote(url.password or url.username or "") for url in urls if url.username is not None]:
         found += inside
-        warnings.append("the cluster's secret is in --routes, where it ends up in process lists and copied lines")
+        warnings.append("--routes contains the cluster secret, which exposes it in process lists and copied commands")
     if not found:
-        raise StartupError(f"a cluster needs a secret: name its file with --cluster-pass-file; {_MAKE_ONE}")
+        raise StartupError(f"a cluster requires a secret in --cluster-pass-file; {_MAKE_ONE}")
     if len(set(found)) > 1:
-        raise StartupError("the cluster's secret was given twice, and differs: name it with --cluster-pass-file alone")
+        raise StartupError("conflicting cluster secrets were given: use only --cluster-pass-file")
     if not _SECRET.fullmatch(found[0]) or not is_strong(found[0]):
-        raise StartupError(f"the cluster's secret can be guessed, and would let anybody in as a node: {_MAKE_ONE}")
+        raise StartupError(f"the cluster secret is too weak or has unsupported characters; {_MAKE_ONE}")
     return found[0], tuple(f"{warning}: use --cluster-pass-file, and change the secret" for warning in warnings)

@@ -1,6 +1,6 @@
 """The daemon's validated settings, resolved from its flags.
 
-An option that has no effect with the others is refused, and never ignored.
+A flag that would have no effect is rejected rather than ignored.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +22,7 @@ from unibus.server.services.blob_quota import BlobLimits
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The daemon's settings, checked."""
+    """The daemon's validated settings."""
 
     http_host: str
     http_port: int
@@ -55,18 +55,26 @@ def _size(text: str, flag: str) -> int:
 
 
 def check_node_name(name: str) -> str:
-    """`name` if it can name a node. Raises StartupError."""
+    """Validate a node name and return it.
+
+    Raises:
+        StartupError: The name is invalid.
+    """
     if not NODE.fullmatch(name):
-        raise StartupError(f"--node-name takes 1 to 63 of a-z 0-9 - and begins with a letter, not {name!r}")
+        raise StartupError(f"--node-name must be 1 to 63 characters (a-z, 0-9, -) starting with a letter: {name!r}")
     return name
 
 
 def parse_bind(text: str, flag: str) -> tuple[str, int]:
-    """Host and port of `HOST:PORT`; an IPv6 host stands in brackets; port 0 takes a free one. Raises StartupError."""
+    """Parse `HOST:PORT`, with an IPv6 host in brackets. Port 0 means any free port.
+
+    Raises:
+        StartupError: The address is invalid.
+    """
     host, colon, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not colon or not host or not (port.isascii() and port.isdigit()) or int(port) > 65535:
-        raise StartupError(f"{flag} takes HOST:PORT, such as 0.0.0.0:8470, not {text!r}")
+        raise StartupError(f"{flag} must be HOST:PORT, such as 0.0.0.0:8470, not {text!r}")
     return host, int(port)
 
 
@@ -136,7 +144,7 @@ def _tls(chain: Path | None, key: Path | None, authorities: Path | None) -> TlsF
     if chain is not None and key is not None:
         return TlsFiles(chain, key, authorities)
     if chain is not None or key is not None:
-        raise StartupError("--tls-cert and --tls-key go together: name both")
+        raise StartupError("--tls-cert and --tls-key must be set together")
     if authorities is not None:
-        raise StartupError("--tls-ca asks clients for certificates over TLS: name --tls-cert and --tls-key too")
+        raise StartupError("--tls-ca requires --tls-cert and --tls-key")
     return None

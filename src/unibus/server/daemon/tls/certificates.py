@@ -1,7 +1,4 @@
-"""All certificates of a node: those for clients, and those for the routes to other nodes.
-
-A node may have either, both or none.
-"""
+"""A node's listener certificate and route certificate, both optional."""
 
 import os
 import time
@@ -17,7 +14,11 @@ from unibus.server.daemon.tls.routes import RouteCertificates
 
 
 class NodeCertificates:
-    """Loads both certificates and keeps them until `stack` closes. Raises StartupError for unusable files."""
+    """Loads both certificates and keeps them until `stack` closes.
+
+    Raises:
+        StartupError: A file is unreadable or invalid.
+    """
 
     def __init__(
         self, listeners: TlsFiles | None, routes: RouteTlsFiles | None, stack: AsyncExitStack, log: FilteringBoundLogger
@@ -32,20 +33,24 @@ class NodeCertificates:
 
     @property
     def route_trouble(self) -> str:
-        """Why the routes' certificate that was last offered was not taken up; empty when it was."""
+        """Why the last route certificate reload failed, or an empty string."""
         return self.routes.trouble if self.routes is not None else ""
 
     async def look(self, host: str, port: int) -> None:
-        """Note what the control plane on `port` really serves. Raises StartupError."""
+        """Record which certificate the HTTP listener actually serves.
+
+        Raises:
+            StartupError: The handshake failed.
+        """
         if self.served is not None:
             await self.served.look(host, port)
 
     def status(self) -> TlsStatus | None:
-        """What `/healthz` is told of what clients see; None without TLS."""
+        """Return the listener certificate's status, or None without TLS."""
         return self.served.status() if self.served is not None else None
 
     async def renew(self, host: str, port: int, renew_bus: Callable[[], Awaitable[None]]) -> None:
-        """Take up what was renewed on disk; connections and routes stay. What fails is logged."""
+        """Reload the certificate files without dropping connections or routes. Failures are logged."""
         if self.served is None and self.routes is None:
             self._log.info("nothing to renew: there is no certificate")
         if self.served is not None:

@@ -1,6 +1,6 @@
-"""Reads files that an operator names, and keeps their contents in memory files (memfd_create(2)) for the child.
+"""Reads certificate and secret files, and passes them to nats-server as memory files (memfd_create(2)).
 
-Secret files that others can read are refused. Must never put a file's contents into an error.
+Secret files that other users can read are rejected. Errors never include a file's contents.
 """
 
 import ctypes
@@ -18,7 +18,7 @@ _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """What the operator named: a chain, its key, and the authorities of clients' certificates, if those are wanted."""
+    """Paths of the listener certificate chain, its key, and optionally the CAs for client certificates."""
 
     chain: Path
     key: Path
@@ -27,7 +27,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class RouteTlsFiles:
-    """What the operator named: this node's chain, its key, and the authorities of all nodes' route certificates."""
+    """Paths of the route certificate chain, its key, and the CAs for route certificates."""
 
     chain: Path
     key: Path
@@ -35,22 +35,30 @@ class RouteTlsFiles:
 
 
 def memory_file(name: str) -> int:
-    """The descriptor of an empty file that is on no disk, and is called `name` in lists. Raises OSError."""
-    # Not os.memfd_create: Pythons that are built for older systems, such as conda's and uv's, do not have it.
+    """Create an empty in-memory file and return its descriptor.
+
+    Raises:
+        OSError: The system call failed.
+    """
+    # os.memfd_create is missing from Python builds for older systems, such as conda's and uv's.
     system = ctypes.CDLL(None, use_errno=True)
     descriptor: int = system.memfd_create(name.encode(), _CLOSE_ON_EXEC)
     if descriptor < 0:
-        raise OSError(ctypes.get_errno(), f"no file in memory can be made: {name}")
+        raise OSError(ctypes.get_errno(), f"cannot create memory file {name}")
     return descriptor
 
 
 def path_of(descriptor: int) -> Path:
-    """Where a process finds a file that it has open: the daemon, and the child that inherited it."""
+    """Return a path to an open file that is also valid in a child that inherits the descriptor."""
     return Path(f"/proc/self/fd/{descriptor}")
 
 
 def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
-    """What is in the file that `flag` names, up to a mebibyte; `private` ones only we may read. Raises StartupError."""
+    """Read up to 1 MiB of the file given by `flag`.
+
+    Raises:
+        StartupError: The file is unreadable, or is `private` and accessible to other users.
+    """
     try:
         with path.open("rb") as file:
             found = os.fstat(file.fileno())
@@ -64,6 +72,6 @@ def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
 
 
 def fill(descriptor: int, content: bytes) -> None:
-    """Make `content` all that the memory file holds."""
+    """Replace a memory file's contents."""
     os.pwrite(descriptor, content, 0)
     os.ftruncate(descriptor, len(content))

@@ -1,8 +1,7 @@
-"""A node's certificate for clients: read, checked, kept in memory, and replaced while HTTP and NATS serve.
+"""Loads, validates and reloads the certificate of the HTTP and NATS listeners.
 
-Both use a memory file (memfd_create(2)) that the daemon fills after the check. So a pair that is only half renewed on
-disk is never used, and the key is not copied to another disk. Must never use an unchecked pair, nor stop using the old
-one because a new one is invalid.
+Both read it from a memory file (memfd_create(2)) that is written only after validation. A half-renewed pair is
+therefore never used, and the key is not copied to disk. If a new pair is invalid, the old one stays in use.
 """
 
 import asyncio
@@ -26,9 +25,12 @@ LOOK_WITHIN = 10.0
 
 
 class Certificates:
-    """Holds the memory files while entered; `http` and `bus` are what the planes are given.
+    """A context manager that owns the memory files. `http` and `broker` are the TLS settings of each listener.
 
-    `clock` is in Unix seconds. Raises StartupError when entered with files that no client would, or should, take.
+    `clock` returns Unix seconds.
+
+    Raises:
+        StartupError: On entry, if a file is unreadable or invalid.
     """
 
     def __init__(
@@ -56,21 +58,25 @@ class Certificates:
         self._close()
 
     async def look(self, host: str, port: int) -> None:
-        """Note what the control plane really serves, by a handshake with it. Raises StartupError if it does not."""
+        """Connect to the HTTP listener and record the certificate that it actually serves.
+
+        Raises:
+            StartupError: The handshake failed.
+        """
         try:
             async with asyncio.timeout(LOOK_WITHIN):
                 _, writer = await asyncio.open_connection(
                     reached_at(host), port, ssl=self.bus.context(), server_hostname=""
                 )
         except (OSError, TimeoutError) as error:
-            raise StartupError(f"the control plane does not show its certificate: {error}") from error
+            raise StartupError(f"TLS self-check of the HTTP listener failed: {error}") from error
         shown: ssl.SSLObject = writer.get_extra_info("ssl_object")
         certificate = x509.load_der_x509_certificate(shown.getpeercert(binary_form=True) or b"")
         self._shown = (shown.version() or "", int(certificate.not_valid_after_utc.timestamp()))
         writer.transport.abort()
 
     async def renew(self, host: str, port: int, renew_bus: Callable[[], Awaitable[None]]) -> None:
-        """Take up what is in the files now on both planes; connections stay. What is wrong is logged, and kept out."""
+        """Reload the files for both listeners without dropping connections. Failures are logged."""
         try:
             self._fill()
             self._serve_from(self._context())
@@ -84,7 +90,7 @@ class Certificates:
             self._log.info("certificate renewed", expires=self._shown and self._shown[1])
 
     def status(self) -> TlsStatus:
-        """What `/healthz` is told: the protocol that was negotiated, the end of validity in Unix seconds, `reasons`."""
+        """Return the negotiated TLS version, the expiry time and any reload error."""
         version, expires = self._shown or (None, None)
         return TlsStatus(version=version, not_after=expires, reasons=[self._trouble] if self._trouble else [])
 
@@ -103,7 +109,7 @@ class Certificates:
         )
 
     def _ask_for_certificates(self, path: Path) -> None:
-        """Clients then need one. The daemon, which is its own client, has one that is trusted by itself only."""
+        """Load the client CAs, plus a self-signed certificate for the daemon's connections to itself."""
         own = own_pair("unibus", self._random(32), self._clock())
         try:
             authorities = read_authorities(read_file(path, "--tls-ca"))
@@ -114,7 +120,6 @@ class Certificates:
         fill(self._authorities, authorities + own.leaf)
 
     def _context(self) -> ssl.SSLContext:
-        """What serves the control plane with the pair, and asks for certificates if those are wanted."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(["http/1.1"])
@@ -125,16 +130,16 @@ class Certificates:
         return context
 
     def _serve_from(self, context: ssl.SSLContext) -> None:
-        """Have whoever comes to `http` served by `context`.
+        """Serve new HTTP connections with `context`.
 
-        A pair that is loaded into `http` itself would stand beside the one before, if its key is of another kind (RSA,
-        ECDSA): clients would go on being shown the old one until it ends.
+        Loading the new pair into `http` is not enough: if the key type changed (RSA, ECDSA), OpenSSL keeps both pairs
+        and may go on serving the old one.
         """
 
         def hand_on(connection: ssl.SSLObject, _host: str | None, _context: ssl.SSLContext) -> None:
             connection.context = context
 
-        self.http.sni_callback = hand_on  # asked also about those who name no host
+        self.http.sni_callback = hand_on  # also called for clients that send no SNI
 
     def _fill(self) -> None:
         files = self._files

@@ -1,7 +1,7 @@
-"""A node's certificate for routes: read, checked, kept in memory, and replaced while the routes stay up.
+"""Loads, validates and reloads the certificate for cluster routes.
 
-Besides this certificate, only a shared secret protects the cluster's data. So the routes' authority must certify nobody
-else: it must not be the authority of clients, not even with another certificate for the same key.
+Only this certificate and the shared secret protect the cluster's data, so the route CA must certify nothing else. In
+particular, it must not share a key with the client CA.
 """
 
 import os
@@ -17,10 +17,12 @@ from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles, fill, memory
 
 
 class RouteCertificates:
-    """Holds the memory files while entered; `bus` is what the bus is given.
+    """A context manager that owns the memory files. `broker` holds the route TLS settings.
 
-    `others` are the files of the data plane, `clock` is in Unix seconds. Raises StartupError when entered with files
-    that no peer would, or should, take.
+    `clock` returns Unix seconds.
+
+    Raises:
+        StartupError: On entry, if a file is unreadable or invalid, or the CA is also used for the listeners.
     """
 
     def __init__(
@@ -29,7 +31,7 @@ class RouteCertificates:
         self._files, self._others, self._log, self._clock = files, others, log, clock
         self._pair = self._authorities = -1
         self.trouble = ""
-        """Why the certificate that was last offered was not taken up; empty when it was."""
+        """Why the last reload failed, or an empty string."""
 
     def __enter__(self) -> Self:
         pair, authorities = self._read()
@@ -49,7 +51,7 @@ class RouteCertificates:
         os.close(self._authorities)
 
     async def renew(self, renew_bus: Callable[[], Awaitable[None]]) -> None:
-        """Take up what is in the files now; routes that are up stay up. What is wrong is logged, and kept out."""
+        """Reload the files without dropping routes. Failures are logged."""
         try:
             pair, authorities = self._read()
             fill(self._pair, pair)
@@ -63,7 +65,7 @@ class RouteCertificates:
             self._log.info("route certificate renewed")
 
     def _read(self) -> tuple[bytes, bytes]:
-        """The pair and the authorities, as PEM. Raises StartupError."""
+        """Return the validated key pair and CAs as PEM."""
         files = self._files
         key = read_file(files.key, "--route-tls-key", private=True)
         chain = read_file(files.chain, "--route-tls-cert")
@@ -92,6 +94,6 @@ class RouteCertificates:
                 raise StartupError(f"{flag} {path}: {error.message}") from error
             if shared:
                 raise StartupError(
-                    f"--route-tls-ca {self._files.authorities} has the key behind {flag} {path}, so that "
-                    "certificates of others would open routes: make an authority with a key of its own for routes"
+                    f"--route-tls-ca {self._files.authorities} shares a CA key with {flag} {path}, so other "
+                    "certificates could open routes: create a dedicated CA for routes"
                 )

@@ -1,4 +1,4 @@
-"""The HTTP side of the audit trail: notes the origin of requests and each refusal, and serves the trail to admins."""
+"""Records rejected requests in the audit log, and serves the log to admins."""
 
 from aiohttp import web
 
@@ -13,19 +13,19 @@ from unibus.server.services.authorizer import Authorizer
 
 
 class Auditor:
-    """Notes in `audit` where requests come from, and every refusal."""
+    """Sets each request's audit context and records rejections."""
 
     def __init__(self, audit: Audit) -> None:
         self._audit = audit
 
     def begins(self, request: web.Request) -> None:
-        """See `Watcher.begins`."""
+        """Set the origin and clear the actor."""
         ORIGIN.set(request.remote or "-")
         ACTOR.set("-")
 
-    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - a Watcher's signature
-        """See `Watcher.ends`."""
-        # Who names a nonce of before a restart is only asked to sign again: that would crowd out what was refused.
+    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - protocol signature
+        """Record the request if it was rejected."""
+        # Expired server nonces are routine after a restart and would crowd out real rejections.
         if error is not None and status < 500 and not isinstance(error, NonceUnknownError):
             resource = request.match_info.route.resource
             where = resource.canonical if resource is not None else "none"
@@ -33,7 +33,7 @@ class Auditor:
 
 
 class AuditApi:
-    """The handler for reading the trail."""
+    """The audit log endpoint."""
 
     def __init__(self, authenticator: Authenticator, gate: Authorizer, audit: Audit, node: str) -> None:
         self._authenticator = authenticator
@@ -42,26 +42,26 @@ class AuditApi:
         self._node = node
 
     def operations(self) -> list[Operation]:
-        """The operation."""
+        """Return the operation declarations."""
         return [
             Operation(
                 "GET",
                 "/v1/audit",
                 self.audit,
                 Asker.USER,
-                [Answer(200, "entries", AuditPage)],
+                [Answer(200, "A page of entries", AuditPage)],
                 parameters=(AFTER_ENTRY, LIMIT, WAIT),
                 problems=(ForbiddenError,),
             )
         ]
 
     async def audit(self, request: web.Request) -> web.Response:
-        """A page of this node's audit trail, for admins."""
+        """List this node's audit log entries. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
         self._gate.admin(caller.user)
         after, limit = number(request.query, "after", 0, MAX_ENTRY), page_size(request.query)
         wait = number(request.query, "wait", 0, LONGEST_WAIT)
         if wait:
             await self._audit.wait(after, wait)
-            self._gate.admin(caller.user)  # a right may end while one waits
+            self._gate.admin(caller.user)  # the role may have been revoked during the wait
         return answer(AuditPage(node=self._node, entries=await self._audit.read(after, limit)))

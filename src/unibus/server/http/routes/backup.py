@@ -28,27 +28,27 @@ CLEANUP_TIMEOUT = 120.0
 ALLOW_MESSAGE_LOSS = Parameter(
     "allow_message_loss",
     "query",
-    "1 to make the backup even if messages are lost",
+    "1 to create the backup even if messages have been lost",
     {"type": "integer", "minimum": 0, "maximum": 1, "default": 0},
 )
 
 
 class BackupApi:
-    """The handler."""
+    """The backup and verification endpoints."""
 
     def __init__(self, authenticator: Authenticator, backups: Backups) -> None:
         self._authenticator = authenticator
         self._backups = backups
 
     def operations(self) -> list[Operation]:
-        """The operations."""
+        """Return the operation declarations."""
         return [
             Operation(
                 "GET",
                 "/v1/backup",
                 self.backup,
                 Asker.USER,
-                [Answer(200, "the backup, still without the signature of who fetches it", "application/x-tar")],
+                [Answer(200, "The archive, which the client still has to sign", "application/x-tar")],
                 parameters=(ALLOW_MESSAGE_LOSS,),
                 problems=(
                     ForbiddenError,
@@ -65,14 +65,17 @@ class BackupApi:
                 "/v1/verify",
                 self.verify,
                 Asker.USER,
-                [Answer(200, "progress and findings, one JSON object per line", "application/x-ndjson")],
+                [Answer(200, "Progress and findings, one JSON object per line", "application/x-ndjson")],
                 problems=(ForbiddenError, LimitReachedError),
                 moves_blobs=True,
             ),
         ]
 
     async def backup(self, request: web.Request) -> web.StreamResponse:
-        """All that the node keeps, as one file, for admins. The answer begins when all copies are put aside."""
+        """Download a backup. Requires an admin.
+
+        The response starts once the snapshot is complete.
+        """
         caller = await self._authenticator.authenticate(request)
         allow_loss = bool(number(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
         async with self._backups.prepare(caller.user, allow_message_loss=allow_loss) as prepared:
@@ -86,7 +89,7 @@ class BackupApi:
         return response
 
     async def verify(self, request: web.Request) -> web.StreamResponse:
-        """Check everything that the node stores, and update its health. For admins."""
+        """Verify all stored data and update the node's health. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
         response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
         response.content_type = "application/x-ndjson"

@@ -1,7 +1,7 @@
-"""The operations on blobs, `/v1/rooms/{room}/blobs`: uploads in signed parts, downloads with ranges, lists, deletion.
+"""The blob endpoints: resumable uploads, ranged downloads, listing and deletion.
 
-Everything that an upload depends on is in the address or the body, which the signature covers. Range and the
-conditional headers of a download are not covered, and need not be, because the reader verifies every byte.
+Every input of an upload is in the URL or the body, so it is signed. A download's Range and conditional headers are
+unsigned, which is safe because the client verifies every byte.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -44,11 +44,11 @@ from unibus.server.services.blobs import Blobs
 from unibus.server.store.blobs.interface import Held, Upload
 
 _BODY = 2 * MAX_MANIFEST
-_GONE = Answer(204, "it is gone")
+_GONE = Answer(204, "Deleted")
 
 
 def upload_answer(found: Upload | Held) -> web.Response:
-    """How far an upload is."""
+    """Create the response that reports an upload's progress."""
     stored = isinstance(found, Held)
     offset = found.size if isinstance(found, Held) else found.received
     return answer(UploadView(offset=offset, size=found.size, stored=stored))
@@ -65,28 +65,28 @@ def _blob_view(held: Held) -> BlobView:
 
 
 class BlobApi:
-    """The handlers."""
+    """The blob endpoints."""
 
     def __init__(self, authenticator: Authenticator, blobs: Blobs, pace_append: Callable[[str, int], None]) -> None:
-        self._pace_append = pace_append  # what is stored or deleted leaves an entry that is kept for good, too
+        self._pace_append = pace_append  # uploads and deletions leave permanent audit entries
         self._authenticator = authenticator
         self._blobs = blobs
 
     def operations(self) -> list[Operation]:
-        """All operations, each beside what it is described by."""
+        """Return the operation declarations."""
         blob, upload = "/v1/rooms/{room}/blobs/{blob}", "/v1/rooms/{room}/blobs/{blob}/upload"
         place, going = (ROOM, BLOB), (ROOM, UPLOAD)
         gone, storing = (NotFoundError,), (NotFoundError, ForbiddenError, StorageUnavailableError)
-        view, offset = Answer(200, "the blob", BlobView), Answer(200, "how far the upload is", UploadView)
+        view, offset = Answer(200, "Blob metadata", BlobView), Answer(200, "Upload progress", UploadView)
         octets = "application/octet-stream"
-        ranged = {"Content-Range": "which bytes these are"}
+        ranged = {"Content-Range": "The byte range and total size"}
         return [
             Operation(
                 "GET",
                 "/v1/rooms/{room}/blobs",
                 self.page,
                 Asker.USER,
-                [Answer(200, "blobs", BlobsPage)],
+                [Answer(200, "A page of blobs", BlobsPage)],
                 parameters=(ROOM, AFTER_BLOB, LIMIT),
                 problems=gone,
                 tagged=True,
@@ -97,10 +97,10 @@ class BlobApi:
                 self.read,
                 Asker.USER,
                 [
-                    Answer(200, "all of it", octets, {"ETag": "the blob's id", "Accept-Ranges": "`bytes`"}),
-                    Answer(206, "the bytes that were asked for", octets, ranged),
-                    Answer(304, "the asker has it"),
-                    Answer(416, "the blob is shorter than that", None, ranged),
+                    Answer(200, "The whole blob", octets, {"ETag": "The blob id", "Accept-Ranges": "`bytes`"}),
+                    Answer(206, "The requested range", octets, ranged),
+                    Answer(304, "Not modified"),
+                    Answer(416, "Range not satisfiable", None, ranged),
                 ],
                 parameters=(*place, RANGE, IF_RANGE, IF_NONE_MATCH),
                 problems=gone,
@@ -138,7 +138,7 @@ class BlobApi:
                 upload,
                 self.complete,
                 Asker.USER,
-                [Answer(201, "the blob is stored", BlobView)],
+                [Answer(201, "The stored blob", BlobView)],
                 takes=BlobComplete,
                 parameters=going,
                 problems=(*storing, HeadConflictError, UploadConflictError, DigestMismatchError),
@@ -148,7 +148,7 @@ class BlobApi:
         ]
 
     async def page(self, request: web.Request) -> web.Response:
-        """A page of the blobs of a room, for who is in the room."""
+        """List a room's blobs. Requires membership."""
         caller = await self._authenticator.authenticate(request)
         limit = page_size(request.query)
         after = request.query.get("after", "")
@@ -160,30 +160,30 @@ class BlobApi:
         return answer(BlobsPage(blobs=views, next=views[-1].id if more else None))
 
     async def info(self, request: web.Request) -> web.Response:
-        """What the node knows of a blob, its sealed manifest among it."""
+        """Get a blob's metadata, including its encrypted manifest."""
         caller = await self._authenticator.authenticate(request)
         return answer(_blob_view(await self._blobs.find(caller.user, *blob_place(request))))
 
     async def upload(self, request: web.Request) -> web.Response:
-        """How far the asker's upload is."""
+        """Get the progress of the caller's upload."""
         caller = await self._authenticator.authenticate(request)
         return upload_answer(await self._blobs.upload(caller.user, *blob_place(request)))
 
     async def begin(self, request: web.Request) -> web.Response:
-        """Begin an upload, or find it again."""
+        """Start or resume an upload."""
         caller = await self._authenticator.authenticate(request, _BODY)
         body = read_model(BlobBegin, caller.body)
         return upload_answer(await self._blobs.begin(caller.user, *blob_place(request), body.size))
 
     async def receive(self, request: web.Request) -> web.Response:
-        """Send the part of an upload that begins at `offset`, at most 8 MiB."""
+        """Upload up to 8 MiB, starting at `offset`."""
         through = request.query.get("through")
         user, body = await self._authenticator.authenticate_stream(request, MAX_PART, named=through is not None)
         offset = number(request.query, "offset", None, 2**53)
         return upload_answer(await self._blobs.receive(user, *blob_place(request), offset, body, through))
 
     async def complete(self, request: web.Request) -> web.Response:
-        """End an upload: check its digest and store it, with its sealed manifest."""
+        """Verify an upload's digest and store it with its encrypted manifest."""
         caller = await self._authenticator.authenticate(request, _BODY)
         self._pace_append(caller.user, 1)
         body = read_model(BlobComplete, caller.body)
@@ -191,24 +191,24 @@ class BlobApi:
         return answer(_blob_view(held), 201)
 
     async def abandon(self, request: web.Request) -> web.Response:
-        """Give up an upload."""
+        """Abort an upload."""
         caller = await self._authenticator.authenticate(request)
         await self._blobs.abandon(caller.user, *blob_place(request))
         return web.Response(status=204)
 
     async def delete(self, request: web.Request) -> web.Response:
-        """Delete a blob, for who stored it and for owners of the room."""
+        """Delete a blob. Requires its uploader or a room owner."""
         caller = await self._authenticator.authenticate(request)
         self._pace_append(caller.user, 1)
         await self._blobs.delete(caller.user, *blob_place(request))
         return web.Response(status=204)
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        """The sealed bytes of a blob, whole or in part."""
+        """Download an encrypted blob or a range of it."""
         caller = await self._authenticator.authenticate(request)
         held = await self._blobs.find(caller.user, *blob_place(request))
         etag = f'"{held.place.blob}"'
-        # What is kept here must be asked about again each time: who may fetch it changes.
+        # Caches must revalidate every time, because access can be revoked.
         headers = {hdrs.ETAG: etag, hdrs.ACCEPT_RANGES: "bytes", hdrs.CACHE_CONTROL: "private, no-cache"}
         chosen = choose(
             held.size,
@@ -222,7 +222,7 @@ class BlobApi:
                 return web.Response(status=304, headers=headers)
             case Unsatisfiable():
                 outside: dict[str, str] = {hdrs.CONTENT_RANGE: f"bytes */{held.size}", hdrs.ACCEPT_RANGES: "bytes"}
-                return plain_response(416, f"this blob has {held.size} bytes: ask for some of those", outside)
+                return plain_response(416, f"the range is outside the blob's {held.size} bytes", outside)
             case Slice(start, stop, partial):
                 if partial:
                     headers[hdrs.CONTENT_RANGE] = f"bytes {start}-{stop - 1}/{held.size}"
@@ -233,7 +233,7 @@ class BlobApi:
 
 
 def blob_place(request: web.Request) -> tuple[str, str]:
-    """The room and the blob in the address, as they were sent."""
+    """Return the unvalidated room id and blob id from the path."""
     return request.match_info["room"], request.match_info["blob"]
 
 
@@ -244,7 +244,7 @@ async def _send(
         await response.prepare(request)
         return response
     async with aclosing(blocks) as rest:
-        first = await anext(rest)  # what fails here can still be answered with a problem
+        first = await anext(rest)  # read before sending headers, so that a failure gets an error response
         await response.prepare(request)
         await send_block(response, first)
         async for block in rest:

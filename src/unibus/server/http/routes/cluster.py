@@ -1,4 +1,4 @@
-"""The routes by which an admin changes the cluster: its number of replicas, and the removal of a node."""
+"""Cluster administration: changing the replica count and removing nodes."""
 
 from aiohttp import web
 
@@ -18,7 +18,7 @@ from unibus.server.services.cluster_admin import Nodes
 
 
 class ClusterApi:
-    """The handlers."""
+    """The cluster administration endpoints."""
 
     def __init__(self, authenticator: Authenticator, nodes: Nodes, limits: Limits) -> None:
         self._authenticator = authenticator
@@ -26,7 +26,7 @@ class ClusterApi:
         self._limits = limits
 
     def operations(self) -> list[Operation]:
-        """The operations, each beside what it is described by."""
+        """Return the operation declarations."""
         problems = (ForbiddenError, ConstraintError, BrokerUnavailableError, StorageUnavailableError)
         return [
             Operation(
@@ -34,7 +34,7 @@ class ClusterApi:
                 "/v1/cluster/replicas",
                 self.replicas,
                 Asker.USER,
-                [Answer(200, "everything is kept on so many nodes, or is being copied there", Replicas)],
+                [Answer(200, "The new replica count; replication may still be in progress", Replicas)],
                 takes=Replicas,
                 problems=problems,
             ),
@@ -43,21 +43,21 @@ class ClusterApi:
                 "/v1/cluster/remove",
                 self.remove_node,
                 Asker.USER,
-                [Answer(200, "the node is given up", NodeName)],
+                [Answer(200, "The removed node", NodeName)],
                 takes=NodeName,
                 problems=(*problems, NotFoundError),
             ),
         ]
 
     async def replicas(self, request: web.Request) -> web.Response:
-        """Keep records, messages and blobs on more nodes, for admins. What is there is copied while all goes on."""
+        """Raise the replica count of records, messages and blobs, without downtime. Requires an admin."""
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         wanted = read_model(Replicas, caller.body)
         await self._nodes.keep_on(caller.user, wanted.replicas)
         return answer(wanted)
 
     async def remove_node(self, request: web.Request) -> web.Response:
-        """Give up a node that is gone for good, for admins. One that is there is refused."""
+        """Remove a permanently lost node. Requires an admin. A live node cannot be removed."""
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         named = read_model(NodeName, caller.body)
         await self._nodes.remove(caller.user, named.node)

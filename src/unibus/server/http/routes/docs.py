@@ -1,6 +1,6 @@
-"""Serves the API's description: `/openapi.json` for programs and `/docs` for people.
+"""Serves the OpenAPI document and Swagger UI.
 
-It is generated when it is first requested, which few nodes ever are, so that the start does not take longer.
+The document is generated on first request, to keep startup fast.
 """
 
 import json
@@ -51,14 +51,14 @@ def asset_routes() -> list[web.RouteDef]:
 
 
 def described(operations: Sequence[Operation], version: str) -> list[Operation]:
-    """`operations`, and the two that describe all of them."""
+    """Return `operations` plus the `/openapi.json` and `/docs` operations."""
 
     async def openapi(_request: web.Request) -> web.Response:
-        """This description (OpenAPI 3.1)."""
+        """Get this OpenAPI 3.1 document."""
         return web.Response(body=document(), content_type="application/json")
 
     async def docs(_request: web.Request) -> web.Response:
-        """Browse this description in Swagger UI."""
+        """Browse this API in Swagger UI."""
         headers = {
             hdrs.CONTENT_TYPE: "text/html; charset=utf-8",
             "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
@@ -67,11 +67,11 @@ def described(operations: Sequence[Operation], version: str) -> list[Operation]:
         }
         return web.Response(body=_PAGE, headers=headers)
 
-    shown = Answer(200, "the description", "application/json")
+    shown = Answer(200, "The OpenAPI document", "application/json")
     everything = [
         *operations,
         Operation("GET", "/openapi.json", openapi, Asker.ANYBODY, [shown], tagged=True, head=True),
-        Operation("GET", "/docs", docs, Asker.ANYBODY, [Answer(200, "a page", "text/html")], tagged=True, head=True),
+        Operation("GET", "/docs", docs, Asker.ANYBODY, [Answer(200, "The page", "text/html")], tagged=True, head=True),
     ]
 
     @cache

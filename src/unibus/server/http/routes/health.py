@@ -1,8 +1,8 @@
-"""The health of this node: `/healthz`, `/livez`, `/readyz`. Anybody may ask, so there is no secret and no user in it.
+"""The `/healthz`, `/readyz` and `/livez` endpoints. They are public, so they reveal no secrets or users.
 
-Health is a pure function of what the store and the bus report, read back from what really runs. Ready means that
-clients can be served here now, which is mostly true of a degraded node as well: a load balancer must not drop all nodes
-because one of them is down. Live means that the event loop runs.
+Health is a pure function of the status that the running components report. Ready means that the node can serve clients.
+A degraded node usually can: a load balancer must not drop all nodes because one is down. Live means that the event loop
+is running.
 """
 
 from collections.abc import Awaitable, Callable
@@ -15,32 +15,35 @@ from unibus.model.sizes import show_size
 from unibus.server.http.operations import Answer, Asker, Operation
 
 EXPIRES_SOON = 7 * 86_400
-"""Seconds before its end from which on a certificate should have been replaced."""
 NEARLY_FULL = 0.9
 SET_BACK = 60.0
-"""Seconds by which a clock may have been set back without a warning."""
 Look = Callable[[], Awaitable[Health]]
 
 
 def unready(
     *,
     records: str | None,
-    bus: BrokerStatus,
+    broker: BrokerStatus,
     joined: bool = True,
     draining: bool = False,
     clock: str | None = None,
     closed: str | None = None,
 ) -> list[str]:
-    """Why clients should not be sent to this node now; empty when it is ready.
+    """Return the reasons why this node cannot serve clients; empty if it is ready.
 
-    `records` is why its records may be out of date, `clock` and `closed` why it refuses signed requests, each None if
-    all is well. `bus` is the bus's status. A single node always has `joined`.
+    Args:
+        records: Why the records may be stale, if so.
+        broker: The broker's status.
+        joined: Whether the node has joined its cluster. Always True for a standalone node.
+        draining: Whether the node is shutting down.
+        clock: The clock skew error, if any.
+        closed: The restore cooldown error, if any.
     """
     return [
         *([records] if records else []),
-        *([] if bus.ready else [f"the bus is down: {bus.reason}"]),
-        *([] if joined else ["this node has not joined the others yet"]),
-        *(["this node is about to end: use another one"] if draining else []),
+        *([] if broker.ready else [f"the broker is down: {broker.reason}"]),
+        *([] if joined else ["this node has not joined the cluster yet"]),
+        *(["this node is shutting down: use another node"] if draining else []),
         *([clock] if clock else []),
         *([closed] if closed else []),
     ]
@@ -53,7 +56,7 @@ def health(
     uptime: float,
     founded: bool,
     store: StoreStatus,
-    bus: BrokerStatus,
+    broker: BrokerStatus,
     tls: TlsStatus | None = None,
     nodes: HeartbeatStatus | None = None,
     route_trouble: str = "",
@@ -61,15 +64,15 @@ def health(
     closed: str | None = None,
     now: float = 0.0,
 ) -> Health:
-    """The answer of `/healthz`, with `status` (`ok` or `degraded`) and `reasons`.
+    """Combine the components' statuses into the `/healthz` report.
 
-    `uptime` is in seconds, `now` in Unix seconds. `tls` is None without TLS, `nodes` on a single node.
-    `closed` is why no signed request is taken yet, during a move or after a restore.
+    `uptime` is in seconds and `now` in Unix seconds. `tls` is None without TLS, and `nodes` on a single node. `closed`
+    explains why signed requests are rejected during a migration or after a restore.
     """
-    cluster = bus.cluster
+    cluster = broker.cluster
     reasons = list(dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons))
     reasons += [reason for reason in (closed, route_trouble, damage) if reason]
-    ends = [end for end in (tls.not_after if tls else None, bus.tls_not_after) if end is not None]
+    ends = [end for end in (tls.not_after if tls else None, broker.tls_not_after) if end is not None]
     route_end = cluster.route_tls_not_after if cluster else None
     for what, end in (("certificate", min(ends, default=None)), ("route certificate", route_end)):
         if end is not None and end - now < EXPIRES_SOON:
@@ -77,20 +80,25 @@ def health(
             reasons.append(f"the {what} {state} on {_day(end)}: renew it, then send the daemon SIGHUP")
     behind = (store.claims_pruned_until or now) - now
     if behind > SET_BACK:
-        reasons.append(f"this node's clock is {behind:.0f} s behind where it was: see that it is right")
-    # Records in JetStream are as safe as the bus says: while it is down, nobody knows.
-    if not store.durable and (bus.ready or store.engine != "kv"):
-        reasons.append("the store does not keep what it acknowledged through a power cut")
-    if not bus.ready:
-        reasons.append(f"the bus is down: {bus.reason}")
-    elif not bus.durable:
-        reasons.append("the bus does not keep what it acknowledged through a power cut")
-    if bus.ready and bus.max_bytes and bus.stored_bytes and bus.stored_bytes > bus.max_bytes * NEARLY_FULL:
-        room, kept = show_size(bus.max_bytes), show_size(bus.stored_bytes)
-        reasons.append(f"the bus has room for {room} of messages and keeps {kept}: let rooms keep less")
-    if bus.data_loss:
-        reasons.append(bus.data_loss)
-    reasons += bus.reasons
+        reasons.append(f"this node's clock went back by {behind:.0f} s: check time synchronization")
+    # The KV store is as durable as the broker, which is unknown while the broker is down.
+    if not store.durable and (broker.ready or store.engine != "kv"):
+        reasons.append("the store may lose acknowledged writes on power failure")
+    if not broker.ready:
+        reasons.append(f"the broker is down: {broker.reason}")
+    elif not broker.durable:
+        reasons.append("the broker may lose acknowledged writes on power failure")
+    if (
+        broker.ready
+        and broker.max_bytes
+        and broker.stored_bytes
+        and broker.stored_bytes > broker.max_bytes * NEARLY_FULL
+    ):
+        room, kept = show_size(broker.max_bytes), show_size(broker.stored_bytes)
+        reasons.append(f"message storage is nearly full ({kept} of {room}): reduce room retention")
+    if broker.data_loss:
+        reasons.append(broker.data_loss)
+    reasons += broker.reasons
     return Health(
         status="degraded" if reasons else "ok",
         reasons=reasons,
@@ -98,37 +106,37 @@ def health(
         version=version,
         uptime_seconds=round(uptime, 1),
         initialized=founded,
-        bus_auth=bus.auth,
-        acl=bus.auth == "enforce",
-        tls=tls is not None and tls.version is not None and bus.tls,
+        bus_auth=broker.auth,
+        acl=broker.auth == "enforce",
+        tls=tls is not None and tls.version is not None and broker.tls,
         tls_expires=_day(min(ends)) if ends else None,
         route_tls=cluster.route_tls if cluster else None,
         route_tls_expires=_day(route_end) if route_end is not None else None,
         store=store,
-        broker=bus,
+        broker=broker,
         cluster=cluster.model_copy(update={"nodes": nodes.nodes}) if nodes and cluster else None,
     )
 
 
 def health_operations(look: Look, hindrances: Callable[[], list[str]]) -> list[Operation]:
-    """The three operations. `look` gathers the facts and calls `health`; `hindrances` does the same for `unready`."""
+    """Return the health, readiness and liveness operations."""
 
     async def healthz(_request: web.Request) -> web.Response:
-        """The node's health and its security posture, read back from what runs."""
+        """Get the node's health and its effective security posture."""
         found = await look()
         return _answer(200 if found.status == "ok" else 503, found.model_dump_json(indent=2), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:
-        """Whether clients can be served by this node now; if not, why not. A degraded node may well be ready."""
+        """Check whether the node can serve clients. A degraded node may still be ready."""
         reasons = hindrances()
         return _answer(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
 
     async def livez(_request: web.Request) -> web.Response:
-        """Whether the process turns."""
+        """Check whether the process is responsive."""
         return _answer(200, "live", "text/plain")
 
-    well, ill = Answer(200, "all is well", Health), Answer(503, "degraded, with reasons", Health)
-    ready, not_ready = Answer(200, "`ready`", "text/plain"), Answer(503, "the reasons, one a line", "text/plain")
+    well, ill = Answer(200, "Healthy", Health), Answer(503, "Degraded, with reasons", Health)
+    ready, not_ready = Answer(200, "`ready`", "text/plain"), Answer(503, "One reason per line", "text/plain")
     return [
         Operation("GET", "/healthz", healthz, Asker.ANYBODY, [well, ill], head=True),
         Operation("GET", "/readyz", readyz, Asker.ANYBODY, [ready, not_ready], head=True),

@@ -1,6 +1,6 @@
-"""The routes by which a bus is moved into this cluster, one for each step. They take the bootstrap token.
+"""The endpoints that migrate a bus into this cluster, one per step. They require the bootstrap token.
 
-What is sent is written as it arrives; the service verifies everything before it counts.
+Uploads are written as they arrive. The service verifies everything before using it.
 """
 
 import asyncio
@@ -29,11 +29,11 @@ from unibus.server.http.parameters import BLOB, OFFSET, ROOM, number
 from unibus.server.http.routes.blobs import blob_place, upload_answer
 
 STALL_SECONDS = 60.0
-"""Seconds to wait for the next piece of a body."""
+"""Seconds to wait for the next chunk of a body."""
 
 
 async def _body(request: web.Request) -> AsyncGenerator[bytes, None]:
-    """A body of any size, as it arrives. Raises RequestTimeoutError if the sender stops sending."""
+    """Stream a body of any size, timing out if the client stalls."""
     pieces = read_pieces(request, MAX_SIZE)
     try:
         while True:
@@ -43,18 +43,18 @@ async def _body(request: web.Request) -> AsyncGenerator[bytes, None]:
                 return
             yield piece
     except TimeoutError as error:
-        raise RequestTimeoutError(f"nothing came for {STALL_SECONDS:g} s; begin again, what is here is kept") from error
+        raise RequestTimeoutError(f"no data received for {STALL_SECONDS:g} s; retry to resume the migration") from error
 
 
 class MovingApi:
-    """The handlers."""
+    """The migration endpoints."""
 
     def __init__(self, moving: Moving) -> None:
         self._moving = moving
 
     def operations(self) -> list[Operation]:
-        """All operations, each beside what it is described by."""
-        view, offset = Answer(200, "how far the move is", MoveView), Answer(200, "how much of it is here", UploadView)
+        """Return the operation declarations."""
+        view, offset = Answer(200, "Migration status", MoveView), Answer(200, "Upload progress", UploadView)
         refusals = (BootstrapTokenError, ConstraintError, StorageUnavailableError, BrokerUnavailableError)
         blob, octets = "/v1/migration/rooms/{room}/blobs/{blob}", "application/octet-stream"
         blobs = (*refusals, NotFoundError, UploadConflictError)
@@ -108,31 +108,31 @@ class MovingApi:
         ]
 
     async def move(self, request: web.Request) -> web.Response:
-        """How far the move of a bus into this cluster is."""
+        """Get the status of the migration into this cluster."""
         return answer(await self._moving.look(bootstrap_token(request)))
 
     async def move_manifest(self, request: web.Request) -> web.Response:
-        """Send what names all parts of the bus to be moved. Begins again, and keeps what is here."""
+        """Upload the manifest. This restarts the migration but keeps data that was already uploaded."""
         return answer(await self._moving.take_manifest(bootstrap_token(request), _body(request)))
 
     async def move_records(self, request: web.Request) -> web.Response:
-        """Send the copy of the records; once they are verified no node serves until the move is through."""
+        """Upload the records. Once they are verified, no node serves clients until the migration finishes."""
         return answer(await self._moving.take_records(bootstrap_token(request), _body(request)))
 
     async def moved_blob(self, request: web.Request) -> web.Response:
-        """How much of a blob is here."""
+        """Get a blob's upload progress."""
         return upload_answer(await self._moving.upload(bootstrap_token(request), *blob_place(request)))
 
     async def move_blob(self, request: web.Request) -> web.Response:
-        """Send the part of a blob that begins at `offset`, at most 8 MiB. The last one makes it a blob."""
+        """Upload up to 8 MiB of a blob, starting at `offset`. The last part completes the blob."""
         token, offset = bootstrap_token(request), number(request.query, "offset", None, 2**53)
         body = read_pieces(request, MAX_PART)
         return upload_answer(await self._moving.receive(token, *blob_place(request), offset, body))
 
     async def move_messages(self, request: web.Request) -> web.Response:
-        """Send the snapshot of the messages."""
+        """Upload the snapshot of the message stream."""
         return answer(await self._moving.take_messages(bootstrap_token(request), _body(request)))
 
     async def finish_move(self, request: web.Request) -> web.Response:
-        """Copy the records, compare all with what was sent, and serve the bus."""
+        """Import the records, verify everything against the manifest, and start serving."""
         return answer(await self._moving.finish(bootstrap_token(request)))

@@ -1,4 +1,4 @@
-"""The route by which an admin deletes the contents of a room that nobody is left in."""
+"""Lets an admin delete the contents of an abandoned room."""
 
 from aiohttp import web
 
@@ -10,28 +10,28 @@ from unibus.server.services.abandoned import Abandoned
 
 
 class PurgeApi:
-    """The handler."""
+    """The purge endpoint."""
 
     def __init__(self, authenticator: Authenticator, abandoned: Abandoned) -> None:
         self._authenticator = authenticator
         self._abandoned = abandoned
 
     def operations(self) -> list[Operation]:
-        """The operation."""
+        """Return the operation declarations."""
         return [
             Operation(
                 "DELETE",
                 "/v1/rooms/{room}/content",
                 self.purge,
                 Asker.USER,
-                [Answer(204, "nothing of it is kept any more")],
+                [Answer(204, "Deleted")],
                 parameters=(ROOM,),
                 problems=(ForbiddenError, NotFoundError, StorageUnavailableError, BrokerUnavailableError),
             )
         ]
 
     async def purge(self, request: web.Request) -> web.Response:
-        """Free what a room holds in which nobody is left who is on the bus, for admins. Its records stay."""
+        """Delete the messages and blobs of a room with no active members. Requires an admin. Records are kept."""
         caller = await self._authenticator.authenticate(request)
         await self._abandoned.purge(caller.user, request.match_info["room"])
         return web.Response(status=204)

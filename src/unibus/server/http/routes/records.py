@@ -1,4 +1,4 @@
-"""The main operations of the control plane, `/v1`. Each one authenticates, calls a service, and answers."""
+"""The core endpoints: bus creation, invites, the directory, room logs and sealed keys."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -78,7 +78,7 @@ def _records(page: LogPage) -> web.Response:
 
 @dataclass(frozen=True, slots=True)
 class NatsPlace:
-    """Where NATS listens, as in `BusView`. `host` None means the host of the request."""
+    """The NATS address advertised to clients. If `host` is None, they use the host of their HTTP request."""
 
     host: str | None
     port: int
@@ -88,10 +88,10 @@ class NatsPlace:
 
 
 class Api:
-    """The handlers.
+    """The bus, directory and room endpoints.
 
-    `authenticator` accepts users, `invited` accepts invites. `nats` tells where NATS listens now, `nodes` gives the
-    URLs of all nodes, `clock` Unix seconds. `pace_append` raises RateLimitedError when a user appends too often.
+    `clock` returns Unix seconds. `limit_appends` counts records against a user's rate limit and raises if it is
+    exceeded.
     """
 
     def __init__(
@@ -120,16 +120,16 @@ class Api:
         self._clock = clock
 
     def operations(self) -> list[Operation]:
-        """All operations, each beside what it is described by."""
-        head = Answer(201, "the log's new head: the record stands", HeadView)
-        records = Answer(200, "records, and the head that the log has now", RecordsPage)
+        """Return the operation declarations."""
+        head = Answer(201, "The log's new head", HeadView)
+        records = Answer(200, "A page of records and the log's current head", RecordsPage)
         return [
             Operation(
                 "GET",
                 "/v1/bus",
                 self.bus,
                 Asker.ANYBODY,
-                [Answer(200, "the bus", BusView)],
+                [Answer(200, "Bus information", BusView)],
                 problems=(StorageUnavailableError,),
                 tagged=True,
                 head=True,
@@ -148,7 +148,7 @@ class Api:
                 "/v1/join",
                 self.invitation,
                 Asker.INVITED,
-                [Answer(200, "the invite can be used", JoinView)],
+                [Answer(200, "The invite is valid", JoinView)],
                 problems=_INVITE,
                 tagged=True,
             ),
@@ -184,7 +184,7 @@ class Api:
                 "/v1/rooms",
                 self.rooms,
                 Asker.USER,
-                [Answer(200, "ids of rooms", RoomsPage)],
+                [Answer(200, "A page of room ids", RoomsPage)],
                 parameters=(AFTER_ROOM, LIMIT),
                 tagged=True,
             ),
@@ -213,7 +213,7 @@ class Api:
                 "/v1/rooms/{room}/keys",
                 self.room_keys,
                 Asker.USER,
-                [Answer(200, "sealed keys", KeysPage)],
+                [Answer(200, "A page of sealed keys", KeysPage)],
                 parameters=(ROOM, AFTER, LIMIT),
                 problems=(NotFoundError,),
                 tagged=True,
@@ -221,9 +221,9 @@ class Api:
         ]
 
     async def bus(self, _request: web.Request) -> web.Response:
-        """Which bus this node serves, and where its NATS plane is.
+        """Get the bus id and the NATS endpoint.
 
-        For anybody: a client compares the bus's id with the one that it was told before it believes anything.
+        Clients must compare the id with the one they expect before trusting anything else.
         """
         genesis = await self._reading.genesis()
         nats = self._nats()
@@ -241,34 +241,34 @@ class Api:
         )
 
     async def found(self, request: web.Request) -> web.Response:
-        """Make the bus, with its first record and the one-time token."""
+        """Create the bus from its first record. Requires the bootstrap token."""
         token = bootstrap_token(request)
-        self._membership.check_token(token)  # before a byte of the body is waited for
+        self._membership.check_token(token)  # before reading the body
         body = read_model(FoundRequest, await read_body(request, self._limits.record_body, self._limits.body_seconds))
         return answer(_head(await self._membership.found(token, body.record.encode())), 201)
 
     async def invitation(self, request: web.Request) -> web.Response:
-        """What an invite is for, asked by its holder."""
+        """Get the details of the invite that signed the request."""
         caller = await self._invited.authenticate(request)
         invite, head = self._reading.invitation(caller.user, int(self._clock()))
         return answer(JoinView(head=_head(head), handle=invite.handle))
 
     async def join(self, request: web.Request) -> web.Response:
-        """Join by an invite."""
+        """Join the bus with an invite."""
         caller = await self._invited.authenticate(request, self._limits.record_body)
         self._pace_append(caller.user, 1)
         body = read_model(JoinRequest, caller.body)
         return answer(_head(await self._membership.join(caller.user, body.record.encode())), 201)
 
     async def directory_records(self, request: web.Request) -> web.Response:
-        """A page of the directory's log."""
+        """List the directory's records."""
         caller = await self._authenticator.authenticate(request)
         return _records(await self._reading.directory(caller.user, *_page(request)))
 
     async def append_directory(self, request: web.Request) -> web.Response:
-        """Append a record to the directory: admit, revoke, rename, invite.
+        """Append a directory record, to add, revoke, rename or invite a user.
 
-        A record that is there already is answered as the first time, so this may be repeated.
+        Idempotent: resending a stored record returns the original response.
         """
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
         self._pace_append(caller.user, 1)
@@ -276,7 +276,7 @@ class Api:
         return answer(_head(await self._membership.append_directory(caller.user, *_to_append(body))), 201)
 
     async def rooms(self, request: web.Request) -> web.Response:
-        """A page of the ids of the rooms that the asker is in."""
+        """List the ids of the caller's rooms."""
         caller = await self._authenticator.authenticate(request)
         limit = page_size(request.query)
         after = request.query.get("after", "")
@@ -287,14 +287,14 @@ class Api:
         return answer(RoomsPage(rooms=found[:limit], next=found[limit - 1] if more else None))
 
     async def room_records(self, request: web.Request) -> web.Response:
-        """A page of a room's log, for who is in the room; for who was, up to the record by which they went."""
+        """List a room's records. Former members see them up to their removal."""
         caller = await self._authenticator.authenticate(request)
         return _records(await self._reading.room(caller.user, request.match_info["room"], *_page(request)))
 
     async def append_room(self, request: web.Request) -> web.Response:
-        """Append a record to a room's log, with the sealed keys that it commits to; the first one makes the room.
+        """Append a room record with the sealed keys it commits to. The first record creates the room.
 
-        A record that is there already is answered as the first time, so this may be repeated.
+        Idempotent: resending a stored record returns the original response.
         """
         caller = await self._authenticator.authenticate(request, self._limits.sealed_body)
         # Sealed keys are stored permanently too, so a large body counts as several records.
@@ -304,7 +304,7 @@ class Api:
         return answer(_head(await self._membership.append_room(caller.user, room, *_to_append(body))), 201)
 
     async def room_keys(self, request: web.Request) -> web.Response:
-        """A page of the room keys that are sealed to the asker."""
+        """List the room keys sealed to the caller."""
         caller = await self._authenticator.authenticate(request)
         found = await self._reading.keys(caller.user, request.match_info["room"], *_page(request))
         return answer(KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in found]))

@@ -25,7 +25,7 @@ def fresh(tmp_path: Path) -> Iterator[Town]:
 
 def test_the_command_in_the_greeting_works_as_it_stands(fresh: Town, tmp_path: Path) -> None:
     command = shlex.split(fresh.greeting[-1].replace("YOUR-HANDLE", "ada"))
-    assert fresh.greeting[-2] == "this bus has no users yet. become its first admin, in another terminal:"
+    assert fresh.greeting[-2] == "this bus has no users yet. To create the first admin, run in another terminal:"
     assert Path(command[0]) == UNIBUS
     ada = Person(tmp_path / "host")
     said = ada.does(*command[1:]).splitlines()

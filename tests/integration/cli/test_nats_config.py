@@ -30,4 +30,4 @@ def test_keys_that_others_can_read_and_directories_that_others_write_are_refused
     (data_dir / "bus-keys").chmod(0o644)
     assert "can be read by others: chmod 600" in person.refused("nats-config", "--data-dir", str(data_dir))
     data_dir.chmod(0o777)
-    assert "others may write in" in person.refused("nats-config", "--data-dir", str(data_dir))
+    assert "writable by other users" in person.refused("nats-config", "--data-dir", str(data_dir))

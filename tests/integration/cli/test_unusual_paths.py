@@ -51,7 +51,7 @@ def test_a_health_reason_that_names_the_path_can_be_serialized() -> None:
         uptime=0,
         founded=True,
         store=StoreStatus(engine="sqlite", reasons=[NAME]),
-        bus=BrokerStatus(auth="enforce", reason=NAME),
+        broker=BrokerStatus(auth="enforce", reason=NAME),
     )
     assert "josé" in report.model_dump_json()
 

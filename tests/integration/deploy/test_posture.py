@@ -75,9 +75,14 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
         (node("c", status="degraded", reasons=["the disk is full"]), ["c: the disk is full"]),
         (
             node(
-                "c", status="degraded", reasons=["the bus is down"], broker={"up": False}, bus_auth="unknown", tls=False
+                "c",
+                status="degraded",
+                reasons=["the broker is down"],
+                broker={"up": False},
+                bus_auth="unknown",
+                tls=False,
             ),
-            ["c: the bus is down"],
+            ["c: the broker is down"],
         ),
         (node("c", status="degraded"), ["c: degraded, no reason given"]),
         (node("a"), ["2 addresses report the node name a"]),

@@ -226,7 +226,7 @@ def test_restore_from_a_backup(operator: Operator) -> None:
         types(f"{read} | {move}")
         operator.settings["UNIBUS_URL"] = f"https://{PLACES['magnus'].public}:8470"
         refused = operator.refused(".venv/bin/unibus user list")
-        assert "the bus was restored or moved a moment ago" in refused
+        assert "the bus was just restored or migrated" in refused
         until(lambda: operator.types(".venv/bin/unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.is_green()
         types(".venv/bin/unibus posture deploy/cluster/nodes.env")

@@ -37,13 +37,13 @@ async def test_a_dead_node_makes_no_other_unready(tmp_path: Path) -> None:
         n1, n2, n3 = made.nodes
         assert [await ready(made, node) for node in made.nodes] == [(200, "ready")] * 3
         await n3.kill()
-        await made.until(lambda told: any("node n3 was last heard" in reason for reason in told["reasons"]), (n1, n2))
+        await made.until(lambda told: any("node n3 was last seen" in reason for reason in told["reasons"]), (n1, n2))
         assert [await ready_where(made, node, 200) for node in (n1, n2)] == ["ready"] * 2
         await n3.start()
         status, said = await ready(made, n3)
-        assert (status, "ready" in said.splitlines()) == (503, False)  # it has not joined the others yet
+        assert (status, "ready" in said.splitlines()) == (503, False)  # it has not joined the cluster yet
         assert await ready_where(made, n3, 200) == "ready"
         ending = asyncio.create_task(n3.stop())
-        assert "this node is about to end: use another one" in await ready_where(made, n3, 503)
+        assert "this node is shutting down: use another node" in await ready_where(made, n3, 503)
         assert await ending == 0
         assert [await ready_where(made, node, 200) for node in (n1, n2)] == ["ready"] * 2

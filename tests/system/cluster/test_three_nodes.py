@@ -231,7 +231,7 @@ async def test_without_a_quorum_all_fails_closed_with_words_and_comes_back_by_it
             refusals = await ask(whole, left, ada.id)
             assert time.monotonic() - began < ANSWER_SECONDS  # before a client would ask elsewhere
             assert all(isinstance(refusal, NoQuorumError | StorageUnavailableError) for refusal in refusals), refusals
-            alone = "the bus is down: waiting for the cluster: 1 of 3 nodes"
+            alone = "the broker is down: waiting for the cluster: 1 of 3 nodes"
             await whole.until(lambda told: not told["store"]["quorum"] and alone in told["reasons"], [left])
             assert (await left.health())["status"] == "degraded"
             assert all(isinstance(refusal, NoQuorumError) for refusal in await ask(whole, left, ada.id))
@@ -260,7 +260,7 @@ async def test_a_node_that_does_not_agree_does_not_serve(whole: Cluster) -> None
         assert "tls is off here and on on n" in await refusal_of(node)
         assert "--bus-auth enforce" in await refusal_of(node, "--bus-auth", "warn")
         status, said = await refused(node.data_dir, "--store", "kv")  # its settings were forgotten
-        assert (status, "belongs to a node of a cluster" in said) == (1, True)
+        assert (status, "belongs to a cluster node" in said) == (1, True)
     finally:
         node.variables = told
         await node.start()

@@ -61,7 +61,7 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
         (200, b"[1, 2]", UnibusError, "the server answered 200 without saying why"),
         (404, b'{"type": 7, "detail": ["x"], "title": {}}', UnibusError, "the server answered 404 without saying why"),
         (400, b'{"type": "urn:unibus:problem:from-the-future", "detail": "new"}', UnibusError, "new"),
-        (405, json.dumps(plain_problem(405, "this address takes GET")).encode(), UnibusError, "this address takes GET"),
+        (405, json.dumps(plain_problem(405, "allowed methods: GET")).encode(), UnibusError, "allowed methods: GET"),
         (404, b'{"type": "about:blank", "title": "not found"}', UnibusError, "not found"),
         (404, b'{"type": "not-found", "detail": "gone"}', UnibusError, "gone"),
         (404, b'{"type": "urn:unibus:problem:not-found"}', NotFoundError, "Not Found"),

@@ -73,14 +73,14 @@ class Parts:
     log: BoundLogger
 
 
-async def serve(parts: Parts, stack: AsyncExitStack) -> int:
+async def serve(parts: Parts, stack: AsyncExitStack, rate_clock: Callable[[], float]) -> int:
     """Serve HTTP until `stack` closes, and return the bound port.
 
     Raises:
         StartupError: The address cannot be bound.
     """
     limits = parts.options.limits
-    limiter = Limiter(limits, time.monotonic)
+    limiter = Limiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     operations = described(_operations(parts, limiter, nonces), __version__)
     routes = [route(operation, limits.request_seconds) for operation in operations] + asset_routes()

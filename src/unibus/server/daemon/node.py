@@ -5,7 +5,7 @@ The inner parts are started first and stopped last, so that no part is used befo
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
@@ -54,8 +54,8 @@ class Node:
 
 
 @asynccontextmanager
-async def open_node(options: Options) -> AsyncIterator[Node]:
-    """Run a node for the duration of the block.
+async def open_node(options: Options, *, rate_clock: Callable[[], float] = time.monotonic) -> AsyncIterator[Node]:
+    """Run a node for the duration of the block. `rate_clock` drives the HTTP rate limits.
 
     Raises:
         StartupError: The node cannot start. Whatever had started has been stopped again.
@@ -63,7 +63,7 @@ async def open_node(options: Options) -> AsyncIterator[Node]:
     for warning in options.cluster.warnings if options.cluster else ():
         log.warning(warning)
     async with AsyncExitStack() as stack:
-        node = await _start(options, stack)
+        node = await _start(options, stack, rate_clock)
         try:
             yield node
         finally:
@@ -73,7 +73,7 @@ async def open_node(options: Options) -> AsyncIterator[Node]:
                 await asyncio.sleep(DRAINING)
 
 
-async def _start(options: Options, stack: AsyncExitStack) -> Node:
+async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[], float]) -> Node:
     started = time.monotonic()
     metrics = Metrics()
     certificates = NodeCertificates(options.tls, options.cluster.tls if options.cluster else None, stack, log)
@@ -93,7 +93,7 @@ async def _start(options: Options, stack: AsyncExitStack) -> Node:
     stack.push_async_callback(tasks.close)
     tasks.watch(bus.supervisor.failed, "broker")
 
-    http_port = await serve(services, stack)
+    http_port = await serve(services, stack, rate_clock)
     await certificates.look(options.http_host, http_port)
     start_maintenance(tasks, state, bus, services.abandoned, metrics)
     if state.engine.kv is not None:

@@ -206,7 +206,7 @@ async def test_nothing_that_was_spent_is_good_again(
             replayed = [await outcome(headers) for headers in (slow, right, fast, signed(time.time(), 4))]
             assert replayed == ["restore-cooldown"] * 4
             for (reason,) in ((await soon.health.report()).reasons, soon.health.readiness_errors()):
-                assert re.search("restored or moved a moment ago, and takes requests in [1-6][0-9] s", reason)
+                assert re.search("just restored or migrated; retry in [1-6][0-9] s", reason)
         await restored(tmp_path / "backup", tmp_path / "later")
         async with open_node(replace(options(tmp_path / "later"), http_port=port)) as later:
             number = 10

@@ -108,7 +108,7 @@ async def test_its_death_and_return(data_dir: Path, external: NatsServer) -> Non
                 assert await at_bob.until(1) == ["before"]
                 await external.kill()
                 found = await until(daemon, lambda told: told["status"] == "degraded")
-                assert any("the bus is down" in str(reason) for reason in found["reasons"])  # type: ignore[attr-defined]  # JSON
+                assert any("the broker is down" in str(reason) for reason in found["reasons"])  # type: ignore[attr-defined]  # JSON
                 posted = room.send_nowait("meanwhile")
                 await external.start()
                 await posted

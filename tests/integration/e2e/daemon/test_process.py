@@ -140,14 +140,14 @@ async def test_it_ends_when_its_data_is_moved_away_under_it(
 @pytest.mark.parametrize(
     ("flag", "value", "words"),
     [
-        ("--http-bind", "192.0.2.1:0", "--http-bind 192.0.2.1:0: cannot assign requested address; name another"),
+        ("--http-bind", "192.0.2.1:0", "--http-bind 192.0.2.1:0: cannot assign requested address; use another address"),
         ("--http-bind", "no.such.host.invalid:0", "cannot listen on --http-bind no.such.host.invalid:0"),
         ("--nats-bind", "192.0.2.1:0", "--nats-bind 192.0.2.1:0: cannot assign requested address; name another"),
         ("--nats-server", "/nowhere/nats-server", "/nowhere/nats-server"),
         (
             "--data-dir",
             "/proc/nowhere",
-            "/proc/nowhere: no such file or directory; name another --data-dir",
+            "/proc/nowhere: no such file or directory; use another --data-dir",
         ),
     ],
 )
@@ -161,7 +161,7 @@ async def test_what_cannot_be_is_refused_by_name(data_dir: Path, flag: str, valu
 async def test_variables_are_as_good_as_flags_but_for_the_version_that_somebody_deploys(data_dir: Path) -> None:
     status, said = await refused(data_dir, UNIBUS_VERSION="1.2.3", UNIBUS_ROUTES="nats://elsewhere:6250")
     assert status == 1
-    assert "--routes is for a cluster" in last_line(said)
+    assert "--routes requires --cluster-name" in last_line(said)
 
 
 async def test_a_node_with_a_kv_does_not_say_at_each_start_that_its_bus_has_no_users(
@@ -205,7 +205,7 @@ async def test_who_cannot_say_where_it_listens_serves_all_the_same(data_dir: Pat
     "text", ["", ":", "8470", "127.0.0.1", ":8470", "127.0.0.1:", "127.0.0.1:http", "127.0.0.1:65536", "127.0.0.1:²"]
 )
 def test_an_address_of_another_form_is_refused_by_its_flag(text: str) -> None:
-    with pytest.raises(StartupError, match=r"--nats-bind takes HOST:PORT, such as 0\.0\.0\.0:8470"):
+    with pytest.raises(StartupError, match=r"--nats-bind must be HOST:PORT, such as 0\.0\.0\.0:8470"):
         parse_bind(text, "--nats-bind")
 
 

@@ -293,8 +293,8 @@ def amiss(kind: str, authority: Authority) -> list[str]:
         ("no certificate", "there is no certificate in pem"),
         ("no key", "the key is not a private key in pem"),
         ("no authority", "there is no certificate in pem"),
-        ("half", "name both"),
-        ("authority alone", "name --tls-cert and --tls-key too"),
+        ("half", "must be set together"),
+        ("authority alone", "requires --tls-cert and --tls-key"),
     ],
 )
 async def test_what_no_client_should_take_is_refused_at_the_start(

@@ -121,7 +121,7 @@ async def test_its_port_taken(start_daemon: StartDaemon) -> None:
             await daemon.heard("nats-server is back", kills)
             kills += 1
         shown = await health_where(daemon, lambda found: down(found) and "already in use" in found["reasons"][0])
-        assert shown["reasons"][0].startswith("the bus is down: ")
+        assert shown["reasons"][0].startswith("the broker is down: ")
         assert "address already in use" in str((await daemon.heard("nats-server does not come back"))["reason"])
     await health_where(daemon, well)
     await serves(daemon)

@@ -145,7 +145,7 @@ async def test_a_node_starts_where_only_the_configuration_of_its_server_fits(dat
 @pytest.mark.faults
 @pytest.mark.parametrize(
     ("kind", "told"),
-    [("ro", "read-only file system; mount its disk for writing"), ("size=4k", "the disk is full: free some space")],
+    [("ro", "read-only file system; remount its disk read-write"), ("size=4k", "the disk is full: free some space")],
 )
 async def test_a_disk_that_takes_nothing_is_named_at_the_start(data_dir: Path, kind: str, told: str) -> None:
     mount = f'mkdir -p "{data_dir}" && mount -t tmpfs -o {kind},mode=700 tmpfs "{data_dir}" && exec "$@"'

@@ -28,5 +28,5 @@ async def test_a_message_that_finds_no_room_fails_by_name_and_the_node_says_so(d
                 await room.send(os.urandom(MESSAGE))
             with pytest.raises(StorageUnavailableError, match="no room for more messages"):
                 await asyncio.gather(*(room.send(os.urandom(MESSAGE)) for _ in range(4)))
-        while not any("has room for" in reason for reason in (await node.health.report()).reasons):  # noqa: ASYNC110 - the node looks every few seconds
+        while not any("nearly full" in reason for reason in (await node.health.report()).reasons):  # noqa: ASYNC110 - the node looks every few seconds
             await asyncio.sleep(0.2)

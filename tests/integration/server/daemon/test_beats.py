@@ -46,17 +46,17 @@ def test_a_word_that_is_not_understood_harms_nobody(word: bytes) -> None:
 def test_another_that_speaks_under_ones_name_is_noticed() -> None:
     assert namesake(told(("a", beat(), 1000.0)), "a", "i") is None
     found = namesake(told(("a", beat(instance="other"), 1000.0)), "a", "i")
-    assert found == "another node of this cluster is called a: give each its own --node-name"
+    assert found == "another node of this cluster is called a: set a unique --node-name"
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"bus_auth": "warn"}, "bus auth is enforce here and warn on b: make them agree"),
-        ({"tls": False}, "tls is on here and off on b: make them agree"),
-        ({"route_tls": False}, "route tls is on here and off on b: make them agree"),
-        ({"cluster": "d"}, "cluster is c here and d on b: make them agree"),
-        ({"protocol": 2}, "protocol is 1 here and 2 on b: make them agree"),
+        ({"bus_auth": "warn"}, "bus auth is enforce here and warn on b: they must match"),
+        ({"tls": False}, "tls is on here and off on b: they must match"),
+        ({"route_tls": False}, "route tls is on here and off on b: they must match"),
+        ({"cluster": "d"}, "cluster is c here and d on b: they must match"),
+        ({"protocol": 2}, "protocol is 1 here and 2 on b: they must match"),
     ],
 )
 def test_a_node_with_other_rules_is_named_with_the_rule(changes: dict[str, object], said: str) -> None:

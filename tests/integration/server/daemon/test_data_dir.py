@@ -18,7 +18,7 @@ def test_a_directory_that_others_may_write_in_is_refused_and_left_alone(tmp_path
     path = tmp_path / "data"
     path.mkdir()
     path.chmod(mode)
-    with pytest.raises(StartupError, match="others may write"), DataDir(path):
+    with pytest.raises(StartupError, match="writable by other users"), DataDir(path):
         pass
     assert list(path.iterdir()) == []
 
@@ -26,7 +26,7 @@ def test_a_directory_that_others_may_write_in_is_refused_and_left_alone(tmp_path
 def test_a_directory_that_cannot_be_is_not_to_be_made_anybodys_own(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with (
-        pytest.raises(StartupError, match=r"not a directory; name another --data-dir$"),
+        pytest.raises(StartupError, match=r"not a directory; use another --data-dir$"),
         DataDir(tmp_path / "file/data"),
     ):
         pass
@@ -47,7 +47,7 @@ def test_a_directory_of_another_user_is_for_that_user_also_where_root_asks(tmp_p
     theirs = os.stat_result((*facts[:4], 998, *facts[5:]))
     assert [unsafe(tmp_path, theirs, user) for user in (998, 0, 1000)] == [
         None,
-        *[f"{tmp_path} belongs to another user (number 998): run this as that user"] * 2,
+        *[f"{tmp_path} belongs to another user (uid 998): run this as that user"] * 2,
     ]
 
 
@@ -73,7 +73,7 @@ def no_room() -> Iterator[None]:
 
 def test_a_full_disk_keeps_nobody_from_holding_the_directory_and_is_named_by_who_needs_room(tmp_path: Path) -> None:
     with no_room(), DataDir(tmp_path / "data") as held:
-        with pytest.raises(StorageUnavailableError, match="cannot keep the bootstrap token"):
+        with pytest.raises(StorageUnavailableError, match="cannot read or write the bootstrap token"):
             held.bootstrap_token()
         with pytest.raises(StartupError, match="process unknown"), DataDir(held.path):
             pass

@@ -34,21 +34,21 @@ def test_addresses_that_are_taken(text: str, place: NatsUrl) -> None:
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("nats://nats.example", "to another host needs tls: write tls://nats.example:4222"),
-        ("nats://10.0.0.1:4222", "needs tls"),
-        ("nats://0.0.0.0:4222", "needs tls"),
-        ("nats://localhost.example:4222", "needs tls"),
-        ("nats://127.0.0.1.example", "needs tls"),
-        ("nats://user:secret@127.0.0.1", "takes no user and no password"),
-        ("tls://token@nats.example", "takes no user and no password"),
-        ("http://127.0.0.1", "takes tls://HOST:PORT"),
-        ("ws://127.0.0.1", "takes tls://HOST:PORT"),
-        ("127.0.0.1:4222", "takes tls://HOST:PORT"),
-        ("nats://", "takes tls://HOST:PORT"),
-        ("nats://127.0.0.1:99999", "takes tls://HOST:PORT"),
-        ("nats://127.0.0.1/x", "takes tls://HOST:PORT"),
-        ("tls://a.example?x=1", "takes tls://HOST:PORT"),
-        ("nats://[::1", "takes tls://HOST:PORT"),
+        ("nats://nats.example", "requires TLS: use tls://nats.example:4222"),
+        ("nats://10.0.0.1:4222", "requires TLS"),
+        ("nats://0.0.0.0:4222", "requires TLS"),
+        ("nats://localhost.example:4222", "requires TLS"),
+        ("nats://127.0.0.1.example", "requires TLS"),
+        ("nats://user:secret@127.0.0.1", "must not contain credentials"),
+        ("tls://token@nats.example", "must not contain credentials"),
+        ("http://127.0.0.1", "must be tls://HOST:PORT"),
+        ("ws://127.0.0.1", "must be tls://HOST:PORT"),
+        ("127.0.0.1:4222", "must be tls://HOST:PORT"),
+        ("nats://", "must be tls://HOST:PORT"),
+        ("nats://127.0.0.1:99999", "must be tls://HOST:PORT"),
+        ("nats://127.0.0.1/x", "must be tls://HOST:PORT"),
+        ("tls://a.example?x=1", "must be tls://HOST:PORT"),
+        ("nats://[::1", "must be tls://HOST:PORT"),
     ],
 )
 def test_addresses_that_are_refused(text: str, told: str) -> None:
@@ -69,7 +69,7 @@ def test_addresses_that_are_refused(text: str, told: str) -> None:
     ],
 )
 def test_what_is_for_an_own_server_is_refused_beside_another(more: dict[str, Any], flag: str) -> None:
-    with pytest.raises(StartupError, match=f"{flag} is for a nats-server of the daemon's own"):
+    with pytest.raises(StartupError, match=f"{flag} applies only to the embedded nats-server"):
         resolve(Flags(nats_url="nats://127.0.0.1", **more))
 
 
@@ -86,10 +86,10 @@ def test_the_place_of_another_server_is_what_is_told() -> None:
 @pytest.mark.parametrize(
     ("more", "told"),
     [
-        ({"nats_ca": Path("ca")}, "--nats-ca is for --nats-url"),
-        ({"nats_ca": Path("ca"), "nats_url": "nats://127.0.0.1"}, "--nats-ca is for tls://"),
+        ({"nats_ca": Path("ca")}, "--nats-ca requires --nats-url"),
+        ({"nats_ca": Path("ca"), "nats_url": "nats://127.0.0.1"}, "--nats-ca requires tls://"),
         ({"nats_max_store": "much"}, "--nats-max-store: a size is"),
-        ({"nats_max_store": "1M"}, "--nats-max-store takes at least 64M"),
+        ({"nats_max_store": "1M"}, "--nats-max-store must be at least 64M"),
     ],
 )
 def test_what_means_nothing_is_refused(more: dict[str, Any], told: str) -> None:
@@ -120,15 +120,15 @@ def test_operators_are_public_keys_each_once() -> None:
     ],
 )
 def test_what_is_no_operators_key(key: str) -> None:
-    with pytest.raises(StartupError, match="--nats-operator takes a public user nkey") as refused:
+    with pytest.raises(StartupError, match="--nats-operator must be a public user nkey") as refused:
         resolve(Flags(nats_operator=(OPERATOR, key)))
-    assert not key or key not in refused.value.message.removeprefix("--nats-operator takes a public user nkey (U…)")
+    assert not key or key not in refused.value.message.removeprefix("--nats-operator must be a public user nkey (U…)")
 
 
 def test_the_variable_takes_several_keys(tmp_path: Path) -> None:
     keys = {"UNIBUS_NATS_OPERATOR": f"{OPERATOR} {ANOTHER}"}
     for url, refused in (
-        (["--nats-url", "nats://127.0.0.1"], "--nats-operator is for"),
+        (["--nats-url", "nats://127.0.0.1"], "--nats-operator applies only"),
         (["--nats-ca", "x"], "--nats-ca"),
     ):
         told = CliRunner().invoke(command, ["--data-dir", str(tmp_path / "data"), *url], env=keys)

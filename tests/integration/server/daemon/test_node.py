@@ -37,8 +37,8 @@ async def test_a_port_that_is_taken_ends_all_that_had_begun(tmp_path: Path) -> N
 async def test_only_a_node_on_kv_sweeps_parts_of_records(tmp_path: Path, store: str, sweeps: bool) -> None:
     async with open_node(replace(options(tmp_path / "data"), store=store)):
         names = {task.get_name() for task in asyncio.all_tasks()}
-    assert "blobs upkeep" in names
-    assert ("parts upkeep" in names) is sweeps
+    assert "blob sweep" in names
+    assert ("record part sweep" in names) is sweeps
 
 
 async def test_a_node_whose_clock_was_set_back_sweeps_all_the_same(tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ async def test_a_node_whose_clock_was_set_back_sweeps_all_the_same(tmp_path: Pat
     async with open_node(told) as node, asyncio.timeout(10):
         while (await blobs.survey())[0]:  # noqa: ASYNC110 - a sweep tells nobody
             await asyncio.sleep(0.01)
-        assert "behind where it was" in str((await node.health.report()).reasons)
+        assert "clock went back" in str((await node.health.report()).reasons)
 
 
 @pytest.mark.parametrize("left", [None, b""], ids=["gone", "empty"])

@@ -135,7 +135,7 @@ async def test_it_tells_the_status_and_feeds_only_while_there_is_a_pulse(where: 
         now = STUCK_AFTER
         while "WATCHDOG" in (heard := await listener.hear()):
             pass
-        assert heard == {"STATUS": "http here, bus-auth enforce; the bus is down: nats-server ended"}
+        assert heard == {"STATUS": "http here, bus-auth enforce; the broker is down: nats-server ended"}
         bus = DOWN.model_copy(update={"restarts": 1})
         assert await listener.hear_of("WATCHDOG") == "1"
     finally:
@@ -180,10 +180,10 @@ async def test_a_daemon_tells_its_whole_life(daemon: Daemon, data_dir: Path, ser
     assert await listener.hear_of("READY") == "1"
     seeming_server(server, "exit 1")
     kill_nats_server(data_dir)
-    while "the bus is down: " not in await listener.hear_of("STATUS"):
+    while "the broker is down: " not in await listener.hear_of("STATUS"):
         pass
     real_server(server)
-    while "the bus is down" in await listener.hear_of("STATUS"):
+    while "the broker is down" in await listener.hear_of("STATUS"):
         pass
     assert await listener.hear_of("WATCHDOG") == "1"
     daemon.process.send_signal(signal.SIGTERM)
@@ -195,4 +195,4 @@ async def test_a_daemon_tells_its_whole_life(daemon: Daemon, data_dir: Path, ser
 async def test_a_refused_start_says_why(data_dir: Path, where: str, listener: Listener) -> None:
     status_code, _ = await refused(data_dir, "--http-bind", "nonsense", NOTIFY_SOCKET=where)
     assert status_code == 1
-    assert "--http-bind takes HOST:PORT" in await listener.hear_of("STATUS")
+    assert "--http-bind must be HOST:PORT" in await listener.hear_of("STATUS")

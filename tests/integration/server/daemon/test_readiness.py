@@ -51,7 +51,7 @@ async def test_while_the_bus_is_down_the_node_is_not_ready(node: Node, server: P
     assert await ready(node) == (200, "ready")
     seeming_server(server, "exit 1")
     kill_nats_server(tmp_path / "data")
-    assert (await ready_where(node, 503)).startswith("the bus is down: ")
+    assert (await ready_where(node, 503)).startswith("the broker is down: ")
     real_server(server)
     assert await ready_where(node, 200) == "ready"
 

@@ -59,7 +59,7 @@ def test_what_no_peer_would_take_is_refused_by_its_reason(routes: Authority, cli
 
 def test_the_clients_authority_must_not_be_the_routes(routes: Authority, clients: Authority) -> None:
     files = RouteTlsFiles(*routes.route(), routes.ca)
-    assert "authority with a key of its own" in refused(files, TlsFiles(*clients.server(), routes.ca))
+    assert "dedicated CA" in refused(files, TlsFiles(*clients.server(), routes.ca))
 
 
 def test_the_same_key_under_another_name_is_the_same_authority(routes: Authority, clients: Authority) -> None:

@@ -13,23 +13,23 @@ STORE = {"engine": "kv", "durable": True}
 
 
 def with_models(arguments: dict[str, Any]) -> dict[str, Any]:
-    models = {"store": StoreStatus, "bus": BrokerStatus, "nodes": HeartbeatStatus, "tls": TlsStatus}
+    models = {"store": StoreStatus, "broker": BrokerStatus, "nodes": HeartbeatStatus, "tls": TlsStatus}
     return {name: models[name](**value) if name in models else value for name, value in arguments.items()}
 
 
 def shown(**more: Any) -> Health:
-    said = {"store": STORE, "bus": WELL, **more}
+    said = {"store": STORE, "broker": WELL, **more}
     return health(node="n1", version="1", uptime=1.0, founded=True, now=NOW, **with_models(said))
 
 
 @pytest.mark.parametrize(
     ("more", "told"),
     [
-        ({"nodes": {"nodes": [], "reasons": ["node n3 was last heard 9 s ago"]}}, "node n3"),
+        ({"nodes": {"nodes": [], "reasons": ["node n3 was last seen 9 s ago"]}}, "node n3"),
         ({"tls": {"version": "TLSv1.3", "not_after": NOW + 3 * 86400, "reasons": []}}, "the certificate expires on"),
-        ({"bus": {**WELL, "stored_bytes": 95}}, "let rooms keep less"),
-        ({"store": {**STORE, "durable": False}}, "power cut"),
-        ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock is 7200 s behind where it was"),
+        ({"broker": {**WELL, "stored_bytes": 95}}, "reduce room retention"),
+        ({"store": {**STORE, "durable": False}}, "power failure"),
+        ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock went back by 7200 s"),
     ],
     ids=["a peer is dead", "a certificate ends soon", "nine tenths are full", "not durable", "the clock was set back"],
 )
@@ -37,27 +37,27 @@ def test_what_an_operator_should_mend_is_no_reason_to_send_clients_away(more: di
     found = shown(**more)
     assert found.status == "degraded"
     assert any(told in reason for reason in found.reasons)
-    assert unready(records=None, bus=found.broker) == []
+    assert unready(records=None, broker=found.broker) == []
 
 
 def test_a_bus_that_is_down_says_nothing_of_power_cuts() -> None:
     down = {**WELL, "ready": False, "durable": False, "reason": "the disk is full"}
-    assert shown(store={**STORE, "durable": False}, bus=down).reasons == ["the bus is down: the disk is full"]
-    reasons = shown(store={"engine": "sqlite", "durable": False}, bus=down).reasons
-    assert "the store does not keep what it acknowledged through a power cut" in reasons
+    assert shown(store={**STORE, "durable": False}, broker=down).reasons == ["the broker is down: the disk is full"]
+    reasons = shown(store={"engine": "sqlite", "durable": False}, broker=down).reasons
+    assert "the store may lose acknowledged writes on power failure" in reasons
 
 
 @pytest.mark.parametrize(
     ("more", "told"),
     [
-        ({"bus": {"ready": False, "reason": "nats-server ended"}}, "the bus is down: nats-server ended"),
+        ({"broker": {"ready": False, "reason": "nats-server ended"}}, "the broker is down: nats-server ended"),
         ({"records": "no quorum"}, "no quorum"),
-        ({"joined": False}, "this node has not joined the others yet"),
-        ({"draining": True}, "this node is about to end: use another one"),
+        ({"joined": False}, "this node has not joined the cluster yet"),
+        ({"draining": True}, "this node is shutting down: use another node"),
         ({"clock": "this node's clock is 90 s ahead"}, "this node's clock is 90 s ahead"),
         ({"closed": "the bus was restored a moment ago"}, "the bus was restored a moment ago"),
     ],
-    ids=["bus", "records", "joining", "draining", "clock", "restored"],
+    ids=["broker", "records", "joining", "draining", "clock", "restored"],
 )
 def test_who_cannot_serve_is_not_ready_and_says_why(more: dict[str, Any], told: str) -> None:
-    assert unready(**with_models({"records": None, "bus": WELL, **more})) == [told]
+    assert unready(**with_models({"records": None, "broker": WELL, **more})) == [told]

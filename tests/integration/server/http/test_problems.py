@@ -123,7 +123,7 @@ async def test_the_other_methods_are_named() -> None:
         answer = await server.send(raw("PUT", "/", HOST))
     assert answer is not None
     assert answer.headers["allow"] == "GET,HEAD"
-    assert answer.members["detail"] == "this address takes GET,HEAD"
+    assert answer.members["detail"] == "allowed methods: GET,HEAD"
 
 
 async def test_a_redirect_stays_one() -> None:
@@ -146,7 +146,7 @@ async def test_an_answer_that_breaks_half_way_does_not_look_whole() -> None:
         everything = await reader.read()
         writer.close()
     assert everything.endswith(b"\r\n\r\nhello")
-    assert [entry["event"] for entry in server.log] == ["request broke"]
+    assert [entry["event"] for entry in server.log] == ["unhandled error"]
 
 
 @pytest.mark.parametrize(
@@ -155,8 +155,8 @@ async def test_an_answer_that_breaks_half_way_does_not_look_whole() -> None:
         (UnknownUserError("no longer"), 403, []),
         (ClientConnectionResetError("gone"), 499, []),
         (StorageUnavailableError("a disk is broken"), 503, ["request failed"]),
-        (OSError(errno.ETIMEDOUT, "a disk takes too long"), 500, ["request broke"]),
-        (OSError(errno.ECONNRESET, "a disk elsewhere is gone"), 500, ["request broke"]),
+        (OSError(errno.ETIMEDOUT, "a disk takes too long"), 500, ["unhandled error"]),
+        (OSError(errno.ECONNRESET, "a disk elsewhere is gone"), 500, ["unhandled error"]),
     ],
     ids=["a right that ended", "an asker that is gone", "a store", "a slow disk", "a disk elsewhere"],
 )
@@ -260,7 +260,7 @@ def test_a_list_takes_so_many_entries(keys: int, refused: type[UnibusError] | No
 @pytest.mark.parametrize("begin", ['{"record":"a.b.c",', '{"record":"a.b.c","sealed":{', '{"record":['])
 def test_a_body_full_of_members_is_refused_before_each_is_looked_at(begin: str) -> None:
     body = begin + ",".join(f'"{number:x}":0' for number in range(500_000))
-    with pytest.raises(ListTooLongError, match="more members"):
+    with pytest.raises(ListTooLongError, match="too many JSON items"):
         read_model(AppendRequest, body.encode())
 
 

@@ -155,7 +155,7 @@ async def test_a_handshake_costs_as_much_as_ten_requests(authority: Authority, t
             writer.transport.abort()
         with pytest.raises(ConnectionError):
             await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)
-        assert [(entry["event"], entry["peer"]) for entry in server.log] == [("handshakes too often", HERE)]
+        assert [(entry["event"], entry["peer"]) for entry in server.log] == [("handshake rate limited", HERE)]
         answer = await ask(server, trust, ELSEWHERE)
         assert answer is not None
         assert answer.status == 200

@@ -30,7 +30,7 @@ class Messages:
 
     async def drop(self, room: str) -> int:
         if self.down:
-            raise BrokerUnavailableError("the bus is down")
+            raise BrokerUnavailableError("the broker is down")
         return self.kept.pop(room, 0)
 
 

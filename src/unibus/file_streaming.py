@@ -1,7 +1,6 @@
-"""Helps to write large files: works on a block while the next one arrives, and starts writing to disk early.
+"""Helpers for writing large files: process one batch while the next arrives, and start writeback early.
 
-It does not replace a sync: nothing here waits for the disk. Imports nothing of the project, because client and store
-use it.
+Nothing here waits for the disk, so callers must still fsync.
 """
 
 import asyncio
@@ -10,23 +9,23 @@ import os
 from collections.abc import Awaitable, Callable
 
 GATHER = 2**21
-"""Bytes that are worked on at once."""
 LONGEST = 1.0
-"""Seconds that fewer wait for more: whoever sends a little and then nothing must not have it kept in memory."""
+"""Seconds before a partial batch is flushed, so that a stalled sender does not pin memory."""
 
 
 def start_writing(descriptor: int, start: int, size: int) -> None:
-    """Have the system begin to write these bytes of a file to disk. Blocks shortly: call it in a thread."""
-    if hasattr(os, "posix_fadvise"):  # not on every system that clients run on
-        # Linux begins to write what has changed there; what it is then told to forget it keeps, being not written yet.
-        with contextlib.suppress(OSError):  # only advice: the sync that follows says what is wrong
+    """Ask the kernel to start writing a byte range to disk. Blocks briefly, so call it in a thread."""
+    if hasattr(os, "posix_fadvise"):  # not available on every client platform
+        # On Linux, DONTNEED starts writeback of dirty pages without evicting them.
+        with contextlib.suppress(OSError):  # only a hint; the later fsync reports real errors
             os.posix_fadvise(descriptor, start, size, os.POSIX_FADV_DONTNEED)
 
 
 class OneAhead:
-    """Gathers pieces while those before them are worked on: GATHER bytes at a time, in order, and as many wait.
+    """Double buffer that collects the next batch of `BATCH_BYTES` while `process` handles the previous one.
 
-    Whatever ends it, `work` has ended before its context has. What `work` raises is raised by the next step.
+    Batches are processed in order. An error from `process` is raised by the next flush, and the context manager never
+    exits while `process` is running.
     """
 
     def __init__(self, work: Callable[[list[bytes]], Awaitable[None]]) -> None:
@@ -37,7 +36,7 @@ class OneAhead:
         self._timer: asyncio.TimerHandle | None = None
 
     async def take(self, piece: bytes) -> None:
-        """Take the next piece, as soon as there is room for it."""
+        """Buffer a piece, waiting if both buffers are full."""
         self._pieces.append(piece)
         self._gathered += len(piece)
         if self._gathered >= GATHER:
@@ -50,7 +49,7 @@ class OneAhead:
         self._timer = asyncio.get_running_loop().call_later(LONGEST, self._waited)
 
     def _stop_waiting(self) -> None:
-        # Whoever waits for the work to end must be the only one who begins more.
+        # The timer must not start a batch while a caller is waiting to start one.
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -88,9 +87,9 @@ class OneAhead:
             if self._working is not None:
                 await asyncio.wait([self._working])
         if self._working is not None and _failed(self._working) and kind is not None and issubclass(kind, Exception):
-            self._working.result()  # what is wrong with what came says more than why no more came
+            self._working.result()  # a processing error is more informative than the interrupted input
 
 
 def _failed(work: "asyncio.Future[None]") -> bool:
-    """Whether it did. Asked also where nobody wants to know: an error that nobody looks at is logged as a fault."""
+    """Return whether the task failed. Also retrieves its exception, so that asyncio does not log it."""
     return work.cancelled() or work.exception() is not None

@@ -1,7 +1,7 @@
-"""Writes small files so that a crash leaves either the old or the new contents. All functions block.
+"""Blocking helpers for atomic, durable file writes.
 
-Must never open a SQLite database that is in use: closing any file descriptor of it would drop SQLite's locks in this
-process (POSIX locks belong to the process). Imports nothing of the project, because all layers use it.
+Never use them on an open SQLite database: POSIX locks belong to the process, so closing any descriptor of the file
+releases SQLite's locks.
 """
 
 import os
@@ -20,9 +20,16 @@ def shell_quote(word: str | Path) -> str:
 
 
 def write_new(path: Path, content: bytes, *, mode: int = 0o600, synced: bool = False) -> None:
-    """Write a new file with exactly the rights `mode`, whatever the umask; `synced` to disk, if that is asked for.
+    """Create a file, removing it again if the write fails.
 
-    Raises OSError, FileExistsError among them. Where the writing fails, no file is left.
+    Args:
+        path: The file to create.
+        content: Its contents.
+        mode: Its exact permissions, regardless of the umask.
+        fsync: Whether to sync it to disk.
+
+    Raises:
+        OSError: The file exists or cannot be written.
     """
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     try:
@@ -34,13 +41,13 @@ def write_new(path: Path, content: bytes, *, mode: int = 0o600, synced: bool = F
                 os.fsync(descriptor)
     except OSError as error:
         path.unlink()
-        error.filename = str(path)  # of writing, the system only says why it refused
+        error.filename = str(path)  # write errors do not include the file name
         raise
 
 
 def replace(path: Path, content: bytes) -> None:
-    """Have `content` in the file `path` (0600), durably: a crash leaves that, or what was there. Raises OSError."""
-    # Told apart by how it begins: two files may differ in their suffix only, and nats-server takes 1.blk.new for 1.blk.
+    """Atomically and durably replace the contents of `path`, with mode 0600."""
+    # Use a prefix: file names may differ only in their suffix, and nats-server mistakes 1.blk.new for 1.blk.
     partial = path.with_name(f".new-{path.name}")
     partial.unlink(missing_ok=True)
     write_new(partial, content)
@@ -48,17 +55,14 @@ def replace(path: Path, content: bytes) -> None:
 
 
 def keep(partial: Path, final: Path) -> None:
-    """Give a finished file its final name, durably: its bytes are on disk before the name, and then the name is.
-
-    Replaces what `final` was. Nothing may have `partial` open. Raises OSError.
-    """
+    """Sync the closed file `partial`, rename it over `final`, and sync the directory."""
     sync(partial)
     partial.replace(final)
     sync(final.parent)
 
 
 def sync(path: Path) -> None:
-    """Put a file's bytes, or a directory's names, on disk. Raises OSError."""
+    """Sync a file or directory to disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -67,7 +71,7 @@ def sync(path: Path) -> None:
 
 
 def sync_tree(path: Path) -> None:
-    """Put everything below a directory on disk, names and bytes. Raises OSError."""
+    """Sync a directory and everything below it to disk."""
     for below in path.rglob("*"):
         sync(below)
     sync(path)

@@ -21,17 +21,16 @@ from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
 LONGEST_LINE = 2**17
-"""Bytes of a line; a member's may be an eighth of it, see `server.broker.process.config`."""
+"""Limit for a protocol line: eight times the limit for members in `server.broker.process.config`."""
 LARGEST_MESSAGE = 64 * 2**20
-"""Bytes of a message with its headers: the most that a nats-server can be told to take."""
+"""Limit for a message including headers: the highest `max_payload` that nats-server supports."""
 CLOSE_WITHIN = 2.0
-"""Seconds that `close` takes at most."""
 _HEADERS, _HEADER_BYTES = 32, 8192
-"""Headers, and bytes of them, that are looked at: more than nats-server writes, or anybody whose headers matter."""
+"""Headers beyond these limits are ignored. Neither nats-server nor a legitimate client sends that many."""
 
 
 class Wire(Parser):
-    """The protocol as a client reads it, divided only where nats-server divides: at single blanks and line ends."""
+    """NATS protocol parser that splits exactly as nats-server does: at single spaces and CRLF."""
 
     def __init__(self, client: Nats, *, ordered: bool) -> None:
         super().__init__(client)
@@ -39,12 +38,16 @@ class Wire(Parser):
         self._last_sid = 0
 
     def reset(self) -> None:
-        """Begin anew, on a new connection."""
+        """Reset the parser for a new connection."""
         super().reset()
         self._coming: tuple[int, bytes, bytes, int, int] | None = None
 
     async def parse(self, data: bytes = b"") -> None:
-        """Take what was read. Raises ProtocolError for what no nats-server sends, or nobody should keep."""
+        """Parse received bytes and dispatch complete operations.
+
+        Raises:
+            ProtocolError: The input is malformed or exceeds a size limit.
+        """
         buffer: bytearray = self.buf
         buffer += data
         if data:
@@ -63,7 +66,7 @@ class Wire(Parser):
                 sid, subject, reply, headers, size = self._coming
                 if len(buffer) < size + 2:
                     return
-                with memoryview(buffer) as seen:  # so that nothing is copied twice
+                with memoryview(buffer) as seen:  # avoids a second copy
                     shown, payload = bytes(seen[:headers]), bytes(seen[headers:size])
                 del buffer[: size + 2]
                 self._coming = None
@@ -73,7 +76,7 @@ class Wire(Parser):
                 await self.nc._process_msg(sid, subject, reply, payload, shown or None)
 
     def partial_bytes(self, sid: int) -> int:
-        """How many bytes are here of a message to the subscription `sid` that is not all here."""
+        """Return the buffered size of an incomplete message for subscription `sid`."""
         return len(self.buf) if self._coming is not None and self._coming[0] == sid else 0
 
     async def _take(self, line: bytes) -> None:
@@ -100,7 +103,7 @@ class Wire(Parser):
 
 
 def _announced(words: list[bytes], *, with_headers: bool) -> tuple[int, bytes, bytes, int, int]:
-    """A message to come: subscription, subject, reply, bytes of headers, bytes in all. Raises ProtocolError."""
+    """Parse MSG or HMSG arguments into (sid, subject, reply, header size, total size)."""
     numbers = 2 if with_headers else 1
     if not numbers + 2 <= len(words) <= numbers + 3:
         raise ProtocolError
@@ -159,13 +162,13 @@ class Client(Nats):
         try:
             await super()._process_connect_init()
         except OSError:
-            raise  # a certificate that is refused is a ValueError besides
+            raise  # certificate errors are also ValueErrors
         except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
-            raise Error(f"nats: no nats-server greets like this: {error!r}") from error
+            raise Error(f"nats: invalid server handshake: {error!r}") from error
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
-        # Where else there are servers is not asked of this one: nats-py compares each address that it is told with all
-        # that it was told before, and a few lines of them would have it do nothing else for hours.
+        # Disable server discovery. nats-py compares every advertised address with all earlier ones, so a few hostile
+        # INFO lines could block the event loop for hours.
         await super()._process_info({**info, "connect_urls": None}, initial_connection)
         if initial_connection:
             self.server_info = info
@@ -174,14 +177,14 @@ class Client(Nats):
         try:
             await super()._close(status, do_cbs)
         except OSError:
-            # It broke with something still to be written: nats-py would tell nobody that it is closed.
+            # Flushing failed. Drop the pending data and retry, or nats-py never runs the close callbacks.
             self._pending, self._pending_data_size = [], 0
             self._status = Nats.DISCONNECTED
             await super()._close(status, do_cbs)
 
     async def _process_pong(self) -> None:
         if self._pongs and self._pongs[0].done():
-            # Whoever asked has given up. Told of the answer all the same, nats-py would read nothing more.
+            # The waiter timed out. Resolving its cancelled future would crash nats-py's read loop.
             self._pongs[0] = asyncio.get_running_loop().create_future()
         await super()._process_pong()
 
@@ -190,22 +193,22 @@ class Client(Nats):
             reply = reply.decode(errors="replace").encode()
         try:
             await super()._process_msg(sid, subject, reply, data, headers)
-        except Exception as error:  # noqa: BLE001 - whatever it is, the next message has nothing to do with it
+        except Exception as error:  # noqa: BLE001 - one bad message must not affect the next
             await self._error_cb(error)
 
     async def _process_headers(self, headers: Any) -> dict[str, str] | None:
         if headers and (headers.count(b"\r\n") > _HEADERS or len(headers) > _HEADER_BYTES):
-            # A member's may be as long as a message, and to read them all takes a second.
+            # A member can send message-sized headers, which take a second to parse.
             headers = b"\r\n".join(headers[:_HEADER_BYTES].split(b"\r\n", _HEADERS)[:_HEADERS]) + b"\r\n\r\n"
         try:
             return await super()._process_headers(headers)
-        except Exception as error:  # noqa: BLE001 - the same
+        except Exception as error:  # noqa: BLE001 - bad headers must not drop the message
             await self._error_cb(error)
             return None
 
 
 async def close(client: Nats) -> None:
-    """Close `client`, however that goes: on a connection that breaks at this moment nats-py can wait for ever."""
+    """Close `client`, ignoring errors. Uses a timeout because nats-py can hang if the connection breaks."""
     with contextlib.suppress(Error, OSError, TimeoutError):
         async with asyncio.timeout(CLOSE_WITHIN):
             await client.close()

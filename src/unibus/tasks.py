@@ -1,10 +1,7 @@
-"""Ends tasks reliably, passes on their results, and spreads work over tasks and threads.
+"""Helpers for cancelling tasks, resolving futures and running work concurrently.
 
-A single `task.cancel()` is not always enough: in Python 3.11, `asyncio.wait_for`, which nats-py uses, can lose a
-cancellation (bpo-37658, fixed in 3.12). A loop without an end would then go on, and whoever waits for it would wait for
-ever.
-
-This module must never import anything of the project, because every layer uses it.
+One `task.cancel()` is not always enough. In Python 3.11, `asyncio.wait_for`, which nats-py uses, can swallow a
+cancellation (bpo-37658, fixed in 3.12), leaving a background loop running forever.
 """
 
 import asyncio
@@ -15,7 +12,7 @@ from typing import Any, TypeVar
 
 AGAIN = 2.0  # seconds
 SHARE = 32
-"""Items of which a thread is given so many at least: fewer are done before it would have begun."""
+"""Fewer items are processed faster than a thread can be dispatched."""
 _MOST_THREADS = 4
 
 T = TypeVar("T")
@@ -23,9 +20,11 @@ R = TypeVar("R")
 
 
 async def end_tasks(*tasks: "asyncio.Future[Any] | None", again: float = AGAIN) -> None:
-    """Cancel `tasks` until every one is over, once more every `again` seconds. What they raise is dropped.
+    """Cancel tasks repeatedly until all have exited, discarding their exceptions.
 
-    A task whose own cleaning up may take longer than that needs more, or it is disturbed in it. None is nothing to end.
+    Args:
+        *tasks: The tasks to cancel. None is ignored.
+        retry_interval: Seconds between cancellations. Cleanup that takes longer is interrupted.
     """
     started = [task for task in tasks if task is not None]
     while pending := [task for task in started if not task.done()]:
@@ -36,7 +35,7 @@ async def end_tasks(*tasks: "asyncio.Future[Any] | None", again: float = AGAIN) 
 
 
 def settle(waiting: "asyncio.Future[T]", outcome: T | Exception) -> None:
-    """Give whoever waits the `outcome`, to have or to raise, unless they were told before or have given up."""
+    """Set a future's result or exception, unless it is already done."""
     if waiting.done():
         return
     if isinstance(outcome, Exception):
@@ -46,13 +45,13 @@ def settle(waiting: "asyncio.Future[T]", outcome: T | Exception) -> None:
 
 
 def look_at(task: "asyncio.Future[Any]") -> None:
-    """Take note of how `task` ended. Who wanted to know may be gone, and asyncio reports an error that nobody saw."""
+    """Retrieve a finished task's exception, so that asyncio does not log it if nobody awaits the task."""
     if not task.cancelled():
         task.exception()
 
 
 async def for_each(work: Callable[[T], Awaitable[object]], items: Iterable[T], at_once: int) -> None:
-    """Do `work` for each of `items`, in order, so many at a time. The first error ends all, and is raised."""
+    """Await `func` for each item with bounded concurrency. The first error cancels the rest and is raised."""
     left = iter(items)
 
     async def one_after_another() -> None:
@@ -67,10 +66,9 @@ async def for_each(work: Callable[[T], Awaitable[object]], items: Iterable[T], a
 
 
 async def spread(work: Callable[[Sequence[T]], list[R]], items: Sequence[T]) -> list[R]:
-    """What `work` makes of all `items`, in order: it is given them in parts, in as many threads as there are cores.
+    """Apply `func` to slices of `items` in parallel threads and concatenate the results in order.
 
-    Pays where most of the work is done outside of the interpreter, such as verifying signatures. Few items are worked
-    on at once, here. Raises what `work` raises.
+    Useful for work that releases the GIL, such as signature verification. Small inputs are processed inline.
     """
     threads = min(os.cpu_count() or 1, _MOST_THREADS, len(items) // SHARE)
     if threads == 0:

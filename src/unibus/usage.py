@@ -1,13 +1,10 @@
-"""Formats errors in the usage of both programs: one line, which tells where to find help.
-
-Must never import anything of the project.
-"""
+"""Formats command-line usage errors for the CLI and the daemon."""
 
 import click
 
 
 def usage_line(error: click.ClickException) -> str:
-    """The mistake in the form of all other errors: one line, in lower case, without the program's name."""
+    """Format a click error like other errors: one line, starting in lower case, with a pointer to `--help`."""
     text = " ".join(error.format_message().split()).removesuffix(".")
     context = error.ctx if isinstance(error, click.UsageError) else None
     see = f"see {context.command_path} --help" if context else ""

@@ -1,1 +1,1 @@
-"""Bytes and positions on disk: the port and its engines. Never knows what a room is."""
+"""Storage interfaces and engines. This layer stores opaque bytes and knows nothing about rooms."""

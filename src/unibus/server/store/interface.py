@@ -1,8 +1,7 @@
-"""The interface of a store: append-only logs of bytes, attachments and marks, and claims that can be made once.
+"""The record store interface: append-only logs, attachments, an index, and single-use claims.
 
-A store knows nothing of rooms, users or keys. Each engine implements `Store` and passes the same tests
-(`tests/integration/server/store/conformance.py`). A write is atomic, and on disk when the call returns. It is never applied in part, not
-even when the caller is cancelled or the process is killed.
+The store knows nothing about rooms, users or keys. All engines pass the same conformance tests. A write is durable when
+the call returns, and atomic even if the caller is cancelled or the process is killed.
 """
 
 from collections.abc import Mapping
@@ -16,18 +15,22 @@ from unibus.model.health import StoreStatus
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One entry of a log: `position` counts from 1 without gaps; `value` is what was appended, to the byte."""
+    """A log entry. Positions start at 1 and have no gaps."""
 
     position: int
     value: bytes
 
 
 class Append(NamedTuple):
-    """One entry to append to `log`, with what belongs to it.
+    """An entry to append, with its attachments and index updates.
 
-    `position` None means the next free one. `attachments` are stored with the entry for good, by name. `marks` are an
-    index across all logs, by name, so that a question such as "which rooms is she in" needs no scan; None deletes one.
-    They can be rebuilt from the entries.
+    Attributes:
+        log: The log's name.
+        position: The expected position, or None for the next free one.
+        value: The entry's contents.
+        attachments: Named, immutable values stored with the entry.
+        index_updates: Changes to the index shared by all logs; None deletes an index entry. The index serves lookups
+            such as a user's rooms, and can be rebuilt from the logs.
     """
 
     log: str
@@ -38,12 +41,12 @@ class Append(NamedTuple):
 
     @property
     def size(self) -> int:
-        """About how many bytes this writes."""
+        """The approximate size in bytes."""
         return len(self.value) + sum(map(len, self.attachments.values()))
 
 
 class Counts(NamedTuple):
-    """How much a store holds."""
+    """Numbers of logs and entries."""
 
     logs: int
     entries: int
@@ -51,11 +54,11 @@ class Counts(NamedTuple):
 
 NO_TEXT = "a name must be valid unicode text"
 PAGE_BYTES = 2**20
-"""A page of entries ends with the one that makes it this many bytes, however few they are: that bounds memory."""
+"""To bound memory, a page ends with the entry that reaches this size."""
 
 
 class PositionTaken(Exception):
-    """The position is not the next one of its log. `length` is the log's length now."""
+    """The position is not the next one in its log. `length` is the log's current length."""
 
     def __init__(self, log: str, length: int) -> None:
         super().__init__(f"{log} has {length} entries")
@@ -63,75 +66,92 @@ class PositionTaken(Exception):
 
 
 class Store(Protocol):
-    """Logs, attachments, marks and claims. All methods raise StorageUnavailableError when the engine cannot serve.
+    """Stores logs, attachments, index entries and claims.
 
-    A write that raised it may still have been done, unless the error is NoQuorumError.
+    Methods raise `StorageUnavailableError` if the engine cannot serve. A write that fails this way may still have been
+    applied, unless the error is a `NoQuorumError`.
     """
 
     async def append(self, *changes: Append) -> None:
-        """Add entries in one atomic step, in their order.
+        """Append entries atomically. Of concurrent appends to one position, exactly one succeeds.
 
-        Raises PositionTaken if the `position` of one is not its log's length + 1, and writes nothing then. Of several
-        racing appends to one position exactly one succeeds. A log comes into being with its first entry.
+        Args:
+            *changes: The entries, in order. A log is created by its first entry.
+
+        Raises:
+            PositionConflictError: A position is not its log's length plus one. Nothing was written.
         """
 
     async def last(self, log: str) -> Entry | None:
-        """The log's last entry, or None for a log that has none."""
+        """Return the log's last entry, or None if it is empty."""
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
-        """Up to `limit` entries with positions above `after`, in order.
+        """Read a page of a log.
 
-        There may be more, even if fewer than `limit` came: a page also ends at PAGE_BYTES. The log ends where a page is
-        empty.
+        Args:
+            log: The log's name.
+            after: Return only positions greater than this.
+            limit: Maximum number of entries.
+
+        Returns:
+            Entries in order. Pages are also limited by `PAGE_BYTES`, so only an empty page signals the end.
         """
 
     async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
-        """Up to `limit` names of logs that start with `prefix` and sort after `after` (byte order), sorted."""
+        """Return up to `limit` log names that start with `prefix` and follow `after`, in byte order."""
 
     async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
-        """Up to `limit` attachments called `name` in the log, with positions above `after`, in order."""
+        """Return up to `limit` attachments called `name` at positions greater than `after`, in order."""
 
     async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
-        """Up to `limit` marks whose names start with `prefix` and sort after `after` (byte order), sorted by name."""
+        """Return up to `limit` index entries whose names start with `prefix` and follow `after`, in byte order."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
-        """Claim `name` until the Unix time `expires_at` (seconds). True the first time, False for every later attempt.
+        """Durably claim a single-use name, such as a nonce.
 
-        Claims survive a restart. An engine may drop a claim some minutes after it has expired. Where claims were
-        dropped early, because a clock was set back, everything that expires before the time in `forgotten` is refused:
-        what was claimed once must not be claimable again.
+        Args:
+            name: The name to claim.
+            expires_at: Unix time after which the engine may prune the claim.
+
+        Returns:
+            True only for the first attempt. Claims that expire by `pruned_until` are always rejected, so setting the
+                clock back cannot make a pruned name claimable again.
         """
 
     async def forget_claims(self, now: int) -> int:
-        """Drop the claims that expired before the Unix time `now`; how many were dropped."""
+        """Delete the claims that expired before the Unix time `now` and return the count."""
 
     async def forgotten(self) -> int:
-        """The Unix time up to which claims may have been dropped, 0 if none were: nothing can be claimed until then."""
+        """Return the Unix time up to which claims may have been pruned, or 0 if none were."""
 
     async def sync(self) -> None:
-        """Return when everything that any node had acknowledged before this call can be read here."""
+        """Wait until every write that any node acknowledged before this call is readable here."""
 
     def check_current(self) -> None:
-        """Raise StorageUnavailableError, or its subclass NoQuorumError, if this store may be out of date."""
+        """Check that this store is up to date.
+
+        Raises:
+            StorageUnavailableError: It may be stale. A `NoQuorumError` if the cluster has no quorum.
+        """
 
     def current(self) -> str | None:
-        """Why this store may be out of date, or None while it can prove that it is at most a few seconds behind.
+        """Return why this store may be stale, or None if it is provably at most a few seconds behind.
 
-        While it may be, every other method raises StorageUnavailableError with that reason.
+        While it may be stale, reads and writes fail with this reason.
         """
 
     async def snapshot(self, path: Path) -> None:
-        """Copy all logs, attachments and marks, but no claims, as they are at one moment, to the new file `path`.
+        """Write a consistent copy of everything except claims, without blocking writers.
 
-        `sqlite.snapshot` reads it, and `SqliteStore.open` opens it. Writes go on meanwhile. The file is not synced to
-        disk.
+        Args:
+            path: The file to create, for `read_snapshot` or `SqliteStore.open`. It is not synced to disk.
         """
 
     async def counts(self, prefix: str) -> Counts:
-        """How many logs there are whose names start with `prefix`, and how many entries in all of them."""
+        """Count the logs whose names start with `prefix`, and their entries."""
 
     async def posture(self) -> StoreStatus:
-        """The engine's settings, read back from what really runs."""
+        """Return the engine's effective settings and health."""
 
     async def close(self) -> None:
-        """Finish what was begun and let go of files and connections. Safe to call twice."""
+        """Finish pending writes and release files and connections. Safe to call twice."""

@@ -1,1 +1,1 @@
-"""Encrypted files: the port, and its two engines: files, and JetStream's object store."""
+"""Blob storage: the interface, a file system engine and a JetStream object store engine."""

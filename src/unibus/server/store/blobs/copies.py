@@ -1,7 +1,4 @@
-"""Copies all blobs of a store into files, one after the other: a snapshot for engines without files of their own.
-
-Uses only the `BlobStore` interface. Must never leave an incomplete copy, of a blob that was removed meanwhile.
-"""
+"""Snapshots a `BlobStore` by copying each blob to a file, for engines that cannot use hard links."""
 
 import asyncio
 import contextlib
@@ -14,7 +11,7 @@ from unibus.server.store.blobs.interface import BlobStore, Held
 
 
 async def copy_all(store: BlobStore, target: Path) -> AsyncGenerator[Held, None]:
-    """See `BlobStore.snapshot`."""
+    """Implement `BlobStore.snapshot`, leaving no partial copy of a blob that is removed meanwhile."""
     with _named_refusals():
         await asyncio.to_thread(target.mkdir, 0o700)
     _, blobs = await store.survey()
@@ -39,8 +36,7 @@ async def _copy(store: BlobStore, held: Held, path: Path) -> None:
 
 @contextlib.contextmanager
 def _named_refusals() -> Iterator[None]:
-    """What this node's own disk refuses, as StorageUnavailableError."""
     try:
         yield
     except OSError as error:
-        raise StorageUnavailableError("blobs cannot be put aside on this node's disk: see that it has room") from error
+        raise StorageUnavailableError("cannot copy blobs to this node's disk: check its free space") from error

@@ -1,8 +1,8 @@
-"""Blobs in files: the `BlobStore` of a single node.
+"""The file system `BlobStore` of a single node.
 
-Memory does not depend on the size of a blob: two blocks for each transfer. Everything that waits for the disk runs in
-threads, and ends before anything else touches the same upload, even if its caller is gone. Must never give out bytes of
-an upload, nor accept more of a part that another one has replaced.
+Each transfer buffers two blocks, whatever the blob's size. Disk operations run in threads and complete before anything
+else touches the same upload, even if their caller is cancelled. Incomplete uploads are never readable, and a superseded
+part can no longer write.
 """
 
 import asyncio
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
     from hashlib import _Hash
 
 REMEMBERED = 1024
-"""Idle uploads whose hash is kept in memory; any other is read again when it continues."""
+"""Idle uploads whose hash state stays in memory. Others are rehashed from disk when they resume."""
 LEAST = 64 * 1024
-"""Bytes that are read at once while very many are reading."""
+"""Read size under heavy concurrency."""
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -49,11 +49,11 @@ Ts = TypeVarTuple("Ts")
 def _refusal(error: OSError) -> StorageUnavailableError:
     if is_disk_full(error):
         return StorageUnavailableError("the disk is full: free some space and try again")
-    return StorageUnavailableError("the disk refuses to read or write blobs: see the daemon's log and the system's")
+    return StorageUnavailableError("disk I/O error in the blob store: check the daemon and system logs")
 
 
 async def _to_its_end(step: Awaitable[T]) -> T:
-    """Run `step` to its end, even if the caller is cancelled; its result."""
+    """Await `operation`, deferring the caller's cancellation until it completes."""
     task = asyncio.ensure_future(step)
     try:
         return await asyncio.shield(task)
@@ -63,13 +63,14 @@ async def _to_its_end(step: Awaitable[T]) -> T:
 
 
 class _Going:
-    """An upload that this process works on.
+    """In-memory state of an upload.
 
-    `came` bytes have arrived in complete parts, and `received` of those are on disk and count. `hasher` has the hash of
-    `came`. `turn` counts the parts that began: only the newest may write. Whoever syncs to disk holds `syncing`.
+    Attributes:
+        written: Bytes of completely received parts.
+        received: How many of those bytes are synced to disk.
+        hasher: Hash state of the written bytes.
+        generation: Incremented for each new part. Only the newest part may write.
     """
-
-    __slots__ = ("__weakref__", "came", "hasher", "lock", "order", "received", "size", "syncing", "turn")
 
     def __init__(self, size: int, received: int, hasher: "_Hash | None") -> None:
         self.size = size
@@ -77,44 +78,48 @@ class _Going:
         self.hasher = hasher
         self.turn = 0
         self.order = PartOrder()
-        self.syncing = asyncio.Lock()  # before `lock`, where one has both
+        self.syncing = asyncio.Lock()  # lock order: sync_lock, then lock
         self.lock = asyncio.Lock()
 
     def check_offset(self, offset: int) -> None:
-        """Raise UploadConflictError for a part that does not continue the upload."""
+        """Reject a part that does not start at the upload's current offset."""
         if offset != self.came:
-            raise UploadConflictError(f"the upload goes on at {self.received}", offset=self.received)
+            raise UploadConflictError(f"resume the upload at offset {self.received}", offset=self.received)
 
     def check_turn(self, turn: int) -> None:
-        """Raise UploadConflictError for a part that a newer one has replaced."""
+        """Reject a part that a newer request has superseded."""
         if self.turn != turn:
-            raise UploadConflictError("another request sends this upload now", offset=self.received)
+            raise UploadConflictError("another request has taken over this upload", offset=self.received)
 
 
 class FileBlobs:
-    """Uploads and blobs below one directory. Made by `open`."""
+    """A `BlobStore` in one directory. Create it with `open`."""
 
     def __init__(self, layout: BlobLayout) -> None:
         self._layout = layout
-        self._going: WeakValueDictionary[Place, _Going] = WeakValueDictionary()  # whoever is busy with one keeps it
+        self._going: WeakValueDictionary[Place, _Going] = WeakValueDictionary()  # kept alive by active requests
         self._resting: OrderedDict[Place, _Going] = OrderedDict()
         self._making = asyncio.Lock()
         self._readers = Readers()
-        # Of their own: on a slow or hanging disk they are all taken, and verifying records, for one, needs some, too.
+        # A dedicated pool, so that a stalled disk cannot starve other work such as record verification.
         self._threads = ThreadPoolExecutor(thread_name_prefix="blobs")
 
     @classmethod
     async def open(cls, path: Path, damage: DamageTracker | None = None) -> "FileBlobs":
-        """The blobs below `path`, which is created if needed. Raises StartupError."""
+        """Open the store at `path`, creating the directory if needed.
+
+        Raises:
+            StartupError: The directory is unusable.
+        """
         layout = BlobLayout(path, damage)
         try:
             await _to_its_end(asyncio.to_thread(layout.prepare))
         except OSError as error:
-            raise StartupError(f"cannot keep blobs in {path}: {reason_of(error)}; mend it first") from error
+            raise StartupError(f"cannot use {path} as the blob directory: {reason_of(error)}") from error
         return cls(layout)
 
     async def begin(self, place: Place, size: int) -> Upload:
-        """See `BlobStore.begin`."""
+        """See `BlobStore.begin_upload`."""
         async with self._making:
             found = await self.upload(place)
             if found is None:
@@ -122,22 +127,22 @@ class FileBlobs:
                 self._remember(place, _Going(size, 0, sha256()))
                 return Upload(place, size, 0, 0.0)
         if found.size != size:
-            raise UploadConflictError(f"this upload was begun with {found.size} bytes: give it up first", offset=0)
+            raise UploadConflictError(f"an upload of {found.size} bytes already exists: abort it first", offset=0)
         return found
 
     async def upload(self, place: Place) -> Upload | None:
-        """See `BlobStore.upload`."""
+        """See `BlobStore.get_upload`."""
         return await self._in_thread(self._layout.upload, place)
 
     async def receive(
         self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
     ) -> Upload:
-        """See `BlobStore.receive`."""
+        """See `BlobStore.write_part`."""
         going = await self._find_going(place)
         async with going.order.after_earlier(offset):
             if offset < going.came:
                 async with going.syncing:
-                    pass  # it is refused, but is to be told only of what is on disk
+                    pass  # the part will be rejected; wait so that the error reports the synced offset
             position = await self._come(place, going, offset, blocks, through)
         await _to_its_end(self._keep(place, going, position))
         return Upload(place, going.size, position, 0.0)
@@ -152,8 +157,8 @@ class FileBlobs:
                 try:
                     await self._in_thread(self._layout.received, place, going.size, came)
                 except StorageUnavailableError:
-                    # Nobody knows what is on disk now, and the next sync may not tell: whoever waits for it must not
-                    # have its turn before the upload is gone.
+                    # After a failed sync the file's contents are unknown, and the next sync may falsely succeed. Delete
+                    # the upload before any waiter acquires the lock.
                     async with going.lock:
                         going.turn += 1
                         await self._drop(place)
@@ -163,7 +168,7 @@ class FileBlobs:
     async def _come(
         self, place: Place, going: _Going, offset: int, blocks: AsyncIterator[bytes], through: str | None
     ) -> int:
-        """Receive and check a part; the offset of its end."""
+        """Write and verify a part, and return its end offset."""
         with descriptor_of(await self._open(place)) as descriptor:
             async with going.lock:
                 if self._going.get(place) is not going:
@@ -175,7 +180,7 @@ class FileBlobs:
             try:
                 position = await self._take(going, turn, descriptor, hasher, blocks)
             except StorageUnavailableError:
-                if self._going.get(place) is going:  # and not another that was begun under its name meanwhile
+                if self._going.get(place) is going:  # not a newer upload with the same key
                     await self.abandon(place)
                 raise
         async with going.lock:
@@ -200,23 +205,23 @@ class FileBlobs:
             async for piece in blocks:
                 come += len(piece)
                 if come > going.size:
-                    raise TooLargeError(f"the part goes beyond the upload's {going.size} bytes")
+                    raise TooLargeError(f"the part exceeds the upload size of {going.size} bytes")
                 await writing.take(piece)
         return position
 
     async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
-        """See `BlobStore.finish`."""
+        """See `BlobStore.finish_upload`."""
         going = await self._find_going(place)
         async with going.syncing, going.lock:
             if going.received != going.size:
-                raise UploadConflictError(f"the upload goes on at {going.received}", offset=going.received)
+                raise UploadConflictError(f"resume the upload at offset {going.received}", offset=going.received)
             going.turn += 1
             with descriptor_of(await self._open(place)) as descriptor:
                 hasher = await self._hash(going, descriptor)
             final = place._replace(blob=blob or place.blob)
             if b64u(hasher.digest()) != final.blob:
                 await self._drop(place)
-                raise DigestMismatchError("what came does not have the hash that is the blob's id: send it again")
+                raise DigestMismatchError("the uploaded data does not hash to the blob ID: upload it again")
             async with self._making:
                 return await self._publish(place, Held(final, going.size, note, stored_at))
 
@@ -234,7 +239,7 @@ class FileBlobs:
         return found
 
     async def abandon(self, place: Place) -> bool:
-        """See `BlobStore.abandon`."""
+        """See `BlobStore.abort_upload`."""
         going = self._going.get(place)
         if going is None:
             return await self._drop(place)
@@ -247,11 +252,11 @@ class FileBlobs:
         return await self._in_thread(self._layout.find, scope, blob)
 
     async def page(self, scope: str, after: str, limit: int) -> list[Held]:
-        """See `BlobStore.page`."""
+        """See `BlobStore.list_blobs`."""
 
         def look() -> list[Held]:
             found = (self._layout.find(scope, name) for name in self._layout.names(scope) if name > after)
-            return [*islice(filter(None, found), limit)]  # some may be removed since they were listed
+            return [*islice(filter(None, found), limit)]  # skip blobs removed since the listing
 
         return await self._in_thread(look)
 
@@ -261,7 +266,7 @@ class FileBlobs:
             opened = await self._in_thread(self._layout.open_held, scope, blob)
         except StorageUnavailableError as error:
             if isinstance(error.__cause__, FileNotFoundError):
-                raise NotFoundError("there is no such blob for you") from error
+                raise NotFoundError("blob not found") from error
             raise
         with descriptor_of(opened) as descriptor, self._readers.one(BLOCK, LEAST) as most:
             buffer = memoryview(bytearray(min(most, stop - start)))
@@ -292,11 +297,11 @@ class FileBlobs:
         return {upload.place: upload.size for upload in uploads} | {blob.place: blob.size for blob in blobs}
 
     async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
-        """See `BlobStore.survey`."""
+        """See `BlobStore.scan`."""
         return await self._in_thread(lambda: (list(self._layout.uploads()), list(self._layout.held())))
 
     async def _in_thread(self, work: Callable[[*Ts], T], *args: *Ts) -> T:
-        """Run `work` in a thread, and wait for its end: its file descriptor must not be closed before."""
+        """Run `func` in a thread to completion, so that its file descriptor is not closed under it."""
         try:
             return await _to_its_end(asyncio.get_running_loop().run_in_executor(self._threads, work, *args))
         except OSError as error:

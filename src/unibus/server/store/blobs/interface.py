@@ -1,8 +1,7 @@
-"""The interface of a blob store: immutable blobs, named by their SHA-256, and resumable uploads.
+"""The blob store interface: immutable blobs identified by their SHA-256, and resumable uploads.
 
-It knows nothing of rooms, users or keys: a blob lies in a `scope`, has an `owner`, and carries a `note` that only its
-readers understand. Only the owner sees an upload. It becomes a blob in one step, once all bytes are on disk and have
-the expected hash.
+The store knows nothing about rooms, users or encryption. A blob has a scope, an owner and opaque metadata. An upload is
+visible only to its owner, and atomically becomes a blob once all its bytes are on disk and match the expected hash.
 """
 
 import re
@@ -13,28 +12,31 @@ from typing import NamedTuple, Protocol
 
 from unibus.errors import InvalidInputError
 
-GONE = "there is no such upload of yours: begin it again"
-MIXED_UP = "what came is not the part that was signed: send it again"
-"""Error messages that all engines share."""
+GONE = "upload not found: start it again"
+MIXED_UP = "the part does not match its signed digest: send it again"
 _PART = re.compile(r"[A-Za-z0-9_-]{1,64}")
 
 
 def is_part(text: str) -> bool:
-    """Whether `text` is safe in file names and NATS subjects, and so may be part of a place."""
+    """Return whether `text` is safe to use in file names and NATS subjects."""
     return _PART.fullmatch(text) is not None
 
 
 def check_parts(*parts: str) -> tuple[str, ...]:
-    """`parts`, if each may be part of a place. Every name is built from checked parts only. Raises InvalidInputError."""
+    """Validate and return key components. Every file name and subject must be built from the result.
+
+    Raises:
+        InvalidInputError: A component is empty, too long or contains unsafe characters.
+    """
     if not all(map(is_part, parts)):
-        raise InvalidInputError("a blob's place is made of letters, digits, - and _ only")
+        raise InvalidInputError("a blob's scope, ID and owner must each be 1 to 64 letters, digits, - or _")
     return parts
 
 
 class Place(NamedTuple):
-    """Where an upload or blob is: its scope, the blob's id (base64url of its SHA-256), and its owner.
+    """Identifies an upload or blob by scope, blob ID (base64url SHA-256) and owner.
 
-    An upload whose hash is not known yet has a random name of the same form instead of the id.
+    An upload whose hash is not yet known uses a random ID of the same form.
     """
 
     scope: str
@@ -44,7 +46,7 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """An upload: `received` of its `size` bytes are safely stored. `touched` is when it last grew, in Unix seconds."""
+    """An upload with `received` of its `size` bytes durably stored. `updated_at` is in Unix seconds."""
 
     place: Place
     size: int
@@ -54,7 +56,7 @@ class Upload:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A complete blob. `note` is what its owner stored with it; `stored_at` is in Unix seconds."""
+    """A complete blob. `metadata` is supplied by its owner, and `stored_at` is in Unix seconds."""
 
     place: Place
     size: int
@@ -63,63 +65,93 @@ class Held:
 
 
 class BlobStore(Protocol):
-    """Uploads and blobs. All methods raise StorageUnavailableError when the disk fails.
+    """Stores uploads and blobs. Every method raises `StorageUnavailableError` if storage fails.
 
-    An upload that fails because the disk is full is deleted at once, so that it does not keep the disk full.
+    An upload that fills the disk is deleted immediately to free the space.
     """
 
     async def begin(self, place: Place, size: int) -> Upload:
-        """Begin an upload of `size` bytes or find it again. Raises UploadConflictError if it was begun with another size."""
+        """Start an upload of `size` bytes, or return the existing one.
+
+        Raises:
+            UploadConflictError: The upload exists with a different size.
+        """
 
     async def upload(self, place: Place) -> Upload | None:
-        """The upload, or None."""
+        """Return the upload, or None if it does not exist."""
 
     async def receive(
         self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
     ) -> Upload:
-        """Store the next part of an upload. It counts once `blocks` ends without an error; else none of it does.
+        """Atomically add the next part to an upload.
 
-        `through` is the SHA-256 (base64url) that the upload must have up to the end of this part; else the part does
-        not count, and DigestMismatchError is raised. Of two parts with the same `offset`, the later one replaces the earlier
-        one. A part that begins later waits for those before it. Raises NotFoundError without an upload, UploadConflictError (with
-        the right `offset`) for a part that does not continue the upload, TooLargeError beyond its size.
+        A part waits for concurrent parts at lower offsets, and supersedes one in progress at the same offset.
+
+        Args:
+            key: The upload.
+            offset: Where the part starts.
+            blocks: The data. If the iterator raises, the whole part is discarded.
+            prefix_digest: Expected base64url SHA-256 of the upload up to the end of this part.
+
+        Returns:
+            The upload, including this part.
+
+        Raises:
+            NotFoundError: The upload does not exist.
+            UploadConflictError: The offset is wrong or the part was superseded. Carries the `offset` to resume at.
+            DigestMismatchError: The data does not match `prefix_digest`.
+            TooLargeError: The part exceeds the upload's size.
         """
 
     async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
-        """Turn a complete upload into a blob, durably. Its id is `blob`, or else the one in `place`.
+        """Durably turn a complete upload into a blob.
 
-        If that blob exists already, it is returned, and the upload is deleted. Raises NotFoundError without an upload,
-        UploadConflictError when bytes are missing, DigestMismatchError when the bytes do not have that hash; then the upload is
-        deleted.
+        Args:
+            key: The upload.
+            metadata: Opaque bytes to store with the blob.
+            stored_at: Creation time in Unix seconds.
+            blob: The blob ID, if it differs from the one in `key`.
+
+        Returns:
+            The blob. If it already exists, it is returned unchanged and the upload is deleted.
+
+        Raises:
+            NotFoundError: The upload does not exist.
+            UploadConflictError: The upload is incomplete.
+            DigestMismatchError: The data does not hash to the blob ID. The upload is deleted.
         """
 
     async def abandon(self, place: Place) -> bool:
-        """Delete an upload; whether there was one."""
+        """Delete an upload and return whether it existed."""
 
     async def find(self, scope: str, blob: str) -> Held | None:
-        """The blob, or None."""
+        """Return the blob, or None if it does not exist."""
 
     async def page(self, scope: str, after: str, limit: int) -> list[Held]:
-        """Up to `limit` blobs of a scope whose ids sort after `after`, sorted."""
+        """Return up to `limit` blobs in `scope` with IDs greater than `after`, sorted by ID."""
 
     def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """The blob's bytes from `start` up to, but not including, `stop`, in blocks. Raises NotFoundError.
+        """Yield the byte range `[start, stop)` of a blob in blocks.
 
-        If the blob is removed meanwhile, a reader gets the rest all the same, or NotFoundError.
+        Raises:
+            NotFoundError: The blob does not exist. Removing it during the read may also cause this.
         """
 
     def snapshot(self, target: Path) -> AsyncGenerator[Held, None]:
-        """Keep each blob as the file `target/<scope>.<blob>`, whatever happens to it later, and yield it.
+        """Save each blob as `target/<scope>.<blob>`, where later changes to the store do not affect it.
 
-        `target` is a new directory. An engine with files uses hard links, so `target` must be on the same file system;
-        the other one copies the bytes. A blob that is removed meanwhile may be missing.
+        Args:
+            target: Directory to create. The file engine uses hard links, so it must be on the same file system.
+
+        Yields:
+            Each saved blob. Blobs removed concurrently may be omitted.
         """
 
     async def remove(self, scope: str, blob: str) -> Held | None:
-        """Remove a blob; what was removed, or None."""
+        """Remove a blob and return it, or None if it did not exist."""
 
     async def sizes(self) -> Mapping[Place, int]:
-        """The size of each upload, in full, and of each blob. Cheap enough to ask often; may be a moment late."""
+        """Return the full size of every upload and blob. Cheap enough to poll, but may be slightly stale."""
 
     async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
-        """All uploads and blobs. Also deletes what a crash left behind."""
+        """Return all uploads and blobs, and delete any data orphaned by a crash."""

@@ -1,11 +1,11 @@
-"""Where uploads and blobs are on disk, and the steps from one to the other, each of which is atomic.
+"""The on-disk layout of uploads and blobs.
 
     uploads/<scope>.<owner>.<id>/   data, progress (size and received, 8 bytes each, big endian)
     held/<scope>/<id>/              data, meta (JSON)
-    trash/<random>/                 what is being made or removed; emptied at the start
+    trash/<random>/                 directories being created or removed; emptied at startup
 
-Creating, publishing and removing are each one rename of a directory. File names are built from checked parts only. All
-functions block: call them in a thread.
+Creating, publishing and removing are each one atomic directory rename. File names are built only from validated
+components. These functions block, so call them in a thread.
 """
 
 import contextlib
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 
 BLOCK = 2**20
 _STEP = 256 * 1024
-"""Bytes that are still in the processor's cache when they are hashed right after they were copied."""
+"""Small enough to still be in the CPU cache when it is hashed after the write."""
 _PROGRESS = struct.Struct(">QQ")
 _OLD = os.O_CLOEXEC | os.O_NOFOLLOW
 
 
 class BlobLayout:
-    """The directories below `path`. Methods raise OSError as the system does."""
+    """File operations on the blob directory at `path`. Methods propagate `OSError`."""
 
     def __init__(self, path: Path, damage: DamageTracker | None = None) -> None:
         self._damage = damage or DamageTracker()
@@ -44,7 +44,7 @@ class BlobLayout:
         self._held, self._uploads, self._trash = (path / name for name in ("held", "uploads", "trash"))
 
     def prepare(self) -> None:
-        """Make the directories, for their owner only, and empty the trash."""
+        """Create the directories with mode 0700 and clean up after a crash."""
         for directory in (self._held, self._uploads, self._trash):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._root.chmod(0o700)
@@ -52,11 +52,11 @@ class BlobLayout:
         for left in self._trash.iterdir():
             shutil.rmtree(left)
         for left in self._uploads.iterdir():
-            if not (left / "progress").exists():  # a crash in `publish`: neither an upload any more nor a blob yet
+            if not (left / "progress").exists():  # crashed in the middle of `publish`
                 shutil.rmtree(left)
 
     def begin(self, place: Place, size: int) -> None:
-        """Make an empty upload."""
+        """Create an empty upload."""
         made = self._trash / secrets.token_hex(16)
         made.mkdir(mode=0o700)
         try:
@@ -68,15 +68,15 @@ class BlobLayout:
             raise
 
     def upload(self, place: Place) -> Upload | None:
-        """The upload as it is on disk, or None."""
+        """Read an upload's progress, or return None if it does not exist."""
         return self._read_upload(place, self._upload(place))
 
     def open_data(self, place: Place) -> int:
-        """A descriptor of the upload's bytes, to read and write."""
+        """Open an upload's data file for reading and writing."""
         return os.open(self._upload(place) / "data", os.O_RDWR | _OLD)
 
     def received(self, place: Place, size: int, received: int) -> None:
-        """Record how many bytes count, and sync them now, so that publishing is quick even for a large blob."""
+        """Sync the data and then the progress file, so that publishing is fast even for a large blob."""
         for name in ("data", "progress"):
             with descriptor_of(os.open(self._upload(place) / name, os.O_WRONLY | _OLD)) as descriptor:
                 if name == "progress":
@@ -84,12 +84,12 @@ class BlobLayout:
                 os.fdatasync(descriptor)
 
     def publish(self, place: Place, held: Held) -> None:
-        """Turn the upload at `place` into the blob `held`: bytes, note and name, each on disk before the next."""
+        """Turn an upload into a blob, syncing its data and metadata before the rename."""
         upload = self._upload(place)
         (upload / "meta").unlink(missing_ok=True)
         facts = {"note": b64u(held.note), "owner": held.place.owner, "size": held.size, "stored_at": held.stored_at}
         write_new(upload / "meta", dump_json(facts))
-        os.truncate(upload / "data", held.size)  # a part that was cut may have left more
+        os.truncate(upload / "data", held.size)  # an interrupted part may have left extra bytes
         for name in ("data", "meta"):
             sync(upload / name)
         (upload / "progress").unlink()
@@ -103,7 +103,7 @@ class BlobLayout:
         sync(self._uploads)
 
     def find(self, scope: str, blob: str) -> Held | None:
-        """The blob's facts, or None."""
+        """Read a blob's metadata, or return None if the blob does not exist."""
         check_parts(scope, blob)
         try:
             with os.fdopen(self._open_file(scope, blob, "meta"), "rb") as file:
@@ -122,7 +122,7 @@ class BlobLayout:
         return StorageUnavailableError(f"blob {blob} is damaged on disk: {detail}; run `unibus verify`")
 
     def open_held(self, scope: str, blob: str) -> int:
-        """A descriptor of a blob's bytes, to read."""
+        """Open a blob's data file for reading."""
         check_parts(scope, blob)
         return self._open_file(scope, blob, "data")
 
@@ -138,7 +138,7 @@ class BlobLayout:
         raise self.damaged(scope, blob, f"its {name} file is missing")
 
     def names(self, scope: str) -> list[str]:
-        """The ids of a scope's blobs, sorted."""
+        """Return the sorted IDs of the blobs in `scope`."""
         check_parts(scope)
         try:
             return sorted(path.name for path in (self._held / scope).iterdir() if is_part(path.name))
@@ -146,11 +146,11 @@ class BlobLayout:
             return []
 
     def drop_upload(self, place: Place) -> bool:
-        """Remove an upload; whether there was one."""
+        """Delete an upload and return whether it existed."""
         return self._drop(self._upload(place))
 
     def drop_held(self, scope: str, blob: str) -> bool:
-        """Remove a blob, durably; whether there was one."""
+        """Durably delete a blob and return whether it existed."""
         check_parts(scope, blob)
         dropped = self._drop(self._held / scope / blob)
         if dropped:
@@ -158,7 +158,7 @@ class BlobLayout:
         return dropped
 
     def uploads(self) -> Iterator[Upload]:
-        """All uploads."""
+        """Yield all uploads."""
         for path in self._uploads.iterdir():
             match path.name.split("."):
                 case [scope, owner, blob]:
@@ -167,7 +167,7 @@ class BlobLayout:
                         yield found
 
     def held(self) -> Iterator[Held]:
-        """All blobs. Those with damaged metadata are reported and skipped."""
+        """Yield all blobs, reporting and skipping those with damaged metadata."""
         for scope in self._held.iterdir():
             for blob in self.names(scope.name):
                 with contextlib.suppress(StorageUnavailableError):
@@ -175,13 +175,11 @@ class BlobLayout:
                         yield found
 
     def keep(self, target: Path) -> Iterator[Held]:
-        """All blobs, each with a hard link to its bytes in the new directory `target`."""
+        """Hard-link each blob's data into the new directory `target`, and yield the blob."""
         target.mkdir(mode=0o700)
         for held in self.held():
             place = held.place
-            with contextlib.suppress(
-                FileNotFoundError, StorageUnavailableError
-            ):  # deleted meanwhile, or reported as damaged
+            with contextlib.suppress(FileNotFoundError, StorageUnavailableError):  # deleted, or reported as damaged
                 os.close(self.open_held(place.scope, place.blob))
                 (target / f"{place.scope}.{place.blob}").hardlink_to(self._held / place.scope / place.blob / "data")
                 yield held
@@ -196,7 +194,7 @@ class BlobLayout:
         except FileNotFoundError:
             return None
         except struct.error:
-            return Upload(place, 0, 0, 0.0)  # cut off by a lost write: stale at once
+            return Upload(place, 0, 0, 0.0)  # truncated by a crash: report it as expired
 
     def _drop(self, path: Path) -> bool:
         gone = self._trash / secrets.token_hex(16)
@@ -204,12 +202,12 @@ class BlobLayout:
             path.rename(gone)
         except FileNotFoundError:
             return False
-        shutil.rmtree(gone, ignore_errors=True)  # what stays is cleared at the next start
+        shutil.rmtree(gone, ignore_errors=True)  # leftovers are removed at the next startup
         return True
 
 
 def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher: "_Hash") -> int:
-    """Write all of `pieces` at `position`, and add them to the hash; the position after them."""
+    """Write `pieces` at `position`, add them to `hasher`, and return the end offset."""
     for piece in pieces:
         view = memoryview(piece)
         while view:
@@ -220,25 +218,25 @@ def write_pieces(descriptor: int, pieces: Sequence[bytes], position: int, hasher
 
 
 def read_at_hand(descriptor: int, into: memoryview, start: int) -> int:
-    """Fill `into` from `start` on, with what is in the system's cache; how many bytes, 0 if it would have to wait.
+    """Read from the page cache into `buffer` and return the byte count, or 0 if the read would block.
 
-    It never waits for the disk, and so needs no thread: handing a block to a thread takes longer than to read it.
+    This is safe to call on the event loop, and faster than dispatching to a thread.
     """
     if not hasattr(os, "RWF_NOWAIT"):
         return 0
     try:
         return os.preadv(descriptor, [into], start, os.RWF_NOWAIT)
-    except OSError:  # not at hand, or a file system that cannot tell: of any other the one who waits is told again
+    except OSError:  # not cached or not supported; the blocking fallback reports real errors
         return 0
 
 
 def hash_data(descriptor: int, size: int) -> "_Hash":
-    """A SHA-256 object fed with the first `size` bytes. Raises OSError when there are fewer."""
+    """Return the SHA-256 state of a file's first `size` bytes."""
     hasher, position = sha256(), 0
     while position < size:
         block = os.pread(descriptor, min(BLOCK, size - position), position)
         if not block:
-            raise OSError("a file is shorter than it was")
+            raise OSError(f"file is truncated: expected {size} bytes, found {position}")
         hasher.update(block)
         position += len(block)
     return hasher
@@ -246,7 +244,7 @@ def hash_data(descriptor: int, size: int) -> "_Hash":
 
 @contextlib.contextmanager
 def descriptor_of(opened: int) -> Iterator[int]:
-    """Closes the file descriptor `opened` in the end."""
+    """Close a file descriptor on exit."""
     try:
         yield opened
     finally:

@@ -1,7 +1,6 @@
-"""Orders the parts of one upload that arrive at the same time: each waits for those that begin before it.
+"""Orders concurrent parts of one upload by offset, so that a client can pipeline its requests.
 
-So a sender need not wait for an answer before it sends the next part. This covers only parts that arrive at this
-process; whether a part fits is checked afterwards.
+Only parts that reach this process are ordered. The store validates the offsets afterwards.
 """
 
 import asyncio
@@ -10,23 +9,23 @@ from contextlib import asynccontextmanager
 
 
 class PartOrder:
-    """The parts of one upload that are being received, by their offsets."""
+    """Tracks the in-flight parts of one upload."""
 
     def __init__(self) -> None:
         self._left: dict[int, asyncio.Event] = {}
 
     @asynccontextmanager
     async def after_earlier(self, offset: int) -> AsyncGenerator[None, None]:
-        """Enter this to receive the part that begins at `offset`; it waits until no earlier part is being received.
+        """Wait until no part at a lower offset is in flight, then block later parts until exit.
 
-        Another part with the same offset is replaced: its sender was cut off, or is slower.
+        This supersedes a stalled or disconnected part at the same offset.
         """
         left = asyncio.Event()
         if offset in self._left:
             self._left[offset].set()
         self._left[offset] = left
         try:
-            # For the nearest, which itself waits for the others: so what ends wakes one, and not all that are left.
+            # Wait only for the nearest predecessor, so that each completion wakes one waiter.
             while earlier := [other for other in self._left if other < offset]:
                 await self._left[max(earlier)].wait()
             yield

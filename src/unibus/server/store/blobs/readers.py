@@ -1,21 +1,21 @@
-"""Divides memory among those who read blobs: the more there are, the smaller their blocks."""
+"""Bounds download memory by shrinking the block size as concurrency grows."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 TOGETHER = 16 * 2**20
-"""About how many bytes the blocks of all readers take together."""
+"""Approximate total size of all readers' blocks."""
 
 
 class Readers:
-    """Everybody who is reading a blob now."""
+    """Divides `BUDGET_BYTES` among the active readers."""
 
     def __init__(self) -> None:
         self._number = 0
 
     @contextmanager
     def one(self, most: int, least: int) -> Iterator[int]:
-        """Enter this to read a blob: it gives how many bytes to read at once, from `least` to `most`."""
+        """Register a reader and yield the block size it should use."""
         self._number += 1
         try:
             yield max(least, min(most, TOGETHER // self._number))

@@ -1,1 +1,1 @@
-"""The store's engine for a cluster: logs in one JetStream KV bucket, read from a replica on each node."""
+"""The cluster store engine: logs in one JetStream KV bucket, read from a local replica on each node."""

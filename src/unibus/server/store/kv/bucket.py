@@ -1,8 +1,7 @@
-"""The JetStream KV bucket that holds a cluster's records: requests about it, over one connection.
+"""JetStream requests for the KV bucket that holds a cluster's records.
 
-Every request has a time-out, and every write says whether it was done, was not done, or may have been done. Reads that
-must be current ask the stream's leader. Listings and direct gets may be answered by a server that is behind, and must
-never be used for those.
+Every request has a timeout, and every write distinguishes success, failure and an unknown outcome. Reads that must be
+current go to the stream leader. Listings and direct gets may come from a lagging server.
 """
 
 import asyncio
@@ -22,16 +21,15 @@ from unibus.server.store.kv.flow import Flow
 from unibus.tasks import end_tasks
 
 WITHIN = 2.0
-"""Seconds that one request may take."""
-_HELD_WITHIN = 1.5  # seconds; who asks gives up after 2, and is to be told that nothing was done
+_HELD_WITHIN = 1.5  # below the callers' timeout, so that they learn that nothing was written
 _MOST_MESSAGES = 512
 _MOST_BYTES = 8 * 1024 * 1024
-_TAKEN = jetstream.CONFLICT | {10176}  # or a batch that lost its beginning
+_TAKEN = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
 class Create(NamedTuple):
-    """A key to write that nobody has written, which the server drops after `seconds`."""
+    """A key to write only if it does not exist. The server deletes it after `ttl` seconds."""
 
     key: str
     value: bytes
@@ -39,7 +37,7 @@ class Create(NamedTuple):
 
 
 def settings(bucket: str, replicas: int) -> dict[str, object]:
-    """The configuration of the stream behind the bucket (NATS ADR-8). It republishes every message to the nodes."""
+    """Return the bucket's stream configuration (NATS ADR-8), which republishes every message to the nodes."""
     return {
         "name": f"KV_{bucket}",
         "subjects": [f"$KV.{bucket}.>"],
@@ -63,7 +61,8 @@ def settings(bucket: str, replicas: int) -> dict[str, object]:
 class RecordBucket:
     """Key-value operations on the record bucket.
 
-    Methods raise StorageUnavailableError or NoQuorumError. Connection failures pass through as OSError or `nats.errors.Error`.
+    Methods raise `StorageUnavailableError` or `NoQuorumError`. Connection failures propagate as `OSError` or
+    `nats.errors.Error`. A write that raises `TimeoutError` may have been applied.
     """
 
     def __init__(self, client: Client, name: str, monotonic: Callable[[], float]) -> None:
@@ -75,7 +74,7 @@ class RecordBucket:
         self._flow = Flow(monotonic)
 
     async def ensure(self, replicas: int) -> str:
-        """Create the bucket, or restore the settings of the existing one, but for its replicas; when it was created."""
+        """Create the bucket or reset its settings, except the replica count, and return its creation time."""
         wanted = settings(self._name, replicas)
         with _storage_errors():
             config = await self._js.stream_config(self._stream)
@@ -85,23 +84,20 @@ class RecordBucket:
                 await self._js.update_stream(restored)
             # The creation time identifies the stream, and nats.js would truncate it.
             info = await self._js.request(f"STREAM.INFO.{self._stream}")
-        if not info["config"].get("allow_atomic"):  # an older server takes batches for single messages
+        if not info["config"].get("allow_atomic"):  # older servers store a batch as separate messages
             raise StorageUnavailableError("nats-server is too old for the cluster's records: it must be 2.12 or newer")
         return str(info["created"])
 
     async def info(self, within: float = WITHIN) -> Mapping[str, Any]:
-        """What the stream's leader says of it."""
+        """Return the leader's STREAM.INFO response."""
         with _storage_errors():
             info = await self._js.with_timeout(within).request_or_none(f"STREAM.INFO.{self._stream}")
         if info is None:
-            raise StorageUnavailableError("the cluster's bucket of records is gone: restore a backup")
+            raise StorageUnavailableError("the cluster's record bucket is missing: restore a backup")
         return info
 
     async def create(self, creates: Sequence[Create]) -> int | None:
-        """Create all these keys, or none if one exists or is just being created. The last one's sequence, or None.
-
-        Raises TimeoutError when it may have been done.
-        """
+        """Create keys atomically and return the last sequence, or None if any exists or is being created."""
         try:
             async with asyncio.timeout(_HELD_WITHIN):
                 await self._flow.turn()
@@ -110,50 +106,44 @@ class RecordBucket:
         return await self._write(*(Publication(self._prefix + one.key, one.value, _headers(one)) for one in creates))
 
     async def put(self, key: str, value: bytes) -> int:
-        """Write a key, whatever its value was, and without waiting for other writes; the new sequence.
-
-        Raises TimeoutError when it may have been done.
-        """
+        """Write a key unconditionally, bypassing the write gate, and return its sequence."""
         sequence = await self._write(Publication(self._prefix + key, value, {}))
         if sequence is None:
-            raise StorageUnavailableError("the cluster refused a write")
+            raise StorageUnavailableError(f"the cluster rejected a write to {key}")
         return sequence
 
     async def replace(self, key: str, value: bytes, sequence: int) -> int | None:
-        """Write a key if its last message still has this sequence, 0 for a new key; the new sequence, or None if not.
-
-        Raises as `put`.
-        """
+        """Write a key if it is still at `sequence` (0 if new). Return its new sequence, or None on conflict."""
         headers = {"Nats-Expected-Last-Subject-Sequence": str(sequence)}
         return await self._write(Publication(self._prefix + key, value, headers))
 
     async def delete(self, key: str) -> None:
-        """Mark the key as deleted, for all who listen (NATS ADR-8). Raises as `put`."""
+        """Write a delete marker for the key (NATS ADR-8)."""
         await self._write(Publication(self._prefix + key, b"", {"KV-Operation": "DEL"}))
 
     async def purge(self, pattern: str, before: int = 0) -> int:
-        """Delete all keys that match `pattern`, or only messages with sequences below `before`; how many messages."""
+        """Delete keys matching `pattern`, optionally only below sequence `before`, and return the count."""
         with _storage_errors():
             return await self._js.purge(self._stream, self._prefix + pattern, before)
 
     async def keys(self, pattern: str) -> set[str]:
-        """The keys that match, as the leader lists them: it may be behind."""
+        """List the matching keys. The result may be stale."""
         with _storage_errors():
             listing = await self._js.list_subjects(self._stream, self._prefix + pattern)
         return {subject.removeprefix(self._prefix) for subject in listing.counts}
 
     async def stored(self, sequence: int) -> Message | None:
-        """The message with this sequence as the leader has it, or None if it has none."""
+        """Return the leader's message at `sequence`, or None."""
         with _storage_errors():
             return await self._js.get_message(self._stream, sequence=sequence)
 
     async def last(self, key: str) -> Message | None:
-        """The key's last message as the leader has it, or None if it has none."""
+        """Return the leader's last message for `key`, or None."""
         with _storage_errors():
             return await self._js.get_message(self._stream, subject=self._prefix + key)
 
     async def after(self, sequence: int, pattern: str = ">", most: int = _MOST_MESSAGES) -> list[Message]:
-        """The next messages after this sequence whose keys match, in order, from a server that may be behind."""
+        """Fetch matching messages after `sequence`, in order, from a possibly lagging replica."""
         return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + pattern}, most)
 
     async def next_from_leader(self, sequence: int, pattern: str) -> Message | None:
@@ -162,13 +152,14 @@ class RecordBucket:
             return await self._js.get_message(self._stream, subject=self._prefix + pattern, sequence=sequence + 1)
 
     async def latest(self, pattern: str) -> list[Message]:
-        """The newest message of each key that matches, from the nearest server: it may be behind."""
+        """Fetch the newest message of each matching key from a possibly lagging replica."""
         return await self._get({"multi_last": [self._prefix + pattern]})
 
     async def listen(self, told: Callable[[Message], None]) -> Callable[[], Coroutine[Any, Any, None]]:
-        """Call `told` for each message that the leader takes from now on. Some may be lost, but they stay in order.
+        """Call `callback` for each newly stored message. Messages arrive in order but may be lost.
 
-        Run the coroutine that is returned: it ends with the connection, or raises what `told` raised.
+        Returns:
+            A coroutine function that waits until the connection closes, or re-raises an error from `callback`.
         """
         broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -176,11 +167,11 @@ class RecordBucket:
             if not broken.done():
                 try:
                     told(self._told(msg))
-                except Exception as error:  # noqa: BLE001 - it is raised where somebody waits
+                except Exception as error:  # noqa: BLE001 - re-raised by `wait`
                     broken.set_exception(error)
 
-        # Called back, because iterating makes a task for every message. An iteration alone ends with its connection,
-        # so there is one over a subject that nobody knows.
+        # The feed uses a callback because iterating creates a task per message. Only an iterator notices that the
+        # connection has closed, so we also iterate over an unused inbox.
         await self._client.subscribe(
             f"unibus.feed.{self._name}.>", cb=read, pending_msgs_limit=-1, pending_bytes_limit=-1
         )
@@ -204,7 +195,7 @@ class RecordBucket:
         return listening
 
     async def _write(self, *messages: Publication) -> int | None:
-        """The last one's sequence, None if something else is in the way."""
+        """Publish and return the last sequence, or None on conflict."""
         try:
             with self._flow.asking():
                 return await self._js.publish(messages)
@@ -220,10 +211,10 @@ class RecordBucket:
         try:
             return [message async for message in self._js.direct_get(self._stream, wanted)]
         except TimeoutError as error:
-            raise StorageUnavailableError("nats-server does not say what it keeps") from error
+            raise StorageUnavailableError("timed out reading records from nats-server") from error
 
     def _told(self, msg: Msg) -> Message:
-        self._flow.heard()  # a leader tells nothing that a majority does not have
+        self._flow.heard()  # the leader republishes only after a quorum has the message
         return Message.from_msg(msg)
 
 
@@ -244,8 +235,8 @@ def _storage_errors() -> Iterator[None]:
 
 def _unavailable(error: APIError) -> StorageUnavailableError:
     if error.err_code in jetstream.FULL:
-        return StorageUnavailableError("the cluster's disks or limits are full: free some space and try again")
+        return StorageUnavailableError("the cluster's disks or quotas are full: free some space and try again")
     # NAME_IN_USE: another node is creating the bucket with a different replica count.
     if isinstance(error, ServiceUnavailableError) or error.err_code == jetstream.NAME_IN_USE:
         return NoQuorumError(NO_QUORUM)
-    return StorageUnavailableError(f"the cluster refused: {error.description}")
+    return StorageUnavailableError(f"JetStream rejected the request: {error.description}")

@@ -1,6 +1,6 @@
-"""The claims of the KV engine: keys that can be created once, and that nats-server drops some time after their end.
+"""Claims in the KV engine: create-only keys that nats-server deletes some time after they expire.
 
-Must never let a claim succeed that may have been dropped before its end (see `clock`).
+A claim that may have been deleted early must never succeed again; see `clock`.
 """
 
 import asyncio
@@ -14,12 +14,12 @@ from unibus.server.store.kv.node import KvNode
 from unibus.server.store.kv.writer import UNKNOWN, KvWriter, told
 
 KEPT_PAST = 86_400
-"""Seconds for which a claim is kept that had already expired when it was made, unless `forget` deletes it first."""
+"""Seconds to keep a claim that was already expired when it was made, unless `prune` deletes it first."""
 LONGEST_CLAIM = 10 * 365 * 86_400
 
 
 class KvClaims:
-    """Claims through `writer`, in the bucket of `node`. `clock` gives Unix seconds."""
+    """Creates and prunes claims. `clock` returns Unix seconds."""
 
     def __init__(self, node: KvNode, writer: KvWriter, clock: Callable[[], float]) -> None:
         self._node = node
@@ -30,7 +30,7 @@ class KvClaims:
 
     @property
     def forgotten(self) -> int:
-        """See `Store.forgotten`."""
+        """See `Store.pruned_until`."""
         return self._node.clock.value.forgotten
 
     async def claim(self, name: str, expires_at: int) -> bool:
@@ -45,14 +45,14 @@ class KvClaims:
         if left <= 0:
             self._past[key] = expires_at
         try:
-            # Only now: what this node can read is as new as the claim, and so is what it knows of clocks.
+            # Check after the write, when this node's copy of the shared clock is at least as new as the claim.
             await self._change(lambda clock: seen_at(clock, int(max(now, self._clock()))))
         except NoQuorumError as error:
-            raise StorageUnavailableError(UNKNOWN) from error  # something was done
+            raise StorageUnavailableError(UNKNOWN) from error  # the claim itself was written
         return not self._node.clock.value.refuses(expires_at)
 
     async def forget(self, now: int) -> int:
-        """See `Store.forget_claims`: deletes claims made here that had expired already. The others expire in NATS."""
+        """Prune this node's claims that were already expired when made. nats-server expires the others."""
         ended = {key: expires_at for key, expires_at in self._past.items() if expires_at < now}
         if ended:
             upto = max(ended.values())
@@ -65,13 +65,13 @@ class KvClaims:
         return len(ended)
 
     async def _change(self, change: Callable[[Clock], Clock]) -> None:
-        """Replace the stored clock by what `change` makes of it. Raises StorageUnavailableError."""
+        """Update the shared clock with a compare-and-swap loop."""
         while change(self._node.clock.value) != self._node.clock.value:
             async with self._changing, told(UNKNOWN):
                 node = self._node
                 known = node.clock.value
                 if (wanted := change(known)) == known:
-                    return  # whoever had the lock before wrote it
+                    return  # the previous lock holder wrote it
                 sequence = await node.bucket.replace(CLOCK, wanted.encode(), node.clock.sequence)
                 if sequence is None:  # another node was faster
                     await node.sync()

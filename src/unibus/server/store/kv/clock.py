@@ -1,38 +1,38 @@
-"""Protects claims against clocks that are set back. Pure.
+"""Protects claims against clock rollback.
 
-nats-server drops a claim some minutes after its end, by the clock of the node that made it. If that clock was ahead and
-is set back later, the claim may be gone before its end, and could be made again. So the latest time by which anybody
-claimed is stored beside the claims. A node whose clock is far behind it refuses all claims up to that time.
+A claim's TTL is computed from the claiming node's clock. If that clock runs ahead and is later corrected, the claim may
+be deleted before it expires and could be replayed. The bucket therefore stores the latest time at which any node made a
+claim. When a node's clock is far behind that time, all claims up to that time are rejected.
 """
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 MARGIN = 600
-"""Seconds for which a claim is kept after its end: a node whose clock is further off than this must not claim."""
+"""Seconds that a claim outlives its expiry. A node with more clock skew than this must not make claims."""
 NOTED = 60
-"""Seconds by which the stored time may be late: it is written once a minute, not with each claim."""
+"""Seconds by which the stored time may lag, which avoids a write per claim."""
 APART = MARGIN - 2 * NOTED
-"""Seconds behind the stored time from which on a clock counts as set back: below that, no claim was dropped early."""
+"""A clock this many seconds behind the stored time counts as rolled back. Less cannot delete a claim early."""
 
 
 class Clock(NamedTuple):
-    """Two Unix times: about the latest by which anybody claimed, and up to which claims are refused (0 for none)."""
+    """Unix times of the latest claim (approximately) and up to which claims are rejected (0 for none)."""
 
     latest: int
     forgotten: int
 
     def refuses(self, expires_at: int) -> bool:
-        """Whether a claim that ends at this time may have been made before and dropped early."""
+        """Return whether a claim with this expiry may already have been made and deleted."""
         return self.forgotten > 0 and expires_at <= self.forgotten
 
     def encode(self) -> bytes:
-        """As it is stored."""
+        """Serialize the clock for the bucket."""
         return b"%d %d" % self
 
 
 def read_clock(value: bytes) -> Clock:
-    """What `Clock.encode` wrote; for anything else, a clock that knows nothing."""
+    """Parse a stored clock. Malformed input yields zeros."""
     match value.split():
         case [latest, forgotten] if latest.isdigit() and forgotten.isdigit():
             return Clock(int(latest), int(forgotten))
@@ -40,7 +40,7 @@ def read_clock(value: bytes) -> Clock:
 
 
 def seen_at(clock: Clock, now: int) -> Clock:
-    """The clock after a claim at the Unix time `now`."""
+    """Return the clock after a claim at the Unix time `now`."""
     if now > clock.latest + NOTED:
         return clock._replace(latest=now)
     if now < clock.latest - APART:
@@ -50,16 +50,16 @@ def seen_at(clock: Clock, now: int) -> Clock:
 
 @dataclass(slots=True)
 class HeardClock:
-    """The clock as this node last heard it, and the sequence of the message that said so."""
+    """This node's copy of the shared clock, and the sequence it was read at."""
 
     value: Clock = field(default=Clock(0, 0))
     sequence: int = 0
 
     def begin(self, value: bytes, sequence: int) -> None:
-        """Take what a stream has, which may be another than before."""
+        """Overwrite the copy unconditionally, because the stream may have been replaced."""
         self.value, self.sequence = read_clock(value), sequence
 
     def hear(self, value: bytes, sequence: int) -> None:
-        """Take note of a message, unless a later one was heard."""
+        """Apply a message unless a newer one was already applied."""
         if sequence > self.sequence:
             self.begin(value, sequence)

@@ -1,8 +1,7 @@
-"""The store of a cluster: one JetStream KV bucket, and on each node a SQLite replica of it, from which that node reads.
+"""The `Store` of a cluster: one JetStream KV bucket, with a SQLite read replica on each node.
 
-Implements `unibus.server.store.interface.Store`. A write returns once a majority of the bucket's replicas has acknowledged it and
-this node can read it. Must never answer from a replica that is not proven current, nor report a write as failed that
-may have been done.
+A write returns once a quorum has acknowledged it and this node can read it. Reads are served only while the replica is
+provably current. A write that may have been applied is never reported as rejected.
 """
 
 import asyncio
@@ -40,12 +39,12 @@ Heard = Callable[[str, int, bytes], None]
 
 
 def boottime() -> float:
-    """Seconds on a clock that cannot be set, and that goes on while the machine is suspended."""
+    """Return seconds on a monotonic clock that keeps running during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 class KvStore:
-    """Implements `unibus.server.store.interface.Store` on a cluster. Made by `open`; `close` it."""
+    """A `Store` shared by a cluster. Create it with `open` and release it with `close`."""
 
     def __init__(
         self,
@@ -81,13 +80,28 @@ class KvStore:
         monotonic: Callable[[], float] = boottime,
         random: Callable[[int], bytes] = os.urandom,
     ) -> "KvStore":
-        """The store, with its replica in the file `replica`. Does not wait for the cluster: see `wait_current`.
+        """Open the store and connect in the background.
 
-        `dial` makes one attempt to connect to the node's own server, in the account that has JetStream. The bucket is
-        created with `replicas` if there is none. `beat` gives what this node, called `node`, publishes about itself
-        every second; `durable` tells whether the server syncs to disk before it acknowledges. A proof that the replica
-        is current holds for `lease` seconds of `monotonic`; `clock` gives Unix seconds. Raises StartupError, or
-        StorageUnavailableError when the file cannot be used.
+        Args:
+            replica: Path of the local SQLite replica.
+            dial: Makes one attempt to connect to this node's nats-server, in the JetStream account.
+            node: This node's name.
+            replicas: Replica count for a new bucket.
+            log: The logger.
+            clock: Returns Unix seconds.
+            heartbeat: Returns the payload that this node publishes every second.
+            durable: Returns whether nats-server syncs to disk before acknowledging.
+            lease: Seconds for which the replica counts as current after an acknowledged write.
+            bucket: The bucket's name.
+            monotonic: The clock that measures the lease.
+            random: Returns the given number of random bytes.
+
+        Returns:
+            The store, which can serve once `wait_current` returns.
+
+        Raises:
+            StartupError: The replica file is unusable.
+            StorageUnavailableError: The disk failed.
         """
         made = KvNode(
             await open_replica(replica, log),
@@ -109,35 +123,32 @@ class KvStore:
             raise error
 
     def current(self) -> str | None:
-        """None if what can be read here is current; why not otherwise."""
+        """See `Store.stale_reason`."""
         refusal = self._node.refusal()
         return None if refusal is None else refusal.message
 
     async def wait_current(self) -> None:
-        """Return once what can be read here is current."""
+        """Wait until the local replica is current."""
         while self._node.refusal() is not None:
             self._require_open()
             await self._node.progress.proof()
 
     def heard(self, callback: Heard) -> None:
-        """Call `callback` for each entry that becomes readable here from now on, in order. It must not raise."""
+        """Call `callback` in order for each entry that becomes readable from now on. It must not raise."""
         self._callbacks.append(callback)
 
     def nodes(self) -> Mapping[str, NodeBeat]:
-        """What each node last said about itself."""
+        """Return each node's latest heartbeat."""
         return dict(self._node.nodes)
 
     async def forget_node(self, name: str) -> None:
-        """Remove a node that will not come back from what `nodes` lists, on all nodes. Raises StorageUnavailableError."""
+        """Remove a decommissioned node's heartbeat, cluster-wide."""
         self._require_current()
         async with told(UNKNOWN):
             await self._node.bucket.delete(node_key(name))
 
     async def sweep_parts(self, before: float) -> int:
-        """Delete unused parts of large entries that were stored before the Unix time `before`; of how many entries.
-
-        Raises StorageUnavailableError.
-        """
+        """Delete orphaned parts stored before the Unix time `before`; see `PartSweeper.sweep`."""
         self._require_open()
         self._require_current()
         return await self._parts.sweep(before)
@@ -164,7 +175,7 @@ class KvStore:
         return await self._read(lambda: self._node.replica.attachments(log, name, after, limit))
 
     async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
-        """See `Store.marks`."""
+        """See `Store.index_entries`."""
         return await self._read(lambda: self._node.replica.marks(prefix, after, limit))
 
     async def snapshot(self, path: Path) -> None:
@@ -180,23 +191,23 @@ class KvStore:
         return await self._finish(self._claims.claim(name, expires_at))
 
     async def forget_claims(self, now: int) -> int:
-        """See `Store.forget_claims`."""
+        """See `Store.prune_claims`."""
         return await self._finish(self._claims.forget(now))
 
     async def forgotten(self) -> int:
-        """See `Store.forgotten`."""
+        """See `Store.pruned_until`."""
         self._require_open()
         self._require_current()
         return self._claims.forgotten
 
     async def sync(self) -> None:
-        """See `Store.sync`. Raises StorageUnavailableError when the cluster does not answer within 2 s."""
+        """See `Store.sync`. Fails if the cluster does not respond within 2 s."""
         self._require_open()
         async with told("this node did not catch up with the cluster in time: try again"):
             await self._node.sync()
 
     async def posture(self) -> StoreStatus:
-        """See `Store.posture`, and `server.store.kv.posture.describe` for the keys."""
+        """See `Store.posture`."""
         self._require_open()
         info = None
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
@@ -222,7 +233,7 @@ class KvStore:
         await self._node.close()
 
     async def _finish(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` to its end, even if the caller is cancelled or the store is closed meanwhile."""
+        """Run a write to completion, even if the caller is cancelled or the store is closing."""
         try:
             self._require_open()
             self._require_current()
@@ -241,7 +252,7 @@ class KvStore:
         try:
             return await question()
         finally:
-            # A process that was stopped while it read finds out here, before it answers.
+            # The lease may have expired during the read, for example if the process was suspended.
             self._require_current()
 
     def _require_open(self) -> None:

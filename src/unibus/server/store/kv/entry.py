@@ -1,22 +1,21 @@
-"""What the KV engine keeps, as keys and bytes. Pure.
+"""Key and value encoding for the KV engine.
 
-Keys, below the bucket's own prefix; each is written once, but for `clock` and `node`:
+Keys are relative to the bucket prefix. All except `clock` and `node` are written only once:
 
-    log.<log>.<position>   one entry, or a run of entries of which this is the first one's position
-    part.<tag>.<number>    a piece of an entry too large for one message, written before it, the last one in one step
-                           with it; empty where a sweep of unfinished ones stands in the way (`parts`)
-    claim.<hash>           a claim: base64url of the SHA-256 of its name; until when, in Unix seconds
-    clock                  what is known of the nodes' clocks (`clock`): two Unix times, in seconds
-    node.<node>            the last sign of life of a node: bytes that the node's daemon chose
+    log.<log>.<position>   one entry, or a run of entries starting at this position
+    part.<tag>.<number>    part of an entry too large for one message; empty if it is a sweeper's fence (see `parts`)
+    claim.<hash>           a claim's expiry in Unix seconds, keyed by the base64url SHA-256 of its name
+    clock                  two Unix times that detect clock rollback (see `clock`)
+    node.<node>            a node's latest heartbeat, opaque to the store
 
-An entry is a version (one byte, 1), the 16 random bytes of its writer's `tag`, the number of its parts (four bytes, big
-endian) and then, without parts, its body, else the SHA-256 of each part; the parts together are the body. A body is
-a list of fields, each after its length in four bytes, big endian: the value; the number of attachments, as four bytes;
-name and value of each attachment; name and value of each mark. A mark's value begins with 1, or is 0 alone where the
-mark goes.
+Integers are big endian, and every field is prefixed with its 4-byte length:
 
-A run is a version (one byte, 2), the tag, and then a list of such fields: the values of entries that have nothing else.
-Only a log's next position is ever written, and a run is taken over whole: so two writers that overlap want one key.
+    entry = 0x01, tag (16 random bytes), part count (4 bytes), the body or else the SHA-256 of each of its parts
+    body  = fields: value, attachment count (4 bytes), name and value of each attachment and then each index update
+    run   = 0x02, tag, one field per entry value (for entries without attachments or index updates)
+
+An index value is 0x01 followed by the data, or 0x00 for a deletion. Writers only write a log's next position, and a run
+is applied as a whole, so overlapping writers always conflict on the same key.
 """
 
 import hashlib
@@ -29,10 +28,10 @@ from unibus.errors import InvalidInputError
 from unibus.server.store.interface import NO_TEXT, Append
 
 PART_BYTES = 512 * 1024
-"""The most of a body that one message carries: well below nats-server's limit of 1 MiB, headers included."""
+"""Maximum body size per message, well below nats-server's limit of 1 MiB including headers."""
 TAG_BYTES = 16
 LONGEST_NAME = 1024
-"""Characters of an escaped name: a key travels in one line of NATS' protocol, which is 4 KiB."""
+"""Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""
 CLOCK = "clock"
 _ENTRY, _RUN = 1, 2  # versions
 _DIGEST_BYTES = 32
@@ -43,12 +42,12 @@ _ESCAPED = re.compile(rb"=([0-9A-F]{2})")
 
 
 class Unreadable(Exception):
-    """A key or an entry that no writer of this version makes."""
+    """A key or entry is not in a known format."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """An entry as it is stored: `data` under its key, after each of `parts` was stored under its own."""
+    """An encoded entry: `data` for its own key, and `parts` to store first under theirs."""
 
     data: bytes
     parts: tuple[bytes, ...]
@@ -56,7 +55,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """An entry as read back: the body, or what it has to be put together from. `run`: it is a run's body."""
+    """A parsed message: either an inline body or the digests of its parts."""
 
     tag: bytes
     body: bytes
@@ -66,33 +65,38 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Entries of one log that one message carries, in order; `first` is the position of the first."""
+    """Consecutive entries of one log that share a message, starting at position `first`."""
 
     first: int
     adds: list[Append]
 
     @property
     def last(self) -> int:
-        """The position of the last."""
+        """The position of the last entry."""
         return self.first + len(self.adds) - 1
 
 
 def escape(name: str) -> str:
-    """`name` as one token of a key (NATS ADR-8): bytes outside A-Z a-z 0-9 _ / - are `=` and two digits.
+    """Encode `name` as one key token (NATS ADR-8). Bytes outside `A-Za-z0-9_/-` become `=XX`.
 
-    Raises InvalidInputError for what is no text or too long.
+    Raises:
+        InvalidInputError: The name is too long or not valid Unicode.
     """
     try:
         text = _UNSAFE.sub(lambda found: b"=%02X" % found[0][0], name.encode()) or b"="
     except UnicodeEncodeError as error:
         raise InvalidInputError(NO_TEXT) from error
     if len(text) > LONGEST_NAME:
-        raise InvalidInputError(f"a name is too long to be kept in the cluster: {LONGEST_NAME} bytes are the most")
+        raise InvalidInputError(f"name is too long: {len(text)} bytes after escaping, the limit is {LONGEST_NAME}")
     return text.decode("ascii")
 
 
 def unescape(text: str) -> str:
-    """The name behind a token that `escape` made. Raises Unreadable for any other."""
+    """Reverse `escape`.
+
+    Raises:
+        DecodeError: The token is not canonical.
+    """
     try:
         name = "" if text == "=" else _ESCAPED.sub(lambda found: bytes([int(found[1], 16)]), text.encode()).decode()
         if escape(name) == text:
@@ -103,12 +107,16 @@ def unescape(text: str) -> str:
 
 
 def log_key(log: str, position: int) -> str:
-    """The key of one entry. Raises InvalidInputError as `escape` does."""
+    """Return the key of a log entry."""
     return f"log.{escape(log)}.{position}"
 
 
 def read_log_key(key: str) -> tuple[str, int]:
-    """The log and the position behind a key that `log_key` made. Raises Unreadable."""
+    """Return the log and position in an entry's key.
+
+    Raises:
+        DecodeError: The key is malformed.
+    """
     match key.split("."):
         case ["log", token, number] if number.isascii() and number.isdigit() and number == str(int(number)):
             return unescape(token), int(number)
@@ -116,7 +124,11 @@ def read_log_key(key: str) -> tuple[str, int]:
 
 
 def claim_key(name: str) -> str:
-    """The key of a claim. Raises InvalidInputError for a name that is no text."""
+    """Return the key of a claim.
+
+    Raises:
+        InvalidInputError: The name is not valid Unicode.
+    """
     try:
         return "claim." + b64u(hashlib.sha256(name.encode()).digest())
     except UnicodeEncodeError as error:
@@ -124,19 +136,19 @@ def claim_key(name: str) -> str:
 
 
 def node_key(name: str) -> str:
-    """The key under which a node says what it has to tell."""
+    """Return the key of a node's heartbeat."""
     return f"node.{escape(name)}"
 
 
 def part_key(tag: bytes, number: int | str) -> str:
-    """The key of a part of the entry with this tag; `*` for all of them."""
+    """Return the key of an entry's part. Pass `*` to match all its parts."""
     return f"part.{b64u(tag)}.{number}"
 
 
 def gather(placed: Iterable[tuple[Append, int]]) -> list[Run]:
-    """Which of these entries, each with its position, share a message: those of a log that asked for no place.
+    """Group (append, position) pairs into runs, preserving the order within each log.
 
-    They keep their order within each log.
+    Only appends without an explicit position, attachments or index updates share a run.
     """
     runs: list[Run] = []
     growing: dict[str, tuple[Run, int]] = {}
@@ -155,7 +167,7 @@ def gather(placed: Iterable[tuple[Append, int]]) -> list[Run]:
 
 
 def pack(adds: Sequence[Append], tag: bytes) -> Stored:
-    """What stands for the entries of a run, or for any single one, of the writer with this tag."""
+    """Encode a run or a single entry with the writer's `tag`."""
     if len(adds) > 1:
         return Stored(bytes([_RUN]) + tag + _join(add.value for add in adds), ())
     (add,) = adds
@@ -174,37 +186,49 @@ def pack(adds: Sequence[Append], tag: bytes) -> Stored:
 
 
 def read_head(data: bytes) -> Head:
-    """What `pack` made of an entry, parts apart. Raises Unreadable."""
+    """Parse the output of `pack` without resolving its parts.
+
+    Raises:
+        DecodeError: The data is malformed.
+    """
     if len(data) > _RUN_BYTES and data[0] == _RUN:
         return Head(data[1:_RUN_BYTES], data[_RUN_BYTES:], (), run=True)
     if len(data) < _HEAD_BYTES or data[0] != _ENTRY:
-        raise Unreadable("version")
+        raise Unreadable("truncated entry or unknown version")
     tag, rest = data[1:_RUN_BYTES], data[_HEAD_BYTES:]
     parts = int.from_bytes(data[_RUN_BYTES:_HEAD_BYTES], "big")
     if parts == 0:
         return Head(tag, rest, ())
     if len(rest) != parts * _DIGEST_BYTES:
-        raise Unreadable("parts")
+        raise Unreadable("part count does not match the digests")
     return Head(tag, b"", tuple(rest[at : at + _DIGEST_BYTES] for at in range(0, len(rest), _DIGEST_BYTES)))
 
 
 def unpack(log: str, position: int, body: bytes) -> Append:
-    """The append behind a body that `pack` made. Raises Unreadable."""
+    """Decode the body of a single entry.
+
+    Raises:
+        DecodeError: The body is malformed.
+    """
     fields = _fields(body)
     try:
         value, count = next(fields), int.from_bytes(next(fields), "big")
         attachments = {next(fields).decode(): next(fields) for _ in range(count)}
         marks = {name.decode(): _mark(next(fields)) for name in fields}
     except (StopIteration, UnicodeDecodeError) as error:
-        raise Unreadable("body") from error
+        raise Unreadable("malformed entry body") from error
     return Append(log, position, value, attachments, marks)
 
 
 def unpack_run(log: str, first: int, body: bytes) -> list[Append]:
-    """The appends behind a body that `pack` made of a run. Raises Unreadable."""
+    """Decode the body of a run.
+
+    Raises:
+        DecodeError: The body is malformed.
+    """
     appends = [Append(log, position, value) for position, value in enumerate(_fields(body), first)]
     if len(appends) == 1:
-        raise Unreadable("run")  # there is one form for an entry alone
+        raise Unreadable("a single entry must not be encoded as a run")
     return appends
 
 
@@ -218,11 +242,11 @@ def _fields(body: bytes) -> Iterator[bytes]:
         start = end + 4
         end = start + int.from_bytes(body[end:start], "big")
         if start > whole or end > whole:
-            raise Unreadable("body")
+            raise Unreadable("truncated field")
         yield body[start:end]
 
 
 def _mark(field: bytes) -> bytes | None:
     if field[:1] not in (b"\0", b"\1"):
-        raise Unreadable("mark")
+        raise Unreadable("malformed index value")
     return field[1:] if field[0] else None

@@ -1,8 +1,7 @@
-"""Delays writes while the cluster answers none, so that a leader that was cut off gets few that it has to undo.
+"""Pauses writes while the cluster is unresponsive, to limit what a partitioned leader must roll back.
 
-Such a leader goes on accepting writes until it notices that it is alone. Afterwards nats-server rolls them back one by
-one, up to 2 s each, and that replica is missing meanwhile. Must never delay the writes that find out whether the
-cluster answers again.
+Such a leader accepts writes until it notices the partition. nats-server then rolls them back one by one, taking up to 2
+s each, and the replica is unavailable meanwhile. Heartbeats must bypass the gate, because they detect recovery.
 """
 
 import asyncio
@@ -10,16 +9,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 HELD_AFTER = 0.1
-"""Seconds without any answer after which writes wait. An answer takes milliseconds, unless a disk stalls."""
+"""Seconds without a response before writes pause. A response takes milliseconds unless a disk stalls."""
 
 
 class Flow:
-    """The writes of one connection; `monotonic` tells the time in seconds."""
+    """Tracks the in-flight writes of one connection. `monotonic` returns seconds."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._now = monotonic
         self._open = 0
-        self._since: float | None = None  # the last answer, or the first write after all were answered
+        self._since: float | None = None  # time of the last response, or of the first write after being idle
         self._answered = asyncio.Event()
 
     @property
@@ -28,14 +27,14 @@ class Flow:
         return self._since is not None and self._now() - self._since > HELD_AFTER
 
     async def turn(self) -> None:
-        """Wait until a write may be sent. That may be never."""
+        """Wait, possibly forever, until a write may be sent."""
         while self.held:
             self._answered.clear()
             await self._answered.wait()
 
     @contextmanager
     def asking(self) -> Iterator[None]:
-        """Enter this around sending a write and waiting for its answer. A time-out or a cancellation is no answer."""
+        """Track one write until its response. A timeout or cancellation does not count as a response."""
         self._open += 1
         if self._since is None:
             self._since = self._now()
@@ -51,6 +50,6 @@ class Flow:
                 self.heard()
 
     def heard(self) -> None:
-        """The cluster has just answered a write, or republished one."""
+        """Record that the cluster responded to a write or republished one."""
         self._since = self._now() if self._open else None
         self._answered.set()

@@ -1,8 +1,7 @@
-"""Copies new messages of the bucket into this node's replica, in the order of the stream.
+"""Applies the bucket's messages to this node's replica in stream order.
 
-The stream republishes each message as it is stored. A gap in the sequence numbers means that some were missed, because
-a connection or a leader was lost; those are fetched. Must never skip a number that may hold an entry, and never change
-an entry.
+The stream republishes each message as it is stored. Gaps caused by a lost connection or leader are fetched explicitly.
+The follower never skips a sequence that may hold an entry, and never modifies an entry.
 """
 
 import asyncio
@@ -35,16 +34,16 @@ from unibus.server.store.kv.replica import Replica
 from unibus.server.store.sqlite.plan import Place
 
 MOST_WAITING = 64 * 1024 * 1024
-"""Bytes of messages that wait to be copied; what comes beyond that is fetched later."""
+"""Messages beyond this limit are dropped from the queue and fetched later."""
 _MOST_AT_ONCE = 512
-_OVERHEAD = 2048  # bytes, about what a message takes beside its value
-REPLACED = "the cluster's bucket of records was replaced"
-_LAG_PAUSE = 0.02  # seconds between two questions to a server that is behind
+_OVERHEAD = 2048  # approximate memory per message, excluding its payload
+REPLACED = "the cluster's record bucket was replaced"
+_LAG_PAUSE = 0.02  # seconds between polls of a lagging server
 _PARTS_WITHIN = 2.0  # seconds
 
 
 class NodeBeat(NamedTuple):
-    """What a node last said about itself, and when the cluster stored it: Unix seconds, and the sequence number."""
+    """A node's latest heartbeat, with the Unix time and sequence at which it was stored."""
 
     value: bytes
     at: float
@@ -60,16 +59,16 @@ class Applied(NamedTuple):
 
 
 def digest(message: Message) -> bytes:
-    """A hash that identifies a message."""
+    """Return a hash that identifies a message."""
     return hashlib.sha256(message.key.encode() + b"\0" + message.data).digest()
 
 
 class Replaced(StorageUnavailableError):
-    """A sequence number was given out twice: the stream was replaced by another one."""
+    """A sequence number was reused, which means that the stream was replaced."""
 
 
 class Follower:
-    """Follows `bucket`, while `run` runs. `heard` is called with entries once they are in the replica."""
+    """Replicates `bucket` while `run` is active, calling `on_applied` with entries once they are readable."""
 
     def __init__(
         self,
@@ -97,7 +96,7 @@ class Follower:
         self._wake = asyncio.Event()
 
     async def look(self) -> None:
-        """Read which nodes there are, and the stored clock."""
+        """Load the shared clock and the latest heartbeats."""
         found = await self._bucket.last(CLOCK)
         if found is None:
             self._clock.begin(b"", 0)
@@ -108,13 +107,17 @@ class Follower:
             self._note(message)
 
     def told(self, message: Message) -> None:
-        """Take a message that the bucket republished. Raises Replaced."""
+        """Queue a republished message.
+
+        Raises:
+            StreamReplacedError: The message is new but reuses an applied sequence.
+        """
         if message.sequence <= self._progress.applied and message.timestamp > self._newest:
             raise Replaced(REPLACED)
         self._arrived(message)
 
     async def run(self) -> None:
-        """Copy messages until an error. Raises StorageUnavailableError, errors of `nats.errors`."""
+        """Apply messages until cancelled or until storage or the connection fails."""
         while True:
             if messages := self._next():
                 await self._take_over(messages)
@@ -143,13 +146,13 @@ class Follower:
         return messages
 
     def want(self, sequence: int) -> None:
-        """Fetch everything up to `sequence`: its message seems to be lost."""
+        """Schedule a fetch up to `sequence`, whose republished message appears to be lost."""
         self._wanted = max(self._wanted, sequence)
         self._wake.set()
 
     def _arrived(self, message: Message) -> None:
         if message.key.startswith("part."):
-            message = replace(message, data=b"")  # asked for when the entry that names it comes
+            message = replace(message, data=b"")  # fetched when its entry arrives
         if self._waiting + len(message.data) + _OVERHEAD > MOST_WAITING:
             self.want(message.sequence)
             return
@@ -158,7 +161,7 @@ class Follower:
         self._wake.set()
 
     def _next(self) -> list[Message]:
-        """The messages told that follow, without a gap, on what is applied."""
+        """Dequeue the messages that directly follow the applied sequence."""
         found: list[Message] = []
         reached = self._progress.applied
         while self._told and len(found) < _MOST_AT_ONCE and self._told[0].sequence <= reached + 1:
@@ -176,7 +179,7 @@ class Follower:
         for message in messages:
             if message.key.startswith("log."):
                 if message.deleted:
-                    self._log.error("somebody deleted a record from the cluster; this node keeps it", key=message.key)
+                    self._log.error("record was deleted from the cluster; keeping the local copy", key=message.key)
                     continue
                 read.append((message, await self._read(message)))
             else:
@@ -196,17 +199,17 @@ class Follower:
             await self._replica.take((entry.append for entry in entries), place)
         except PositionTaken:
             if len(read) > 1:
-                for one in read:  # each is told of at once: the next may not be taken over at all
+                for one in read:  # report each immediately, because the next may fail
                     self._kept(one[0], await self._keep([one]))
                 return []
             append, position, _ = entries[0]
             if position > await self._replica.length(append.log):
                 raise StorageUnavailableError(
-                    f"the cluster lacks records of {append.log} before number {position}: restore a backup"
+                    f"the cluster lacks records of {append.log} before position {position}: restore a backup"
                 ) from None
-            # Writers only ever create keys. Who overwrites one holds the cluster's own login.
+            # Nodes only create keys, so someone else is using the cluster's credentials.
             self._log.error(
-                "somebody overwrote a record in the cluster; this node keeps the first",
+                "record was overwritten in the cluster; keeping the original",
                 log=append.log,
                 position=position,
             )
@@ -225,21 +228,17 @@ class Follower:
             )
             return [Applied(unpack(log, position, body), position, head.tag)]
         except Unreadable as error:
-            raise StorageUnavailableError(
-                f"the cluster holds {message.key}, which this version cannot read: upgrade this node"
-            ) from error
+            raise StorageUnavailableError(f"cannot decode record {message.key}: upgrade this node") from error
 
     async def _part(self, key: str, wanted: bytes) -> bytes:
         try:
             async with asyncio.timeout(_PARTS_WITHIN):
-                while not (found := await self._bucket.latest(key)):  # noqa: ASYNC110 - a server that is behind sends no event
+                while not (found := await self._bucket.latest(key)):  # noqa: ASYNC110 - there is no event to wait for
                     await asyncio.sleep(_LAG_PAUSE)
         except TimeoutError as error:
-            raise StorageUnavailableError(f"the cluster does not give {key}, a part of a record") from error
+            raise StorageUnavailableError(f"timed out fetching record part {key}") from error
         if hashlib.sha256(found[0].data).digest() != wanted:
-            raise StorageUnavailableError(
-                f"the cluster holds {key}, a part of a record, with other bytes: restore a backup"
-            )
+            raise StorageUnavailableError(f"record part {key} does not match its digest: restore a backup")
         return found[0].data
 
     def _note(self, message: Message) -> None:

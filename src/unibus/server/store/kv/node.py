@@ -1,7 +1,7 @@
-"""One node's connection to the cluster's bucket, kept up for as long as the store is open.
+"""Maintains one node's connection to the record bucket.
 
-It follows the bucket, publishes a sign of life every second, and knows at any moment whether the replica is current.
-Must never claim that without a proof, nor silently drop a replica that holds what the cluster has lost.
+The node follows the bucket, publishes a heartbeat every second, and tracks whether its replica is provably current. It
+never silently discards a replica that holds records the cluster has lost.
 """
 
 import asyncio
@@ -26,19 +26,19 @@ from unibus.server.store.sqlite.plan import Place
 from unibus.tasks import end_tasks
 
 BEAT_EVERY = 1.0
-_AGAIN = 0.1  # seconds until the next sign of life is tried after one failed
+_AGAIN = 0.1  # after a failed heartbeat
 _DIAL_AGAIN = (0.1, 0.1, 0.1, 0.2, 0.2, 0.5, 0.5, 1.0)
-_SETTLED = 10.0  # seconds for which a node followed, if what stops it then is worth a line although it was named before
-_ASK_AFTER = 0.05  # seconds until what was acknowledged is asked for if it is not told
-_GIVE_UP = 30.0  # seconds without quorum after which all is looked at anew: the bucket may be gone
-_CATCHING_UP = "it reads what it missed"
-_NO_SERVER = "its nats-server does not answer"
+_SETTLED = 10.0  # after following for this long, a repeated error is logged again
+_ASK_AFTER = 0.05  # how long to wait for an acknowledged write on the feed before fetching it
+_GIVE_UP = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
+_CATCHING_UP = "it is fetching missed records"
+_NO_SERVER = "its nats-server is unreachable"
 
 Dial = Callable[[], Awaitable[Client]]
 
 
 class KvNode:
-    """Starts to work when it is made, which takes a running event loop; `close` ends it."""
+    """Runs the connection loop in a background task from construction until `close`."""
 
     def __init__(
         self,
@@ -77,23 +77,28 @@ class KvNode:
 
     @property
     def bucket(self) -> RecordBucket:
-        """The bucket, over the connection of this moment. Raises StorageUnavailableError without one."""
+        """The bucket on the current connection.
+
+        Raises:
+            StorageUnavailableError: There is no connection.
+        """
         if self._bucket is None:
             raise _again(self._trouble)
         return self._bucket
 
     def refusal(self) -> StorageUnavailableError | None:
-        """Why nothing may be read here now, as an error to raise; None while the replica is current."""
+        """Return the error that reads should raise, or None if the replica is current."""
         return None if self.progress.current(self._now()) else _again(self._trouble)
 
     def began(self) -> float:
-        """The time to hand to `Progress.acknowledged` for a write that begins now."""
+        """Return the lease clock's time, for `ReplicaProgress.record_ack`."""
         return self._now()
 
     async def prove(self) -> int:
-        """Publish a sign of life; its sequence. Once the replica has reached that, this node is proven current.
+        """Publish a heartbeat and return its sequence. The lease is renewed once the replica applies it.
 
-        Raises Replaced, and as `RecordBucket.put`.
+        Raises:
+            StreamReplacedError: The stream's sequence went backwards.
         """
         began, before = self._now(), self.progress.applied
         sequence = await self.bucket.put(self._key, self._beat())
@@ -103,14 +108,14 @@ class KvNode:
         return sequence
 
     async def sync(self) -> None:
-        """Return once there is a proof that began after this call. Raises TimeoutError, and as `RecordBucket.put`."""
+        """Wait until the replica has applied a write that started after this call."""
         asked = self._now()
-        async with self._proving:  # those that wait for one proof share the next
+        async with self._proving:  # queued callers share the next heartbeat
             if not self.progress.proven_since(asked):
                 await self.reach(await self.prove())
 
     async def reach(self, sequence: int) -> None:
-        """Return once the replica has what was acknowledged with this sequence."""
+        """Wait until the replica has applied `sequence`."""
         if self.progress.applied >= sequence:
             return
         reached = asyncio.ensure_future(self.progress.reach(sequence))
@@ -123,7 +128,7 @@ class KvNode:
             reached.cancel()
 
     async def close(self) -> None:
-        """Let go of the connection and the replica."""
+        """Close the connection and the replica."""
         self._closing = True
         await end_tasks(self._task, again=2 * nats_compat.CLOSE_WITHIN)
         self._trouble = StorageUnavailableError(CLOSED)
@@ -147,25 +152,25 @@ class KvNode:
                     await nats_compat.close(client)
             except Replaced as error:
                 self._void(error.message)
-                self._log.warning("this node looks at the cluster anew", reason=error.message)
+                self._log.warning("resynchronizing with the cluster", reason=error.message)
             except StorageUnavailableError as error:
                 self._trouble = error if isinstance(error, NoQuorumError) else _behind(error.message)
-                if error.message != named:  # without a quorum, or room on the disk, it is the same for hours
-                    self._log.warning("this node does not follow the cluster now", reason=error.message)
+                if error.message != named:  # a lost quorum or a full disk can repeat for hours
+                    self._log.warning("cannot replicate records from the cluster", reason=error.message)
                 named = error.message
             except (nats.errors.Error, OSError) as error:
                 self._trouble = _behind(_NO_SERVER)
-                self._log.warning("this node does not reach its nats-server now", reason=str(error))
-            except Exception:  # noqa: BLE001 - whatever it was, the node has to come back
-                self._trouble = _behind("it has met an error that its log tells of")
-                self._log.exception("following the cluster broke")
+                self._log.warning("record store cannot reach nats-server", reason=str(error))
+            except Exception:  # noqa: BLE001 - the node must recover from any error
+                self._trouble = _behind("replication failed unexpectedly (see the node's log)")
+                self._log.exception("record replication failed")
             await asyncio.sleep(_DIAL_AGAIN[min(tries, len(_DIAL_AGAIN) - 1)])
             tries += 1
 
     async def _live(self, client: Client) -> None:
         bucket = RecordBucket(client, self._name, self._now)
         stream = await bucket.ensure(self._replicas)
-        # Acknowledged by a majority, so what is asked next is not asked of a leader that was deposed.
+        # A write needs a quorum, which ensures that the following reads do not go to a deposed leader.
         try:
             await bucket.put(self._key, self._beat())
         except TimeoutError as error:
@@ -179,7 +184,7 @@ class KvNode:
         tasks = [
             asyncio.create_task(listening(), name="kv feed"),
             asyncio.create_task(follower.run(), name="kv follower"),
-            asyncio.create_task(self._give_signs(), name="kv signs of life"),
+            asyncio.create_task(self._give_signs(), name="kv heartbeat"),
         ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -190,16 +195,16 @@ class KvNode:
             await end_tasks(*tasks)
 
     async def _fit(self, bucket: RecordBucket, stream: str) -> None:
-        """Continue where the replica is, or with a new one if the stream lacks what the replica read from it."""
+        """Resume from the checkpoint, or rebuild the replica if the stream no longer contains it."""
         place = await self.replica.place()
         if place.sequence:
             found = await bucket.stored(place.sequence) if place.stream == stream else None
             if found is None or digest(found) != place.digest:
-                self._void("the cluster does not hold what this node has seen of it")
+                self._void("the cluster is missing records that this node has applied")
                 self.replica, kept = await replace_replica(self.replica, self._path)
                 self._log.error(
-                    "the cluster lost acknowledged records; this node's copy is built anew and the old one kept",
-                    kept=str(kept),
+                    "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file",
+                    old_replica=str(kept),
                     same_bucket=place.stream == stream,
                     sequence=place.sequence,
                 )
@@ -232,11 +237,11 @@ class KvNode:
 
 
 def _again(trouble: StorageUnavailableError) -> StorageUnavailableError:
-    # One that was raised before would drag along where that was.
+    # Re-raising one instance would accumulate tracebacks.
     return type(trouble)(trouble.message)
 
 
 def _behind(why: str) -> StorageUnavailableError:
     return StorageUnavailableError(
-        f"this node has not caught up with the cluster yet: {why}; try again or ask another node"
+        f"this node has not caught up with the cluster yet: {why}; try again or use another node"
     )

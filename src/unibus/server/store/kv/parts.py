@@ -1,8 +1,8 @@
-"""Deletes parts of large entries whose writer ended before it wrote the entry itself.
+"""Garbage-collects the parts of large entries whose writer died before committing the entry.
 
-Must never delete a part that an entry refers to, or is about to. A writer stores its parts in order, and the last one
-in one step with the entry. So the sweep first creates the key after the last part that it found, which makes the writer
-fail from then on. Then it reads everything that was stored up to there, to see whether an entry was faster.
+A part that is or will be referenced must never be deleted. A writer stores parts in order, the last one atomically with
+the entry. The sweeper first fences the writer off by creating the next part's key. It then reads the stream up to that
+fence to check whether the entry was committed first.
 """
 
 import asyncio
@@ -18,30 +18,34 @@ from unibus.server.store.kv.node import KvNode
 from unibus.server.store.kv.writer import told
 
 FILLED = 7 * 86_400
-"""Seconds for which the key after deleted parts stays taken: longer than the connection of any writer that hangs."""
-_FEW = 8  # messages; an entry follows its last part at once, or after what other nodes wrote meanwhile
-_PAUSE = 0.02  # seconds between two questions to a server that is behind
-_LATE = "the cluster did not say in time what refers to parts of records: they stay"
+"""Seconds that a fence lasts: longer than any stalled writer's connection."""
+_FEW = 8  # messages; an entry follows its last part, possibly after other nodes' writes
+_PAUSE = 0.02  # seconds between polls of a lagging server
+_LATE = "timed out checking for orphaned record parts; the next sweep will retry"
 
 
 class _Suspect(NamedTuple):
-    """Parts that nothing seems to refer to: the sequences of the first one, and of the key created after the last."""
+    """Apparently orphaned parts: the sequences of the first part and of the fence."""
 
     part: int
     end: int
 
 
 class PartSweep:
-    """Sweeps the bucket of `node`. It remembers which parts are in use, so that each is examined only once."""
+    """Sweeps a node's bucket, caching referenced tags so that each is checked only once."""
 
     def __init__(self, node: KvNode) -> None:
         self._node = node
         self._kept: set[bytes] = set()
 
     async def sweep(self, before: float) -> int:
-        """Delete unused parts that were stored before the Unix time `before`; of how many entries.
+        """Delete orphaned parts stored before the Unix time `before`.
 
-        Raises StorageUnavailableError; a later sweep deletes what is left.
+        Returns:
+            The number of entries whose parts were deleted.
+
+        Raises:
+            StorageUnavailableError: The sweep failed. A later one deletes the rest.
         """
         listed = await self._listed()
         self._kept &= listed.keys()
@@ -57,10 +61,10 @@ class PartSweep:
         return len(suspects)
 
     async def _listed(self) -> dict[bytes, int]:
-        """The number of the last part there is, for each tag. Without a first part nothing is left to sweep."""
+        """Return the highest part number of each tag. Tags without a part 0 are already swept."""
         async with told(_LATE):
             found = [_read(key) for key in await self._node.bucket.keys("part.>")]
-        numbers = dict(sorted(filter(None, found)))  # the last one counts
+        numbers = dict(sorted(filter(None, found)))  # the highest number wins
         return {tag: numbers[tag] for tag, number in filter(None, found) if number == 0}
 
     async def _suspect(self, tag: bytes, number: int, before: float) -> _Suspect | None:
@@ -72,18 +76,18 @@ class PartSweep:
             if tag in _tags(await bucket.after(last[0].sequence, "log.>", _FEW)):
                 self._kept.add(tag)
                 return None
-            # The last one may be what an earlier sweep filled a place with, after the entry.
+            # Start at part 0: the last part may be an earlier sweep's fence, stored after the entry.
             first = await bucket.latest(part_key(tag, 0))
             end = await bucket.create([Create(part_key(tag, number + 1), b"", FILLED)])
         return None if end is None or not first else _Suspect(first[0].sequence, end)
 
     async def _referred(self, suspects: Collection[_Suspect]) -> set[bytes]:
-        """The tags that entries name, of all that the cluster took from the first part to the last end."""
+        """Return the tags that entries reference between the earliest part and the latest fence."""
         reached, end = min(suspect.part for suspect in suspects), max(suspect.end for suspect in suspects)
         found: set[bytes] = set()
         while reached < end:
             async with told(_LATE):
-                while not (messages := await self._node.bucket.after(reached)):  # noqa: ASYNC110 - a server that is behind sends no event
+                while not (messages := await self._node.bucket.after(reached)):  # noqa: ASYNC110 - there is no event to wait for
                     await asyncio.sleep(_PAUSE)
             found |= _tags(messages)
             reached = messages[-1].sequence
@@ -96,7 +100,6 @@ class PartSweep:
 
 
 def _read(key: str) -> tuple[bytes, int] | None:
-    """The tag and the number behind a key that `part_key` made."""
     match key.split("."):
         case ["part", token, number] if number.isascii() and number.isdigit():
             try:
@@ -107,14 +110,13 @@ def _read(key: str) -> tuple[bytes, int] | None:
 
 
 def _tags(messages: Sequence[Message]) -> set[bytes]:
-    """The tags whose parts these messages refer to."""
     found = set()
     for message in messages:
         if message.key.startswith("log.") and not message.deleted:
             try:
                 head = read_head(message.data)
             except Unreadable as error:
-                raise StorageUnavailableError(f"{message.key} cannot be read by this version: parts stay") from error
+                raise StorageUnavailableError(f"cannot decode record {message.key}: no parts were deleted") from error
             if head.digests:
                 found.add(head.tag)
     return found

@@ -1,4 +1,4 @@
-"""The KV engine's part of `/healthz`, made from what JetStream says of the bucket. Pure."""
+"""Builds the KV engine's section of `/healthz` from JetStream's stream info."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 from unibus.model.health import StoreStatus
 
 ENOUGH = 3
-"""Replicas with which the loss of one node is survived."""
+"""Replicas needed to survive the loss of one node."""
 _SILENT = 5_000_000_000  # nanoseconds
 _BEHIND = 100  # operations
 
@@ -14,14 +14,18 @@ _BEHIND = 100  # operations
 def describe(
     info: Mapping[str, Any] | None, refusal: str | None, applied: int, *, durable: bool, pruned_until: int | None = None
 ) -> StoreStatus:
-    """The posture. `info` is the answer to STREAM.INFO, None without one; `refusal` is why this node cannot serve.
+    """Build the store's status. A lag of a few writes is not reported as a problem.
 
-    `lag` is how many messages this node is behind the leader, `current_replicas` how many replicas have everything
-    right now. `reasons` lists problems; to be a few writes behind is none.
+    Args:
+        info: The STREAM.INFO response, or None if the request failed.
+        stale_reason: Why this node cannot serve, if it cannot.
+        applied: The last sequence in the local replica.
+        durable: Whether nats-server syncs before acknowledging.
+        pruned_until: See `Store.pruned_until`.
     """
     reasons = [refusal] if refusal else []
     if info is None:
-        reasons += [] if refusal else ["the cluster's bucket of records does not answer"]
+        reasons += [] if refusal else ["the cluster's record bucket is not responding"]
         return StoreStatus(
             engine="kv", durable=durable, quorum=False, reasons=reasons, claims_pruned_until=pruned_until
         )
@@ -31,9 +35,9 @@ def describe(
     leader = cluster.get("leader") or None
     current = len([peer for peer in others if peer.get("current") and not peer.get("offline")]) + 1
     if missing := [str(peer["name"]) for peer in others if _missing(peer)]:
-        reasons.append(f"replicas that are away or behind: {', '.join(sorted(missing))}")
+        reasons.append(f"offline or lagging replicas: {', '.join(sorted(missing))}")
     if (placed := len(others) + 1) < replicas and refusal is None:
-        reasons.append(f"there are {placed} nodes to keep the records, which are to be on {replicas}: add a node")
+        reasons.append(f"records need {replicas} replicas but only {placed} nodes store them: add a node")
     return StoreStatus(
         engine="kv",
         durable=durable,

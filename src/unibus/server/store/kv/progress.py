@@ -1,8 +1,8 @@
-"""How far this node's replica has caught up with the bucket, and whether it can be proven to be current.
+"""Tracks the replica's applied sequence and its read lease.
 
-The proof: a write of this node that began at time T was acknowledged, and has reached the replica. Then the replica had
-everything that was acknowledged before T. Times are seconds of one monotonic clock, passed in by the callers. Must
-never take a write for a proof before the replica has it.
+If a write that this node started at time T is acknowledged and applied locally, the replica has everything acknowledged
+before T. That renews the lease from T; an acknowledgement alone does not. Callers pass times in seconds from one
+monotonic clock.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ import itertools
 
 
 class Progress:
-    """`lease` is how many seconds a proof holds."""
+    """Replication progress, with a read lease that lasts `lease` seconds."""
 
     def __init__(self, lease: float) -> None:
         self._lease = lease
@@ -23,22 +23,22 @@ class Progress:
         self.applied = 0
 
     def current(self, now: float) -> bool:
-        """Whether a proof holds now."""
+        """Return whether the lease is valid."""
         return self._proven is not None and now - self._proven <= self._lease
 
     def proven_since(self, moment: float) -> bool:
-        """Whether there is a proof from after `moment`."""
+        """Return whether a write that started after `timestamp` has renewed the lease."""
         return self._proven is not None and self._proven > moment
 
     def acknowledged(self, sequence: int, began: float) -> None:
-        """A write that began at `began` was acknowledged with `sequence`."""
+        """Record an acknowledged write, which renews the lease once it is applied."""
         if sequence <= self.applied:
             self._prove(began)
         else:
             heapq.heappush(self._proofs, (sequence, began))
 
     def advance(self, applied: int) -> None:
-        """The replica has everything up to `applied`."""
+        """Record that the replica has everything up to `applied`."""
         self.applied = applied
         while self._proofs and self._proofs[0][0] <= applied:
             self._prove(heapq.heappop(self._proofs)[1])
@@ -48,25 +48,25 @@ class Progress:
                 future.set_result(None)
 
     def restart(self, applied: int) -> None:
-        """The replica continues from `applied`; sequences from before may be those of another stream."""
+        """Resume from `applied`, discarding pending acknowledgements, which may belong to another stream."""
         self._proofs.clear()
         self.advance(applied)
 
     def void(self) -> None:
-        """Forget all proofs: the replica was replaced, or its stream was."""
+        """Revoke the lease after the replica or its stream was replaced."""
         self._proven = None
         self._proofs.clear()
         self._tell()
 
     async def reach(self, sequence: int) -> None:
-        """Return once the replica has everything up to `sequence`."""
+        """Wait until the replica has everything up to `sequence`."""
         if sequence > self.applied:
             future = asyncio.get_running_loop().create_future()
             heapq.heappush(self._waiting, (sequence, next(self._ids), future))
             await future
 
     async def proof(self) -> None:
-        """Wait for the next proof, or until all are void."""
+        """Wait until the lease is renewed or revoked."""
         await self._changed.wait()
 
     def _prove(self, began: float) -> None:

@@ -1,10 +1,9 @@
-"""Collects writes to the cluster into batches, and sends one batch at a time.
+"""Groups writes into batches and sends one batch at a time.
 
-Clients that write one thing after another all come back right after a batch was answered. Sent at once, the next batch
-would hold only the first of them, and the others would wait for it. So a batch that follows another waits for a moment,
-until it is as large as the one before.
+Sequential clients all submit their next write just after a batch completes. Sending immediately would batch only the
+first of them, so a batch lingers briefly until it is as large as the previous one.
 
-Must never leave a caller without an answer, nor write something after its caller was told that it will not be done.
+Every caller gets a result, and an item is never written after its caller was told that it timed out.
 """
 
 import asyncio
@@ -17,8 +16,8 @@ from typing import Generic, TypeVar
 from unibus.errors import StorageUnavailableError
 from unibus.tasks import settle
 
-PATIENCE = 0.03  # seconds, about what it takes to answer sixty and to hear from them again
-SLOW = "others write and the cluster is slow: try again"
+PATIENCE = 0.03  # about the time for 60 clients to get a response and write again
+SLOW = "the write timed out behind other writes to the cluster: try again"
 
 T = TypeVar("T")
 A = TypeVar("A")
@@ -26,7 +25,7 @@ A = TypeVar("A")
 
 @dataclass(eq=False, slots=True)
 class Waiter(Generic[T, A]):
-    """Something to write, its size in bytes, and the future that its caller waits for."""
+    """A queued item, its size in bytes, and the future that its caller awaits."""
 
     what: T
     size: int
@@ -40,10 +39,14 @@ def _refuse(waiter: Waiter[T, A]) -> None:
 
 
 class Queue(Generic[T, A]):
-    """Gives `serve` batches of at most `most` items and `most_bytes`, for it to settle each item's answer.
+    """Passes queued items to a handler in batches.
 
-    An item that has waited for `within` seconds is refused. A batch waits for others to join it for `patience` seconds
-    at most, and never longer than the batch before it took. A single item may be larger than `most_bytes`.
+    Args:
+        handler: Processes a batch and resolves each item's future.
+        max_items: Maximum items per batch.
+        max_bytes: Maximum batch size. A single item may exceed it.
+        timeout: Seconds that an item may stay queued.
+        linger: Maximum seconds to wait for a batch to fill, also capped by the previous batch's duration.
     """
 
     def __init__(
@@ -62,12 +65,15 @@ class Queue(Generic[T, A]):
         self._waiting: deque[Waiter[T, A]] = deque()
         self._task: asyncio.Task[None] | None = None
         self._enough = 0
-        """The size that the next batch waits for, until the loop's time `_until`."""
         self._until = 0.0
         self._grown = asyncio.Event()
 
     async def put(self, what: T, size: int = 0) -> A:
-        """The answer to `what`. Raises StorageUnavailableError after too long a wait, and what `serve` answers with."""
+        """Queue an item and return the handler's result, or raise its error.
+
+        Raises:
+            StorageUnavailableError: The item timed out in the queue.
+        """
         waiter: Waiter[T, A] = Waiter(what, size, asyncio.get_running_loop().create_future())
         self._waiting.append(waiter)
         if self._task is None or self._task.done():
@@ -93,9 +99,9 @@ class Queue(Generic[T, A]):
         try:
             await self._serve(group)
         except StorageUnavailableError as error:
-            for waiter in group:  # an error each: who raises it leaves traces on it
+            for waiter in group:  # separate instances, because raising mutates the traceback
                 settle(waiter.answer, type(error)(error.message))
-        except Exception as error:  # noqa: BLE001 - whatever it was, each that waits must be told
+        except Exception as error:  # noqa: BLE001 - forwarded to every waiter
             for waiter in group:
                 settle(waiter.answer, error)
 

@@ -1,7 +1,7 @@
-"""A node's own copy of all logs of the cluster, in a SQLite file, from which the KV engine reads.
+"""A node's local SQLite copy of the cluster's logs, which serves all reads.
 
-It can be rebuilt from the cluster, so not every commit is synced. Entries are added in the order of the stream only.
-Must never delete what the cluster has lost.
+Entries are added only in stream order. The replica can be rebuilt, so not every commit is synced. If the cluster has
+lost records, the replica that holds them is set aside instead of deleted.
 """
 
 import contextlib
@@ -29,45 +29,49 @@ _FOLLOWING = """CREATE TABLE following (
     sequence INTEGER NOT NULL,
     digest BLOB NOT NULL
 ) STRICT"""
-# One step, because there is nothing to upgrade: a replica of another form is built anew.
+# A single migration: a replica with a different schema is rebuilt, not upgraded.
 _STEPS = ((*(statement for step in STEPS for statement in step), _FOLLOWING),)
 _FORM = hashlib.sha256("\0".join(_STEPS[0]).encode()).hexdigest()[:16]
 
 
 class _OtherForm(StorageUnavailableError):
-    """The file was made by another version of this program."""
+    """The replica was created with a different schema."""
 
 
 class Replica(SqliteStore):
-    """A store that follows a stream. Made by `open_replica`."""
+    """A store that mirrors a stream. Create it with `open_replica`."""
 
     async def take(self, appends: Iterable[Append], place: Place) -> None:
-        """Add entries and note up to where the stream was read, in one. Raises PositionTaken, StorageUnavailableError."""
+        """Atomically append entries and save the checkpoint.
+
+        Raises:
+            PositionConflictError: An entry is not the next one in its log.
+        """
         await self._writer.write(Follow(tuple(appends), place._replace(stream=_FORM + place.stream)))
 
     async def place(self) -> Place:
-        """Up to where the stream was read; the stream is "" for a new replica. Raises StorageUnavailableError."""
+        """Return the saved checkpoint. Its stream is empty for a new replica."""
         for stream, sequence, digest in await self._read("SELECT stream, sequence, digest FROM following"):
             if stream.startswith(_FORM):
                 return Place(stream.removeprefix(_FORM), sequence, digest)
-            raise _OtherForm("it is of another version's form")
+            raise _OtherForm("the replica has a different schema version")
         return Place("", 0, b"")
 
     async def lengths(self, logs: Collection[str]) -> dict[str, int]:
-        """How many entries each of these logs has; empty logs are left out."""
+        """Return the length of each log, omitting empty ones."""
         wanted = ", ".join("?" * len(logs))
         found = await self._read(f"{LENGTHS} ({wanted})", *(log.encode() for log in logs))
         return {str(name, "utf-8"): length for name, length in found}
 
     async def length(self, log: str) -> int:
-        """How many entries a log has."""
+        """Return the number of entries in a log."""
         statement = "SELECT coalesce(max(position), 0) FROM entries WHERE log = (SELECT id FROM logs WHERE name = ?)"
         ((length,),) = await self._read(statement, log.encode())
         return int(length)
 
     @classmethod
     async def made(cls, path: Path) -> Self:
-        """The replica at `path`, or a new one there. Raises StartupError, StorageUnavailableError as `SqliteStore.open`."""
+        """Open or create the replica at `path` and check its schema."""
         replica = await cls.open(path, steps=_STEPS, synchronous="NORMAL")
         try:
             await replica.place()
@@ -78,22 +82,25 @@ class Replica(SqliteStore):
 
 
 async def open_replica(path: Path, log: FilteringBoundLogger) -> Replica:
-    """The replica at `path`; one that is damaged or of another version is built anew. Raises as `Replica.made`."""
+    """Open the replica at `path`, rebuilding it if it is damaged or has a different schema."""
     try:
         return await Replica.made(path)
     except (StartupError, StorageUnavailableError) as error:
         damage = primary_code(error.__cause__) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
         if not damage and not isinstance(error, _OtherForm):
-            raise  # somebody else's file, or one that is only out of reach now
-        log.warning("this node's copy of the records is built anew", reason=error.message, path=str(path))
+            raise  # a foreign file or a transient failure
+        log.warning("rebuilding the local record replica", reason=error.message, path=str(path))
         _remove(path)
         return await Replica.made(path)
 
 
 async def replace_replica(replica: Replica, path: Path) -> tuple[Replica, Path]:
-    """Put aside a replica that does not match the cluster; a new one, and where the old one is kept.
+    """Set aside a replica that has diverged from the cluster.
 
-    If an older one was put aside before, that one stays, because it may hold more. Raises as `Replica.made`, OSError.
+    An earlier `.lost` file is never overwritten, because it may hold more records.
+
+    Returns:
+        An empty replica and the path of the `.lost` file.
     """
     await replica.close()
     kept = path.with_name(path.name + ".lost")
@@ -103,7 +110,7 @@ async def replace_replica(replica: Replica, path: Path) -> tuple[Replica, Path]:
 
 def _set_aside(path: Path, kept: Path) -> None:
     if not kept.exists():
-        # The last connection that closed has written the log ahead into the file.
+        # Closing the last connection has merged the WAL into this file.
         path.rename(kept)
         sync(kept.parent)
     _remove(path)

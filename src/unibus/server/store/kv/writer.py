@@ -1,8 +1,7 @@
-"""Writes entries and claims of the KV engine to the cluster, many in one atomic batch (NATS ADR-50).
+"""Writes entries and claims to the cluster in atomic batches (NATS ADR-50).
 
-A batch costs one disk sync on a majority of the nodes, however much is in it. Must never report something as written
-before the cluster has acknowledged it and this node can read it, nor report something as refused that may have been
-done.
+A batch costs one disk sync on a quorum of nodes, whatever its size. A write succeeds only once it is acknowledged and
+readable on this node, and is never reported as rejected if it may have been applied.
 """
 
 import asyncio
@@ -24,15 +23,15 @@ from unibus.server.store.kv.queue import SLOW, Queue, Waiter
 from unibus.server.store.sqlite.plan import Adds, place_all
 from unibus.tasks import look_at, settle
 
-UNKNOWN = "the cluster did not answer, so it is not known whether this was done: it may be repeated"
+UNKNOWN = "the cluster did not respond, so the outcome of the write is unknown: it is safe to retry"
 MOST_APPENDS = 128
 MOST_CLAIMS = 256
 FEW_CLAIMS = 8
-"""Up to this many, separate creates at the same time are faster than one batch."""
-_REMEMBERED = 16_384  # claims
+"""Up to this many, concurrent single writes are faster than one batch."""
+_REMEMBERED = 16_384
 _READ_BACK = 2**20
-"""Bytes of parts that a node reads in a second, on a slow day: who wrote them is answered when its node has them."""
-_RETRY = 0.25  # seconds after which a place that seemed taken, but was not filled, is tried again
+"""Worst-case bytes per second for reading parts back, which must finish before the write returns."""
+_RETRY = 0.25  # before retrying a position that conflicted but was never written
 
 Appends = Waiter[Adds, None]
 Claims = Waiter[Create, bool]
@@ -51,7 +50,7 @@ class _Packed(NamedTuple):
 
 
 class KvWriter:
-    """Writes through `node`. `heard` must be called with what reaches the replica. `random` gives random bytes."""
+    """Writes through `node`. The owner must pass every replicated entry to `on_applied`."""
 
     def __init__(self, node: KvNode, random: Callable[[int], bytes]) -> None:
         self._node = node
@@ -62,17 +61,14 @@ class KvWriter:
         self._claimed: OrderedDict[str, None] = OrderedDict()
 
     async def append(self, adds: Adds) -> None:
-        """Add the entries. Raises PositionTaken, StorageUnavailableError."""
+        """Append entries atomically; see `Store.append`."""
         await self._appends.put(adds, adds.size)
 
     async def claim(self, key: str, value: bytes, seconds: int | None) -> bool:
-        """Create `key`, which the cluster deletes after `seconds`; whether it did not exist.
-
-        Raises StorageUnavailableError.
-        """
+        """Create `key` with a lifetime of `ttl` seconds. Return False if it already exists."""
         create = Create(key, value, seconds)
         if key in self._claimed:
-            # Whoever repeats what is claimed already must not break up the batches of others.
+            # Send known replays separately, so that they cannot fail other callers' batches.
             return await self._claim(create)
         claimed = await self._claims.put(create)
         self._claimed[key] = None
@@ -81,11 +77,11 @@ class KvWriter:
         return claimed
 
     def forget(self, key: str) -> None:
-        """The claim `key` was deleted."""
+        """Remove a pruned claim from the cache of recent claims."""
         self._claimed.pop(key, None)
 
     def heard(self, entries: Sequence[Applied]) -> None:
-        """The replica has these entries from now on."""
+        """Notify pending writes that these entries have reached the replica."""
         for append, position, tag in entries:
             filled = self._awaited.get((append.log, position))
             if filled is not None and not filled.done():
@@ -99,7 +95,7 @@ class KvWriter:
         if len(first) > FEW_CLAIMS and await self._create([waiter.what for waiter in first.values()]):
             for waiter in first.values():
                 settle(waiter.answer, True)
-        # In a batch that was refused some may be claimed; which ones, each finds out alone.
+        # A rejected batch does not say which key conflicted, so retry each on its own.
         await asyncio.gather(*(self._claim_alone(waiter) for waiter in first.values() if not waiter.answer.done()))
         await asyncio.gather(*(self._claim_alone(waiter) for waiter in again))
 
@@ -129,7 +125,7 @@ class KvWriter:
             return
         left = [waiter for waiter in appends if not waiter.answer.done()]
         if len(left) > 1:
-            # One that somebody else was faster with must not keep the others.
+            # Retry separately, so that one conflict does not block the other appends.
             for waiter in left:
                 try:
                     await self._write_all([waiter])
@@ -137,11 +133,11 @@ class KvWriter:
                     settle(waiter.answer, error)
             return
         async with told(SLOW):
-            while not await self._write(left):  # noqa: ASYNC110 - that somebody's write came to nothing is no event
+            while not await self._write(left):  # noqa: ASYNC110 - a competing write can fail without any event
                 await asyncio.sleep(_RETRY)
 
     async def _write(self, appends: Sequence[Appends]) -> bool:
-        """Whether all appends have their answer. If not, a position was taken, and the replica soon knows by whom."""
+        """Try the batch once. Return True if all appends are resolved, or sync and return False on a conflict."""
         placed = await self._place(appends)
         if not placed:
             return True
@@ -161,7 +157,7 @@ class KvWriter:
         return False
 
     async def _place(self, appends: Sequence[Appends]) -> list[tuple[Appends, tuple[int, ...]]]:
-        """The positions of the entries. An append to a position that is taken is answered with PositionTaken."""
+        """Assign positions, failing conflicting appends with `PositionConflictError`."""
         found = await self._places(appends)
         if any(isinstance(places, PositionTaken) and _beyond(one.what, places) for one, places in found):
             async with told("this node did not catch up with the cluster in time: try again"):
@@ -180,11 +176,11 @@ class KvWriter:
         return [(waiter, place_all(waiter.what.adds, lengths)) for waiter in appends]
 
     async def _write_parts(self, packed: _Packed) -> None:
-        """Store all parts but the last, which goes with the entry itself, so that a sweep can stop this writer."""
+        """Store all parts but the last, which is committed with the entry so that a sweep can fence us off."""
         for number, part in enumerate(packed.stored.parts[:-1]):
-            async with told("the cluster did not take a large record in time: try again"):
+            async with told("timed out writing a large record to the cluster: try again"):
                 if await self._node.bucket.create([Create(part_key(packed.tag, number), part)]) is None:
-                    raise StorageUnavailableError("a large record took so long that it was swept away: try again")
+                    raise StorageUnavailableError("a large record's parts expired before the write finished: try again")
 
     async def _drop_parts(self, packed: _Packed) -> None:
         if packed.stored.parts:
@@ -192,12 +188,12 @@ class KvWriter:
                 await self._node.bucket.purge(part_key(packed.tag, "*"))
 
     async def _fill(self, packed: Sequence[_Packed]) -> bool:
-        """Write the entries at their positions, all or none; whether that was done."""
+        """Write the entries atomically. Return False on a conflict."""
         ends = [(each.tag, each.stored.parts) for each in packed if each.stored.parts]
         creates = [Create(part_key(tag, len(parts) - 1), parts[-1]) for tag, parts in ends]
         creates += [Create(each.key, each.stored.data) for each in packed]
         last = packed[-1]
-        place = last.run.adds[0].log, last.run.first  # whoever else writes there wants this one, too
+        place = last.run.adds[0].log, last.run.first  # a competing writer must use the same key
         filled = self._awaited[place] = asyncio.get_running_loop().create_future()
         within = WITHIN + sum(len(part) for _, parts in ends for part in parts) / _READ_BACK
         began = self._node.began()
@@ -205,7 +201,7 @@ class KvWriter:
         trying.add_done_callback(look_at)
         try:
             async with told(UNKNOWN, within):
-                # The replica tells who filled the place, whatever becomes of the answer.
+                # The replica reveals who won the position, even if the acknowledgement is lost.
                 waited: list[asyncio.Future[Any]] = [trying, filled]
                 await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
                 if filled.done():
@@ -222,12 +218,16 @@ class KvWriter:
 
 
 def _beyond(adds: Adds, taken: PositionTaken) -> bool:
-    """Whether the refused position may just not have reached this node's replica yet."""
+    """Return whether the conflict may be due only to replica lag."""
     return any(add.position is not None and add.position > taken.length + 1 for add in adds.adds)
 
 
 def check_names(adds: Sequence[Append]) -> None:
-    """Raise InvalidInputError for a log's name that cannot be part of a key, and for any other that is no text."""
+    """Check that all names can be encoded.
+
+    Raises:
+        InvalidInputError: A log name is too long, or a name is not valid Unicode.
+    """
     for add in adds:
         log_key(add.log, 1)
         try:
@@ -238,7 +238,7 @@ def check_names(adds: Sequence[Append]) -> None:
 
 @contextlib.asynccontextmanager
 async def told(late: str, within: float = WITHIN) -> AsyncIterator[None]:
-    """Limits the time that a request to the cluster may take, and turns its errors into StorageUnavailableError(`late`)."""
+    """Apply a timeout, and translate it and connection errors to `StorageUnavailableError(message)`."""
     try:
         async with asyncio.timeout(within):
             yield

@@ -1,1 +1,1 @@
-"""The store's engine for one node: logs in one SQLite file, every commit synced."""
+"""The single-node store engine: one SQLite file, synced on every commit."""

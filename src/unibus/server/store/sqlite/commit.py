@@ -1,7 +1,7 @@
-"""One transaction of the SQLite engine: all writes of a batch, with few statements.
+"""Commits a batch of writes as one SQLite transaction, in the writer thread.
 
-Runs in the writer's thread. Every statement releases the interpreter's lock and has to wait to get it back, so one
-statement for each row would cost more than the writing itself. Must never commit a part of the batch.
+Every statement releases the GIL and must wait to reacquire it, which costs more than the write itself. Rows are
+therefore inserted with multi-row statements.
 """
 
 import sqlite3
@@ -12,12 +12,11 @@ from itertools import chain
 from unibus.server.store.interface import Append, PositionTaken
 from unibus.server.store.sqlite.plan import Adds, Answer, Claim, Follow, Forget, Probe, Write, plan, share_out
 
-# More than most writes need: on a full disk a page or two often still finds room where a write before it failed.
+# Larger than most writes, because a page or two often still fits on a full disk.
 PROBE_BYTES = 256 * 1024
 _ROWS = (*range(64, 0, -8), *range(7, 0, -1))
-"""How many rows one statement inserts: two are enough for up to 71 rows, and all of them can be kept prepared."""
+"""Rows per INSERT. Two statements cover up to 71 rows, and all variants fit in the statement cache."""
 STATEMENTS = 256
-"""How many statements the writing connection keeps prepared."""
 
 _LOG = ("INSERT INTO logs (name) VALUES", "(?)", "")
 _ENTRY = (
@@ -38,23 +37,28 @@ _MARK = (
 _UNMARK = "DELETE FROM marks WHERE name = ?"
 _FORGET = "DELETE FROM claims WHERE expires_at < ? AND name != ?"
 FORGOTTEN = b"\xff"
-"""In the place of a claim's name, which is UTF-8 and so never this: up to when claims have been forgotten."""
+"""Name of the row that stores the pruning watermark. It is invalid UTF-8, so no claim can collide with it."""
 _FORGOT = """INSERT INTO claims (name, expires_at) VALUES (?, ?)
     ON CONFLICT (name) DO UPDATE SET expires_at = max(expires_at, excluded.expires_at)"""
 _FORGOTTEN_UP_TO = "coalesce((SELECT expires_at FROM claims WHERE name = ?), -9223372036854775808)"
 _PLACE = "REPLACE INTO following (id, stream, sequence, digest) VALUES (1, ?, ?, ?)"
 LENGTHS = "SELECT name, (SELECT max(position) FROM entries WHERE log = logs.id) FROM logs WHERE name IN"
-"""How long logs are, by the names that follow."""
+"""Selects log lengths. Append a parenthesized list of names."""
 
 
 def commit(db: sqlite3.Connection, writes: Sequence[Write]) -> list[Answer]:
-    """Carry out and commit all `writes`; the answer to each. Raises sqlite3.Error, or PositionTaken for a Follow."""
+    """Commit all `writes` atomically and return a result for each.
+
+    Raises:
+        sqlite3.Error: The transaction failed.
+        PositionConflictError: A `ReplicaUpdate` does not continue its logs.
+    """
     claims = [write for write in writes if isinstance(write, Claim)]
     if len(claims) == len(writes):
-        return _claim(db, claims)  # one statement is a transaction of its own
+        return _claim(db, claims)  # a single statement is already atomic
     db.execute("BEGIN IMMEDIATE")
     try:
-        # What expired goes first, so that it may be claimed again at once.
+        # Prune first, so that expired names can be claimed again in the same batch.
         answers = {
             Forget: iter([_forget(db, write) for write in writes if isinstance(write, Forget)]),
             Claim: iter(_claim(db, claims)),
@@ -81,7 +85,7 @@ def _claim(db: sqlite3.Connection, claims: Sequence[Claim]) -> list[Answer]:
     rows = ", ".join(["(?, ?)"] * len(claims))
     values = [value for claim in claims for value in (claim.name, claim.expires_at)]
     inserted = db.execute(
-        f"INSERT INTO claims (name, expires_at) SELECT * FROM (VALUES {rows}) WHERE column2 > {_FORGOTTEN_UP_TO} "  # noqa: S608 - only question marks are put in
+        f"INSERT INTO claims (name, expires_at) SELECT * FROM (VALUES {rows}) WHERE column2 > {_FORGOTTEN_UP_TO} "  # noqa: S608 - only placeholders are interpolated
         "ON CONFLICT DO NOTHING RETURNING name",
         [*values, FORGOTTEN],
     )
@@ -92,7 +96,7 @@ def _add(db: sqlite3.Connection, groups: Sequence[Sequence[Append]]) -> list[Ans
     if not groups:
         return []
     names = [log.encode() for log in {add.log for adds in groups for add in adds}]
-    names += names[-1:] * (-len(names) % 8)  # which changes nothing: fewer texts to prepare
+    names += names[-1:] * (-len(names) % 8)  # pad with duplicates to reuse prepared statements
     lengths = db.execute(f"{LENGTHS} ({', '.join('?' * len(names))})", names).fetchall()
     rows = plan(groups, {str(name, "utf-8"): length for name, length in lengths})
     _insert(db, _LOG, rows.logs)
@@ -120,7 +124,7 @@ def _of(statement: tuple[str, str, str], rows: int) -> str:
 def _follow(db: sqlite3.Connection, write: Follow) -> Answer:
     for answer in _add(db, [[add] for add in write.adds]):
         if isinstance(answer, PositionTaken):
-            raise answer  # undoes the whole write
+            raise answer  # rolls back the transaction
     db.execute(_PLACE, write.place)
     return len(write.adds)
 

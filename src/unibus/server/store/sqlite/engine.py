@@ -1,7 +1,7 @@
-"""The store of a single node: one SQLite file in WAL mode. Implements `unibus.server.store.interface.Store`.
+"""The `Store` of a single node: one SQLite file in WAL mode.
 
-All writes go through one writer, which commits them in groups and syncs each commit. Reads have their own connections
-and never wait for writes. Must never answer for anything that is not on disk.
+One writer group-commits all writes and acknowledges them only after the sync. Reads use separate connections and never
+wait for writes.
 """
 
 import asyncio
@@ -28,10 +28,10 @@ from unibus.server.store.sqlite.writer import Writer
 BUSY_TIMEOUT = 5.0  # seconds
 WAL_KEPT = 64 * 1024 * 1024  # bytes of the write-ahead log that stay allocated after a burst
 _AGAIN = 0.01  # seconds
-LARGEST = 2**63 - 1  # SQLite's largest integer
+LARGEST = 2**63 - 1
 SYNCHRONOUS = ("off", "normal", "full", "extra")
 
-# Up to the one with which they are enough bytes. SQLite knows a value's length without reading it.
+# Stops at the entry that reaches the page size. SQLite knows a value's length without reading the value.
 _ENTRIES = """SELECT position, value FROM entries
     WHERE log = (SELECT id FROM logs WHERE name = ?1) AND position > ?2 AND position <= coalesce((
         SELECT min(position) FROM (SELECT position, sum(length(value)) OVER (ORDER BY position) AS bytes FROM entries
@@ -44,8 +44,8 @@ _ATTACHMENTS = """SELECT position, value FROM attachments WHERE log = (SELECT id
 _COUNTS = """SELECT count(*), coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs
     WHERE name >= ? AND name < ?"""
 _FEW = "SELECT count(*) <= 100 FROM (SELECT 1 FROM logs WHERE name >= ? AND name < ? LIMIT 101)"
-# Nothing is ever taken out of either table, so the largest number that SQLite has given a row is how many there are.
-# Taken off is what has other names: to go through a hundred thousand rooms instead takes a core a third of a second.
+# Rows are never deleted, so the highest rowid is the row count. Subtracting the logs outside the prefix avoids a scan,
+# which takes 0.3 s for 100,000 rooms.
 _COUNTS_BESIDE = """SELECT (SELECT coalesce(max(id), 0) FROM logs) - count(*),
     (SELECT coalesce(max(rowid), 0) FROM entries)
     - coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs WHERE name < ? OR name >= ?"""
@@ -55,7 +55,7 @@ _MARKS = "SELECT name, value FROM marks WHERE name >= ? AND name < ? ORDER BY na
 
 
 class SqliteStore:
-    """Implements `unibus.server.store.interface.Store` on one file. Made by `open`; `close` it."""
+    """A `Store` in one file. Create it with `open` and release it with `close`."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class SqliteStore:
     ) -> None:
         self._path = path
         self._reading = reading
-        self._counting = counting  # goes through all logs: nobody who reads should wait for that
+        self._counting = counting  # separate, so that full scans do not block other reads
         self._owned = owned
         self._condition = Condition()
         self._writer = Writer(writing, self._condition)
@@ -82,11 +82,20 @@ class SqliteStore:
         busy_timeout: float = BUSY_TIMEOUT,
         synchronous: str = "FULL",
     ) -> Self:
-        """The store in the file at `path`, which is created, or upgraded to the newest schema, if needed.
+        """Open the store, creating or migrating it if needed.
 
-        `busy_timeout` is how many seconds a write waits for another process that holds the file. `synchronous` is
-        SQLite's setting; only FULL and EXTRA make commits durable. Raises StartupError when the file cannot be used,
-        StorageUnavailableError when the disk fails.
+        Args:
+            path: The database file.
+            migrations: The schema migrations.
+            busy_timeout: Seconds to wait for another process's lock.
+            synchronous: SQLite's `synchronous` pragma. Only FULL and EXTRA make commits durable.
+
+        Returns:
+            The open store.
+
+        Raises:
+            StartupError: The file is unusable.
+            StorageUnavailableError: The disk failed.
         """
         try:
             path = sqlite_path(path)
@@ -103,7 +112,7 @@ class SqliteStore:
                     f"synchronous = {synchronous}",
                     "foreign_keys = ON",
                     f"journal_size_limit = {WAL_KEPT}",
-                    "temp_store = MEMORY",  # what undoes one statement of many rows would else be a file at each commit
+                    "temp_store = MEMORY",  # avoids a statement journal file on every commit
                 )
                 writing = await asyncio.to_thread(_for_writing, path, busy_timeout, settings)
                 for other in (reading, counting):
@@ -111,7 +120,7 @@ class SqliteStore:
                 return cls(path, writing, reading, counting, owned.pop_all())
         except OSError as error:
             reason = reason_of(error)
-            raise StartupError(f"cannot use {path} as the store: {reason}; mend it or name another") from error
+            raise StartupError(f"cannot use {path} as the store: {reason}; fix it or use another path") from error
         except sqlite3.Error as error:
             raise unavailable(error) from error
 
@@ -141,7 +150,7 @@ class SqliteStore:
         return [Entry(*row) for row in rows]
 
     async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
-        """See `Store.marks`."""
+        """See `Store.index_entries`."""
         rows = await self._read(_MARKS, *_range(prefix, after), _count(limit))
         return [(str(name, "utf-8"), value) for name, value in rows]
 
@@ -150,11 +159,11 @@ class SqliteStore:
         return await self._writer.write(Claim(_name(name), _whole(expires_at))) == 1
 
     async def forget_claims(self, now: int) -> int:
-        """See `Store.forget_claims`."""
+        """See `Store.prune_claims`."""
         return await self._writer.write(Forget(_whole(now)))
 
     async def forgotten(self) -> int:
-        """See `Store.forgotten`."""
+        """See `Store.pruned_until`."""
         ((until,),) = await self._read(_FORGOTTEN_UNTIL, FORGOTTEN)
         return int(until or 0)
 
@@ -166,7 +175,7 @@ class SqliteStore:
         """Do nothing: a store with a single writer is always current."""
 
     def current(self) -> None:
-        """See `Store.current`: nobody else writes to this file."""
+        """Return None: a store with a single writer is never stale."""
 
     async def snapshot(self, path: Path) -> None:
         """See `Store.snapshot`."""
@@ -174,7 +183,7 @@ class SqliteStore:
         try:
             await write_snapshot(self._path, path)
         except OSError as error:
-            raise StorageUnavailableError(f"a copy of the store cannot be written: {reason_of(error)}") from error
+            raise StorageUnavailableError(f"cannot write a store snapshot: {reason_of(error)}") from error
         except sqlite3.Error as error:
             if primary_code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CONSTRAINT):
                 raise BackupInvalidError(f"SQLite cannot copy the database: {error}") from error
@@ -188,10 +197,7 @@ class SqliteStore:
         return Counts(logs, entries)
 
     async def posture(self) -> StoreStatus:
-        """See `Store.posture`. `reasons` lists known problems; it is empty when all is well.
-
-        After a failed write this tries a probe write, to see whether the problem is still there.
-        """
+        """See `Store.posture`. After a failed write, this probes whether the disk has recovered."""
         if self._condition.cannot_write:
             with suppress(StorageUnavailableError):
                 await self._writer.write(Probe())
@@ -248,7 +254,7 @@ def _for_writing(path: Path, busy_timeout: float, settings: Iterable[str]) -> sq
 
 
 def _set(db: sqlite3.Connection, setting: str, busy_timeout: float) -> None:
-    # For the change to another journal SQLite itself does not wait: two that make it would wait for each other.
+    # SQLite skips the busy handler when changing the journal mode, because two waiters would deadlock.
     until = time.monotonic() + busy_timeout
     while True:
         try:
@@ -270,9 +276,9 @@ def _settings(db: sqlite3.Connection) -> tuple[str, int]:
 def describe(
     journal_mode: str, synchronous: int, reasons: Sequence[str], *, pruned_until: int | None = None
 ) -> StoreStatus:
-    """The posture of an engine that runs with these settings (SQLite's `PRAGMA journal_mode` and `synchronous`).
+    """Build the store's status from SQLite's `journal_mode` and `synchronous` pragmas.
 
-    Durable means that a commit is synced before it is answered: https://www.sqlite.org/pragma.html#pragma_synchronous.
+    The store is durable if commits are synced before they return: https://www.sqlite.org/pragma.html#pragma_synchronous
     """
     return StoreStatus(
         engine="sqlite",
@@ -292,8 +298,7 @@ def _name(text: str) -> bytes:
 
 
 def _range(prefix: str, after: str) -> tuple[bytes, bytes]:
-    # From the first name that may be in the answer up to, and without, the first that no longer starts with the
-    # prefix: UTF-8 never holds the byte 0xff, and nothing sorts between a name and that name with a zero byte.
+    # A half-open range. UTF-8 never contains 0xff, and appending a zero byte gives a name's immediate successor.
     start = _name(prefix)
     return max(start, _name(after) + b"\0"), start + b"\xff"
 
@@ -303,5 +308,5 @@ def _whole(number: int) -> int:
 
 
 def _count(limit: int) -> int:
-    # To SQLite a negative limit is none at all.
+    # SQLite treats a negative LIMIT as unlimited.
     return max(0, _whole(limit))

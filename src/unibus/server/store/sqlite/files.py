@@ -1,6 +1,6 @@
-"""Creates SQLite's files so that only their owner can ever read them.
+"""Creates SQLite's files with owner-only permissions.
 
-Must never open a database file that exists already: see `unibus.files`.
+Never open an existing database file here; `unibus.files` explains why.
 """
 
 import errno
@@ -10,19 +10,20 @@ from pathlib import Path
 
 from unibus.files import sync
 
-# What SQLite keeps beside a database. It gives new ones the database's own mode.
+# SQLite creates these files with the same mode as the database.
 COMPANIONS = ("-wal", "-shm", "-journal")
 
 
 def sqlite_path(path: Path) -> Path:
-    """Return `path` in a form that SQLite cannot mistake for a URI, as it may a relative one that starts with file:."""
+    """Make a path that starts with `file:` absolute, so that SQLite does not treat it as a URI."""
     return path.absolute() if str(path).startswith("file:") else path
 
 
 def make_private(path: Path) -> None:
-    """Create `path` (0600, empty) and its directory (0700) where they are missing, whatever the umask.
+    """Create an empty `path` (0600) and its directory (0700) if they are missing.
 
-    Raises OSError, also when `path` is there and is no plain file, or not ours to read.
+    Raises:
+        OSError: Creation failed, or `path` exists but is not a readable regular file.
     """
     if not path.parent.is_dir():
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -38,7 +39,7 @@ def make_private(path: Path) -> None:
 
 
 def tighten(path: Path) -> None:
-    """Set a database, and the files that SQLite keeps beside it, to mode 0600. Raises OSError."""
+    """Set a database and its sidecar files to mode 0600."""
     for file in (path, *(path.with_name(path.name + companion) for companion in COMPANIONS)):
         if file.exists() and stat.S_IMODE(file.lstat().st_mode) != 0o600:
             file.chmod(0o600)

@@ -1,6 +1,6 @@
-"""Decides what one commit of the SQLite engine writes, given the waiting writes and the lengths of the logs. Pure.
+"""Write operations, and the pure planning step that turns a batch of them into rows.
 
-Each write of a batch has its own answer: one whose position is taken changes nothing, and does not affect the others.
+Each write has its own result. One with a position conflict changes nothing and does not affect the others.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,13 +12,13 @@ from unibus.server.store.interface import Append, PositionTaken
 
 @dataclass(frozen=True, slots=True)
 class Adds:
-    """Entries that are added together or not at all."""
+    """Entries to append atomically."""
 
     adds: tuple[Append, ...]
 
     @property
     def size(self) -> int:
-        """About how many bytes this writes."""
+        """The approximate size in bytes."""
         return sum(add.size for add in self.adds)
 
 
@@ -33,14 +33,14 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """Delete the claims that expired before `now`, in Unix seconds."""
+    """A request to delete the claims that expired before the Unix time `now`."""
 
     now: int
     size = 0
 
 
 class Place(NamedTuple):
-    """Up to where a replica has read: the stream, and the sequence and digest of the last entry from it."""
+    """A replica's position: the stream, and the sequence and digest of the last applied entry."""
 
     stream: str
     sequence: int
@@ -49,35 +49,35 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Follow:
-    """Entries of a stream for a replica to add, together or not at all, and up to where it has read then."""
+    """Entries for a replica to apply atomically with a new checkpoint."""
 
     adds: tuple[Append, ...]
     place: Place
 
     @property
     def size(self) -> int:
-        """About how many bytes this writes."""
+        """The approximate size in bytes."""
         return sum(add.size for add in self.adds)
 
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """A meaningless write, to see whether the disk accepts one."""
+    """A dummy write that tests whether the disk is writable."""
 
     size = 0
 
 
 Write = Adds | Claim | Forget | Follow | Probe
-# How many things were written, or why none was.
+# The number of items written, or the conflict that prevented the write.
 Answer = int | PositionTaken
 
 
 @dataclass(slots=True)
 class Rows:
-    """The rows that a batch of appends inserts, and the answer to each append, in order.
+    """The rows that a batch inserts, and the result of each append group.
 
-    Rows of entries and attachments begin with the name of their log; `logs` are the names of new logs. `marks` holds
-    each mark's value after the batch, None for a deleted one.
+    Entry and attachment rows start with the log's name. `logs` lists new logs. `index_updates` holds each index entry's
+    final value, or None to delete it.
     """
 
     answers: list[Answer] = field(default_factory=list)
@@ -88,7 +88,7 @@ class Rows:
 
 
 def plan(groups: Iterable[Sequence[Append]], lengths: Mapping[str, int]) -> Rows:
-    """Place the groups of entries, in their order. `lengths` has the length of each log that is not empty."""
+    """Plan the rows for `groups` in order, given the lengths of the non-empty logs."""
     rows = Rows()
     reached = dict(lengths)
     for adds in groups:
@@ -103,7 +103,7 @@ def plan(groups: Iterable[Sequence[Append]], lengths: Mapping[str, int]) -> Rows
 
 
 def place_all(adds: Sequence[Append], lengths: dict[str, int]) -> tuple[int, ...] | PositionTaken:
-    """The positions of entries that are added together, or PositionTaken; `lengths` is updated if they are added."""
+    """Return the positions for an atomic group and update `lengths`, or return the conflict."""
     reached: dict[str, int] = {}
     positions = []
     for add in adds:
@@ -128,7 +128,7 @@ def _put(rows: Rows, add: Append, position: int) -> None:
 
 
 def share_out(claims: Sequence[Claim], inserted: Iterable[bytes]) -> list[Answer]:
-    """The answer to each claim, given the names that were `inserted`: the first claim of each of those has won."""
+    """Return 1 for the first claim of each inserted name, and 0 for every other claim."""
     left = set(inserted)
     answers: list[Answer] = []
     for claim in claims:

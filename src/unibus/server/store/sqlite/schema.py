@@ -1,7 +1,6 @@
-"""The SQLite file's schema, as steps from each version to the next, and a safe upgrade.
+"""The SQLite schema and its migrations.
 
-A step must never be edited once it was released: add another one. Must never write to a file of another program or of a
-newer unibus.
+Never edit a released migration; add a new one. Files from another program or a newer unibus are never modified.
 """
 
 import sqlite3
@@ -16,14 +15,14 @@ from unibus.files import keep
 from unibus.server.store.sqlite.errors import primary_code
 from unibus.server.store.sqlite.files import make_private
 
-# "unib" in the header's application id, so that no other program's file is taken for a store.
+# Stored in the file header to distinguish a store from other programs' databases.
 APPLICATION_ID = int.from_bytes(b"unib", "big")
 OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
 
 Step = tuple[str, ...]
 
-# Names are UTF-8 in BLOBs: they compare byte by byte, whatever they hold, and no pattern or collation touches them.
-# The triggers keep what is appended out of reach of a mistake in the statements of this program.
+# Names are UTF-8 BLOBs, so they compare bytewise, unaffected by collations or patterns. `marks` is the index. The
+# triggers protect appended data from bugs in our own SQL.
 STEPS: Sequence[Step] = (
     (
         "CREATE TABLE logs (id INTEGER PRIMARY KEY, name BLOB NOT NULL UNIQUE) STRICT",
@@ -57,7 +56,7 @@ STEPS: Sequence[Step] = (
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What a file's header says (application id and schema version), and how many tables and other objects it has."""
+    """A database's application ID, schema version and number of schema objects."""
 
     application: int
     version: int
@@ -65,41 +64,48 @@ class Found:
 
 
 def first_step(found: Found, known: int, path: Path) -> int:
-    """The index of the first of `known` steps to run on the file: 0 for an empty one, `known` for a current one.
+    """Return the index of the first migration to run: 0 for an empty file, `latest` for a current one.
 
-    Raises StartupError for a file that is not a store, or that a newer unibus wrote.
+    Raises:
+        StartupError: The file is not a store, or was written by a newer unibus.
     """
     if found == Found(0, 0, 0):
         return 0
     if found.application != APPLICATION_ID or found.version < 1:
-        raise StartupError(f"{path} is not a store of unibus: move it away or name another data directory")
+        raise StartupError(f"{path} is not a unibus store: move it or use another data directory")
     if found.version > known:
         raise StartupError(
-            f"{path} was written by a newer unibus (schema {found.version}, this one knows {known}): "
-            f"install the newer one, or put back a copy kept beside it as {path.name}.before-v…"
+            f"{path} was written by a newer unibus (schema {found.version}, this version supports {known}): "
+            f"upgrade unibus, or restore the pre-migration copy {path.name}.before-v…"
         )
     return found.version
 
 
 def backup_path(path: Path, version: int) -> Path:
-    """Where the file is copied to before it is upgraded to schema `version`."""
+    """Return the path of the backup taken before migrating to `version`."""
     return path.with_name(f"{path.name}.before-v{version}")
 
 
 async def prepare(db: aiosqlite.Connection, path: Path, steps: Sequence[Step] = STEPS) -> None:
-    """Upgrade the file at `path`, open as `db` in autocommit mode, by all `steps` that it does not have yet.
+    """Apply pending migrations in one transaction, after copying an existing store to `backup_path`.
 
-    An older file is copied to `backup_path` first, and all steps are one transaction: if anything fails, the file is as
-    before. Raises StartupError as `first_step` does and when the upgraded data are inconsistent, OSError when the copy
-    fails, sqlite3.Error when a step fails.
+    Args:
+        db: A connection in autocommit mode.
+        path: The file that `db` has open.
+        migrations: All migrations, oldest first.
+
+    Raises:
+        StartupError: The file is not a supported store, or the migrated data is inconsistent.
+        OSError: The backup failed.
+        sqlite3.Error: A migration failed.
     """
     if sqlite3.sqlite_version_info < OLDEST_SQLITE:
         raise StartupError(f"python's sqlite is {sqlite3.sqlite_version}: use a python with sqlite 3.37 or newer")
-    # A step may rebuild a table that others refer to; all references are checked together before the commit.
+    # A migration may rebuild a referenced table, so foreign keys are checked once, before the commit.
     await db.execute_fetchall("PRAGMA foreign_keys = OFF")
     try:
         await db.execute_fetchall("BEGIN IMMEDIATE")
-        # Asked under the lock: no other process upgrades between the question and the steps.
+        # Read the version under the lock, so that no other process migrates concurrently.
         first = first_step(await _look(db), len(steps), path)
         if first < len(steps):
             if first > 0:
@@ -108,7 +114,7 @@ async def prepare(db: aiosqlite.Connection, path: Path, steps: Sequence[Step] = 
         await db.execute_fetchall("COMMIT")
     except sqlite3.DatabaseError as error:
         if primary_code(error) == sqlite3.SQLITE_NOTADB:
-            raise StartupError(f"{path} is not a store of unibus, or is damaged: move it away or restore it") from error
+            raise StartupError(f"{path} is not a unibus store, or is damaged: move it or restore a backup") from error
         raise
     finally:
         await db.rollback()
@@ -125,14 +131,14 @@ async def _run(db: aiosqlite.Connection, steps: Sequence[Step], version: int, pa
     for statement in (statement for step in steps for statement in step):
         await db.execute_fetchall(statement)
     if list(await db.execute_fetchall("PRAGMA foreign_key_check")):
-        raise StartupError(f"{path} cannot be upgraded, its data do not hold together: restore a backup")
+        raise StartupError(f"cannot migrate {path}: foreign key check failed; restore a backup")
     await db.execute_fetchall(f"PRAGMA application_id = {APPLICATION_ID}")
     await db.execute_fetchall(f"PRAGMA user_version = {version}")
 
 
 async def _back_up(path: Path, final: Path) -> None:
-    # A name of its own until it is whole: a half copy must never look like a backup. Read by a connection of its
-    # own, too: SQLite does not copy from one that has begun to write.
+    # Use a temporary name, so that a partial copy never looks like a backup, and a separate connection, because SQLite
+    # cannot back up one with an open write transaction.
     partial = final.with_name(final.name + ".part")
     partial.unlink(missing_ok=True)
     make_private(partial)

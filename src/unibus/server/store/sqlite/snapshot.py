@@ -1,7 +1,7 @@
-"""Consistent copies of a SQLite store: written while the store is in use, and read by code that does not trust them.
+"""Writes consistent snapshots of a live SQLite store, and reads untrusted ones.
 
-A copy has no claims. Before any row is read, the file's schema must be exactly the engine's own: otherwise triggers or
-views in it could run code of somebody else.
+Snapshots contain no claims. The schema must match ours exactly before any row is read, because triggers or views could
+run an attacker's SQL.
 """
 
 import os
@@ -23,38 +23,35 @@ _CHECKS = {"PRAGMA integrity_check": [("ok",)], "PRAGMA foreign_key_check": [], 
 
 
 async def write_snapshot(source: Path, target: Path) -> None:
-    """Copy the store at `source` as it is at one moment to the new file `target`; writers go on meanwhile.
-
-    The copy is not synced to disk. Raises sqlite3.Error, OSError.
-    """
+    """Copy the store at `source` to the new file `target`, without blocking writers or syncing the copy."""
     make_private(target)
     async with aiosqlite.connect(sqlite_path(target), isolation_level=None) as copy:
-        # Nobody else reads it before it is whole, and nobody needs it after a crash.
+        # The copy is not read until it is complete, and is not needed after a crash.
         await copy.execute_fetchall("PRAGMA journal_mode = OFF")
         await copy.execute_fetchall("PRAGMA synchronous = OFF")
         await prepare(copy, target)
         await copy.execute_fetchall("ATTACH ? AS source", (os.fsencode(sqlite_path(source)),))
         await copy.execute_fetchall("BEGIN")
         for table in KEPT:
-            await copy.execute_fetchall(f"INSERT INTO main.{table} SELECT * FROM source.{table}")  # noqa: S608 - names of this module
+            await copy.execute_fetchall(f"INSERT INTO main.{table} SELECT * FROM source.{table}")  # noqa: S608 - constant table names
         await copy.execute_fetchall("COMMIT")
 
 
 class Snapshot:
-    """A copy, read. Methods raise BackupInvalidError where the file is damaged. Blocks."""
+    """A blocking snapshot reader. Methods raise `BackupInvalidError` if the file is damaged."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
 
     def heads(self) -> Iterator[tuple[str, int, bytes]]:
-        """All logs by name, each with the position and the value of its last entry."""
+        """Yield each log's name, last position and last value, sorted by name."""
         statement = """SELECT name, position, value FROM logs JOIN entries ON log = id
             WHERE position = (SELECT max(position) FROM entries WHERE log = id) ORDER BY name"""
         for name, position, value in self._rows(statement):
             yield _text(name), position, value
 
     def entries(self, log: str) -> Iterator[tuple[int, bytes, dict[str, bytes]]]:
-        """The entries of one log in order: position, value, and attachments by name."""
+        """Yield the position, value and attachments of each entry in a log, in order."""
         statement = """SELECT position, name, value FROM attachments
             WHERE log = (SELECT id FROM logs WHERE name = ?) ORDER BY position"""
         attachments = self._rows(statement, log.encode())
@@ -69,7 +66,7 @@ class Snapshot:
             yield position, value, attached
 
     def marks(self) -> Iterator[tuple[str, bytes]]:
-        """All marks by name."""
+        """Yield all index entries, sorted by name."""
         for name, value in self._rows("SELECT name, value FROM marks ORDER BY name"):
             yield _text(name), value
 
@@ -82,10 +79,14 @@ class Snapshot:
 
 @contextmanager
 def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[Snapshot]:
-    """Open the copy at `path`, after checking that it is intact and has this engine's schema. Raises BackupInvalidError.
+    """Open a snapshot after checking its integrity and schema.
 
-    The check takes a while. `checked` skips it, for a file that passed before and that nobody else can have changed
-    since.
+    Args:
+        path: The snapshot file.
+        checked: Skip the slow checks. Only for a file that has passed them and that nobody else can modify.
+
+    Raises:
+        BackupInvalidError: The file is damaged or has an unexpected schema.
     """
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as db:
         if checked:
@@ -97,13 +98,13 @@ def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[Snapshot]:
             ((version,),) = db.execute("PRAGMA user_version")
             ours = application == APPLICATION_ID and version >= 1
             if ours and version > len(STEPS):
-                raise BackupInvalidError("its store was written by a newer unibus: use that one")
+                raise BackupInvalidError("its store was written by a newer unibus: upgrade unibus")
             sound = ours and db.execute(_SCHEMA).fetchall() == _schema(STEPS[:version])
             sound = sound and all(db.execute(question).fetchall() == right for question, right in _CHECKS.items())
         except sqlite3.Error as error:
             raise BackupInvalidError("its store is damaged") from error
         if not sound:
-            raise BackupInvalidError("its store is not of unibus's form, or is damaged")
+            raise BackupInvalidError("its store has an unexpected schema or is damaged")
         yield Snapshot(db)
 
 
@@ -118,4 +119,4 @@ def _text(name: bytes) -> str:
     try:
         return name.decode()
     except UnicodeDecodeError as error:
-        raise BackupInvalidError("its store has a name that is no text") from error
+        raise BackupInvalidError("its store contains a name that is not valid UTF-8") from error

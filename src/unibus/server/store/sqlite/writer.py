@@ -1,7 +1,6 @@
-"""The SQLite engine's only writer: puts all waiting writes into one transaction, so that they share one disk sync.
+"""Group commit for the SQLite engine: all queued writes share one transaction and one disk sync.
 
-Must never answer before the commit, never fail one write because of another, and never leave a caller without an
-answer.
+Every caller gets a result, never before the commit, and one write's failure never fails another.
 """
 
 import asyncio
@@ -19,7 +18,7 @@ from unibus.server.store.sqlite.errors import CLOSED, Condition, primary_code
 from unibus.server.store.sqlite.plan import Write
 from unibus.tasks import settle
 
-# Bounds of one transaction, so that nobody waits long behind the others.
+# Per-transaction limits, which bound latency.
 MOST_WRITES = 512
 MOST_BYTES = 8 * 1024 * 1024
 
@@ -33,14 +32,16 @@ class _Waiter:
 
 
 class Writer:
-    """Owns `db`, a connection in autocommit mode that other threads may use, and the one thread that uses it.
+    """Owns the write connection and the only thread that uses it. Requires a running event loop.
 
-    Make it in a running event loop. `close` closes the connection too. `condition` learns which writes failed.
+    Args:
+        db: A connection in autocommit mode with `check_same_thread` off. Closed by `close`.
+        health: Notified of failed and successful writes.
     """
 
     def __init__(self, db: sqlite3.Connection, condition: Condition) -> None:
         self._db = db
-        # A transaction is one visit to this thread: each more would be a wait for a busy interpreter's lock.
+        # Each transaction is one call into this thread, because every handoff waits for the GIL.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store writer")
         self._condition = condition
         self._waiting: deque[_Waiter] = deque()
@@ -51,9 +52,11 @@ class Writer:
         self._task.add_done_callback(self._leave)
 
     async def write(self, write: Write) -> int:
-        """How many things were written, once they are on disk. Raises PositionTaken or StorageUnavailableError.
+        """Commit a write and return the number of items written. Atomic even if the caller is cancelled.
 
-        If the caller is cancelled, either everything or nothing was written.
+        Raises:
+            PositionConflictError: An entry is not the next one in its log.
+            StorageUnavailableError: The store is closed or the disk failed.
         """
         if self._closed:
             raise StorageUnavailableError(CLOSED)
@@ -63,14 +66,14 @@ class Writer:
         return await waiter.answer
 
     async def ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        """Run `question` with the connection, between two transactions; its result. Raises sqlite3.Error."""
+        """Call `func` with the connection, between transactions, and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, question, self._db)
 
     async def close(self) -> None:
-        """Write what was accepted before, then stop. Call it once."""
+        """Commit the queued writes and close the connection. Call it only once."""
         self._closed = True
         self._wake.set()
-        # Not awaited as such: had it been cancelled, the one who closes would seem to be.
+        # Awaiting the task directly would propagate its cancellation to the caller.
         await asyncio.wait([self._task])
         await self.ask(sqlite3.Connection.close)
         self._thread.shutdown()
@@ -85,7 +88,7 @@ class Writer:
             self._served = []
 
     def _leave(self, _task: asyncio.Task[None]) -> None:
-        # Somebody still waits only when the task was cancelled, as a loop that is torn down does to all of them.
+        # Waiters remain only if the task was cancelled, as happens during event loop shutdown.
         self._closed = True
         for waiter in (*self._served, *self._waiting):
             settle(waiter.answer, StorageUnavailableError(CLOSED))
@@ -103,9 +106,9 @@ class Writer:
     async def _serve(self, batch: Sequence[_Waiter]) -> None:
         try:
             answers = await self.ask(partial(commit, writes=[waiter.write for waiter in batch]))
-        except Exception as error:  # noqa: BLE001 - whatever it was, each that waits must be told
-            # What failed may be one write's fault: a large one on a disk that is nearly full. Alone, each has its own
-            # luck. Behind another program's lock all would only wait in turn.
+        except Exception as error:  # noqa: BLE001 - forwarded to every waiter
+            # One write may be at fault, such as a large one on a nearly full disk, so retry each separately. If another
+            # process holds the lock, retries would only time out one after another.
             if len(batch) > 1 and primary_code(error) != sqlite3.SQLITE_BUSY:
                 for waiter in batch:
                     await self._serve([waiter])

@@ -1,7 +1,7 @@
-"""The bucket of blobs on the wire: requests to its stream.
+"""JetStream requests for the blob bucket.
 
-Everything that decides something is asked of the stream's leader. Only the bytes of chunks, which never change, may
-come from any server. Every request has a time-out. Must never change the settings of an existing bucket.
+Reads that drive a decision go to the stream leader. Only chunks, which are immutable, may come from any replica. Every
+request has a timeout, and an existing bucket is never reconfigured.
 """
 
 import asyncio
@@ -18,23 +18,22 @@ from unibus.server.store.blobs.objects.layout import Subjects, Write, settings
 from unibus.server.store.jetstream import JetStream, Listing, Message, Publication
 
 WITHIN = 5.0
-"""Seconds that one request may take."""
 _BATCHES = 4
-"""Batches that a node sends at once. nats-server allows 50 on a stream, and keeps an unfinished one for 10 s."""
+"""Per node. nats-server allows 50 per stream and keeps an incomplete batch for 10 s."""
 
 
 class Moved(Exception):
-    """Something else was written meanwhile, and so nothing of this was."""
+    """A conditional write lost to a concurrent one. Nothing was stored."""
 
 
 class Full(Exception):
-    """There is no room for what was to be written."""
+    """JetStream has no storage left for the write."""
 
 
 class BlobBucket:
-    """Requests about one bucket. All methods raise StorageUnavailableError.
+    """Operations on one bucket. Every method can raise `StorageUnavailableError`.
 
-    The first request creates it, with this number of `replicas`, or with as many as the stream `beside` has by then.
+    The first request creates the bucket with `replicas` replicas, or with as many as the stream `replicas_from` has.
     """
 
     def __init__(
@@ -50,19 +49,22 @@ class BlobBucket:
         self._batches = asyncio.Semaphore(_BATCHES)
 
     async def last(self, subject: str) -> Message | None:
-        """The last message on `subject`."""
+        """Return the last message on `subject`."""
         async with self._jetstream() as js:
             return await js.get_message(self._stream, subject=subject)
 
     async def next(self, subject: str, sequence: int) -> Message | None:
-        """The first message on `subject` that has `sequence` or a later one."""
+        """Return the first message on `subject` at or after `sequence`."""
         async with self._jetstream() as js:
             return await js.get_message(self._stream, subject=subject, sequence=sequence)
 
     async def write(self, *messages: Write) -> int:
-        """Store all of `messages` or none; the last one's sequence. The others have the sequences just before it.
+        """Store `messages` atomically at consecutive sequences and return the last sequence.
 
-        Raises Moved, Full. After StorageUnavailableError it may have been done.
+        Raises:
+            WriteConflictError: An expected sequence did not match.
+            BucketFullError: There is no storage left.
+            StorageUnavailableError: The outcome is unknown.
         """
         writes = [Publication(message.subject, message.data, message.headers) for message in messages]
         batch_slot = self._batches if len(writes) > 1 else contextlib.nullcontext()
@@ -77,29 +79,29 @@ class BlobBucket:
                 raise
 
     async def purge(self, subject: str, upto: int | None = None) -> int:
-        """Remove what is on `subject`, up to the sequence `upto` if given; how many messages that was."""
+        """Delete the messages on `subject`, optionally only through `max_sequence`, and return the count."""
         async with self._jetstream() as js:
             return await js.purge(self._stream, subject, before=0 if upto is None else upto + 1)
 
     async def delete(self, sequence: int) -> None:
-        """Remove one message, if it is there."""
+        """Delete one message if it exists."""
         async with self._jetstream() as js:
             await js.delete_message(self._stream, sequence)
 
     async def listing(self, subjects: str, current: int) -> Listing:
-        """The messages on the subjects that match, from a leader that has at least the sequence `current`."""
+        """Count the messages on matching subjects, failing if the leader has not reached `min_sequence`."""
         async with self._jetstream() as js:
             listing = await js.list_subjects(self._stream, subjects)
         if listing.last < current:
-            raise StorageUnavailableError("the cluster's list of blobs is not current yet: try again")
+            raise StorageUnavailableError("the cluster's blob listing is out of date: try again")
         return listing
 
     async def barrier(self) -> int:
-        """Write a message; its sequence. A leader that has it knows everything that was acknowledged before."""
+        """Write a marker and return its sequence. A leader that has it has all earlier acknowledged writes."""
         return await self.write(Write(self._subjects.barrier, b"", only=True))
 
     async def stretch(self, subject: str, sequence: int, size: int) -> list[Message]:
-        """About `size` bytes of messages on `subject`, from `sequence` on. A server that is behind gives fewer."""
+        """Fetch about `size` bytes of messages starting at `sequence`. A lagging replica returns fewer."""
         messages: list[Message] = []
         query = {"next_by_subj": subject, "seq": sequence, "batch": 1024, "max_bytes": size}
         try:
@@ -144,12 +146,12 @@ def _unavailable(error: Exception) -> StorageUnavailableError:
     match error:
         case nats.errors.NoRespondersError() | ServiceUnavailableError():
             return NoQuorumError(
-                "the cluster has no leader for blobs now: try again, and see that most of its nodes run"
+                "the blob bucket has no leader: check that a majority of nodes is running and try again"
             )
         case TimeoutError():
-            said = "the cluster did not answer about blobs in time: what was asked may have been done, try again"
+            said = "the blob request timed out and may or may not have been applied: try again"
         case APIError():
-            said = f"the cluster refuses to read or write blobs ({error.description}): see nats-server's log"
+            said = f"JetStream rejected the blob request ({error.description}): check the nats-server log"
         case _:
-            said = "this node has lost its connection to the cluster's blobs: try again"
+            said = "this node lost its connection to the blob bucket: try again"
     return StorageUnavailableError(said)

@@ -1,8 +1,4 @@
-"""The connection to the node's own nats-server that is used for blobs. It is replaced whenever the server comes back.
-
-It is separate from the daemon's other connections, so that a large blob never delays a revocation. Must never hand out
-a closed connection.
-"""
+"""A dedicated NATS connection for blobs, so that a large transfer never delays a revocation."""
 
 import asyncio
 import contextlib
@@ -18,20 +14,24 @@ _LOOK_EVERY = 0.1  # seconds
 
 
 class CoreLink:
-    """Run `run` for as long as it is needed. `dial` makes a connection that does not reconnect by itself."""
+    """Maintains a connection while `run` is active. `dial` must return a client with reconnects disabled."""
 
     def __init__(self, dial: Callable[[], Awaitable[Client]]) -> None:
         self._dial = dial
         self._client: Client | None = None
 
     def client(self) -> Client:
-        """The connection. Raises StorageUnavailableError while there is none."""
+        """Return the connected client.
+
+        Raises:
+            StorageUnavailableError: There is no connection.
+        """
         if self._client is None or not self._client.is_connected:
-            raise StorageUnavailableError("this node's nats-server does not answer: try again")
+            raise StorageUnavailableError("this node's nats-server is unreachable: try again")
         return self._client
 
     async def run(self) -> None:
-        """Keep the connection up, until this is cancelled."""
+        """Connect and reconnect until cancelled."""
         try:
             while True:
                 if self._client is None or self._client.is_closed:

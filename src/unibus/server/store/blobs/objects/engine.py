@@ -1,8 +1,8 @@
-"""Blobs in JetStream's object store: the `BlobStore` of a cluster.
+"""The `BlobStore` of a cluster, backed by JetStream's object store.
 
-Any node can continue an upload that another one began. Each step is one message, which is stored only if what this node
-has read is still the newest (see `objects_layout`), so a sender that was replaced cannot do harm. Memory does not
-depend on the size of a blob. Must never show a blob of which a byte is missing or unchecked.
+Any node can resume an upload. Every write is conditional on the sequence of the upload's state message (see `layout`),
+which fences off a superseded sender. Memory use is independent of blob size. A blob becomes visible only once it is
+complete and verified.
 """
 
 import asyncio
@@ -49,15 +49,19 @@ if TYPE_CHECKING:
     from hashlib import _Hash
 
 BUCKET = "unibus-blobs"
-_OVERTAKEN = "another request sends this upload now"
+_OVERTAKEN = "another request has taken over this upload"
 
 
 class ObjectBlobs:
-    """The uploads and blobs of all nodes in `bucket`, which is created when it is first used.
+    """A `BlobStore` shared by all nodes. The bucket is created on first use.
 
-    It is created with this number of `replicas`, or with as many as the stream `beside` has by then. While `full` says
-    so, nothing is received. `client` gives the node's current connection, or raises StorageUnavailableError. `clock` gives
-    Unix seconds.
+    Args:
+        client: Returns the current connection or raises `StorageUnavailableError`.
+        replicas: Replica count for a new bucket.
+        clock: Returns Unix seconds.
+        bucket: The bucket's name.
+        replicas_from: A stream whose replica count overrides `replicas`.
+        is_full: Parts are rejected while this returns True.
     """
 
     def __init__(
@@ -80,13 +84,13 @@ class ObjectBlobs:
         self._orders: WeakValueDictionary[Place, PartOrder] = WeakValueDictionary()
 
     async def begin(self, place: Place, size: int) -> Upload:
-        """See `BlobStore.begin`."""
+        """See `BlobStore.begin_upload`."""
         while True:
             found, sequence = await self._announced(place)
             if found is not None and found.live:
                 if found.upload.size != size:
                     raise UploadConflictError(
-                        f"this upload was begun with {found.upload.size} bytes: give it up first", offset=0
+                        f"an upload of {found.upload.size} bytes already exists: abort it first", offset=0
                     )
                 return found.upload
             if found is not None and found.state is State.DROPPED:
@@ -97,21 +101,21 @@ class ObjectBlobs:
                 return begun.upload
 
     async def upload(self, place: Place) -> Upload | None:
-        """See `BlobStore.upload`."""
+        """See `BlobStore.get_upload`."""
         found, _ = await self._announced(place)
         return found.upload if found is not None and found.live else None
 
     async def receive(
         self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
     ) -> Upload:
-        """See `BlobStore.receive`."""
+        """See `BlobStore.write_part`."""
         order = self._orders.setdefault(place, PartOrder())
         async with order.after_earlier(offset):
             return await self._receive(place, offset, blocks, through)
 
     async def _receive(self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None) -> Upload:
         if through is not None:
-            await self._hash((await self._live(place))[0])  # before the turn: it may take long, if all is read back
+            await self._hash((await self._live(place))[0])  # before acquiring: rehashing can be slow
         going, turn = await self._take_turn(place, offset)
         upto, hasher = self._hashes.of(going)
         if through is not None and upto != offset:
@@ -120,7 +124,7 @@ class ObjectBlobs:
             going = await self._take(going, turn, blocks, hasher if upto == offset else None)
             if through is not None and b64u(hasher.digest()) != through:
                 raise DigestMismatchError(MIXED_UP)
-            # Only this makes all of it count.
+            # This write commits the part.
             now = replace(going, state=State.OPEN, upload=replace(going.upload, touched=self._clock()))
             await self._announce(now, turn)
         except Moved as error:
@@ -132,10 +136,10 @@ class ObjectBlobs:
     async def _take(
         self, going: Announced, turn: int, blocks: AsyncIterator[bytes], hasher: "_Hash | None"
     ) -> Announced:
-        """Send a part in batches, hashing each while it is on its way. Raises Moved, TooLargeError.
+        """Store a part in batches, hashing each batch while it is in flight.
 
-        If the sender pauses, less than a chunk stays in memory. It is not sent yet: otherwise a sender that sends
-        single bytes would make all disks sync each of them.
+        A partial chunk stays buffered if the sender pauses. Otherwise, a sender could force a sync on every replica for
+        each byte.
         """
         rest, ended = b"", False
 
@@ -156,27 +160,27 @@ class ObjectBlobs:
         return going
 
     async def _take_turn(self, place: Place, offset: int) -> tuple[Announced, int]:
-        """Announce a new part, which ends any other one, and delete the incomplete part of that sender."""
+        """Fence off any other sender, delete its uncommitted chunks, and return the state and fence sequence."""
         while True:
             found, sequence = await self._live(place)
             if offset != found.upload.received:
                 raise UploadConflictError(
-                    f"the upload goes on at {found.upload.received}", offset=found.upload.received
+                    f"resume the upload at offset {found.upload.received}", offset=found.upload.received
                 )
             with contextlib.suppress(Moved):
                 turn = await self._announce(replace(found, state=State.TAKING), sequence)
                 break
         if found.state is State.TAKING:
             chunks, left = self._subjects.chunks(found.nuid), found.last
-            # What came after the turn is not ours to judge: somebody else may have the next turn.
+            # Chunks after the fence may belong to a newer sender.
             while (message := await self._bucket.next(chunks, left + 1)) is not None and message.sequence < turn:
                 await self._bucket.delete(message.sequence)
                 left = message.sequence
         return found, turn
 
     async def _send(self, going: Announced, turn: int, batch: bytes) -> Announced:
-        if self._full():  # the upload may go on once there is room
-            raise StorageUnavailableError("the cluster has no more room for blobs: free some space and try again")
+        if self._full():  # the upload can resume once space is freed
+            raise StorageUnavailableError("the cluster has no disk space for blobs: free some space and try again")
         upload = going.upload
         subject, guard = self._subjects.chunks(going.nuid), self._subjects.upload(upload.place)
         writes = chunks_of(batch, upload.received, subject, guard, turn)
@@ -190,16 +194,16 @@ class ObjectBlobs:
         )
 
     async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
-        """See `BlobStore.finish`."""
+        """See `BlobStore.finish_upload`."""
         final = place._replace(blob=blob or place.blob)
         while True:
             going, sequence = await self._live(place)
             upload = going.upload
             if upload.received != upload.size:
-                raise UploadConflictError(f"the upload goes on at {upload.received}", offset=upload.received)
+                raise UploadConflictError(f"resume the upload at offset {upload.received}", offset=upload.received)
             if await self._digest(going, sequence) != final.blob:
                 await self.abandon(place)
-                raise DigestMismatchError("what came does not have the hash that is the blob's id: send it again")
+                raise DigestMismatchError("the uploaded data does not hash to the blob ID: upload it again")
             found, replaces = await self._stored(final.scope, final.blob)
             if found is not None:
                 await self.abandon(place)
@@ -210,7 +214,7 @@ class ObjectBlobs:
                 return stored.held
 
     async def _publish(self, stored: Stored, going: Announced, sequence: int, replaces: int) -> None:
-        """Turn the upload into a blob, in one step. Raises Moved."""
+        """Atomically turn the upload into a blob."""
         final, names = stored.held.place, self._subjects
         upload, listed = names.upload(going.upload.place), names.listed(final.scope, final.blob)
         meta = names.meta(final.scope, final.blob)
@@ -223,11 +227,11 @@ class ObjectBlobs:
             Write(meta, stored.encode(names.bucket), replaces, only=True),
         )
         self._hashes.forget(going.upload.place)
-        with contextlib.suppress(StorageUnavailableError):  # it is no upload any more, and the survey clears it away
+        with contextlib.suppress(StorageUnavailableError):  # already committed; `scan` cleans up later
             await self._bucket.purge(upload, last)
 
     async def _digest(self, going: Announced, sequence: int) -> str | None:
-        """The id that the stored bytes give a blob; None if there are other chunks than those that count."""
+        """Compute the blob ID from the stored data, or return None if chunks are missing or extra."""
         subject = self._subjects.chunks(going.nuid)
         listing = await self._bucket.listing(subject, sequence)
         if listing.counts.get(subject, 0) != going.chunks:
@@ -235,7 +239,7 @@ class ObjectBlobs:
         return b64u((await self._hash(going)).digest())
 
     async def _hash(self, going: Announced) -> "_Hash":
-        """The hash of all bytes that count. What this process has not hashed itself is read back."""
+        """Hash all committed bytes, reading back those not covered by the cache."""
         place, subject = going.upload.place, self._subjects.chunks(going.nuid)
 
         async def still_there() -> bool:
@@ -248,11 +252,11 @@ class ObjectBlobs:
             async for piece in pieces:
                 await asyncio.to_thread(hasher.update, piece)
                 upto += len(piece)
-                self._hashes.keep(going, upto, hasher)  # who gave up waiting and asks again finds what was done
+                self._hashes.keep(going, upto, hasher)  # lets a retry resume after a timeout
         return hasher
 
     async def abandon(self, place: Place) -> bool:
-        """See `BlobStore.abandon`."""
+        """See `BlobStore.abort_upload`."""
         while True:
             found, sequence = await self._announced(place)
             if found is None:
@@ -279,7 +283,7 @@ class ObjectBlobs:
         return None if found is None else found.held
 
     async def page(self, scope: str, after: str, limit: int) -> list[Held]:
-        """See `BlobStore.page`."""
+        """See `BlobStore.list_blobs`."""
         listing = await self._bucket.listing(self._subjects.scope(scope), 0)
         names = sorted(name for subject in listing.counts if (name := subject.rpartition(".")[2]) > after)
         page: list[Held] = []
@@ -332,7 +336,7 @@ class ObjectBlobs:
         return await self._sizes.all()
 
     async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
-        """See `BlobStore.survey`."""
+        """See `BlobStore.scan`."""
         return await survey(self._bucket, self._subjects)
 
     async def _announced(self, place: Place) -> tuple[Announced | None, int]:
@@ -355,7 +359,7 @@ class ObjectBlobs:
         return await self._write(now, expected, Write(subject, now.encode(), expected, only=True))
 
     async def _write(self, going: Announced, sequence: int, *writes: Write) -> int:
-        """Write for an upload whose last message is `sequence`; without room for that, drop it. Raises Moved."""
+        """Write for the upload whose state is at `sequence`, purging the upload if storage is full."""
         try:
             return await self._bucket.write(*writes)
         except Full as error:
@@ -363,7 +367,7 @@ class ObjectBlobs:
             raise StorageUnavailableError("the cluster's disks are full: free some space and try again") from error
 
     async def _drop_full(self, going: Announced, sequence: int) -> bool:
-        """Drop an upload without writing anything; False if it has moved on from `sequence` since."""
+        """Delete an upload without writing. Return False if its state has changed since `sequence`."""
         if not await self._bucket.purge(self._subjects.upload(going.upload.place), sequence):
             return False
         self._hashes.forget(going.upload.place)

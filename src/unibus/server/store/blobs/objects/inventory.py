@@ -1,7 +1,7 @@
-"""Lists everything in the bucket of blobs, and deletes what a crash left there.
+"""Lists the blob bucket and deletes data orphaned by a crash.
 
-A leader that was just cut off, or a server that has just started, may list less than was acknowledged. So a message is
-written first, which only a leader with a majority can do: a listing that includes it is up to date.
+A partitioned leader or a freshly started server may omit acknowledged writes. The scan therefore first writes a
+barrier, which needs a quorum, and accepts only listings that include it.
 """
 
 from collections.abc import Awaitable, Callable, Collection
@@ -26,9 +26,9 @@ _AT_ONCE = 16
 
 
 async def survey(bucket: BlobBucket, subjects: Subjects) -> tuple[Collection[Upload], Collection[Held]]:
-    """All uploads and blobs; see `BlobStore.survey`. Raises StorageUnavailableError."""
+    """Implement `BlobStore.scan`."""
     current = await bucket.barrier()
-    # In this order: chunks of an upload that became a blob meanwhile belong to one of the two that are found later.
+    # Order matters: if an upload finishes during the scan, its chunks are still referenced by a later listing.
     chunks = await bucket.listing(subjects.all("C"), current)
     listed = await bucket.listing(subjects.all("N"), current)
     uploads = await _all(bucket, await bucket.listing(subjects.all("U"), current))
@@ -50,14 +50,14 @@ async def survey(bucket: BlobBucket, subjects: Subjects) -> tuple[Collection[Upl
 
 
 async def clear(bucket: BlobBucket, subjects: Subjects, ended: Announced, sequence: int) -> None:
-    """Delete what is left of an upload that has ended, and whose last message has this `sequence`."""
+    """Delete the remains of a finished or aborted upload whose state message is at `sequence`."""
     if ended.state is State.DROPPED:
         await bucket.purge(subjects.chunks(ended.nuid))
     await bucket.purge(subjects.upload(ended.upload.place), sequence)
 
 
 async def some_at_once(ask: Callable[[str], Awaitable[T]], about: Collection[str]) -> list[T]:
-    """The results of `ask` for each item, in order. Only a few calls run at the same time."""
+    """Call `fetch` for each name with bounded concurrency and return the results in order."""
     found: dict[str, T] = {}
 
     async def note(one: str) -> None:
@@ -72,7 +72,7 @@ async def _all(bucket: BlobBucket, listing: Listing) -> list[Message]:
 
 
 def held_in(message: Message) -> Held | None:
-    """The blob that `message` tells of, None if that is no blob's."""
+    """Parse a metadata message, or return None for a deleted or foreign object."""
     named = place_named(message.subject)
     stored = named and read_stored(*named, message.data)
     return stored.held if stored else None

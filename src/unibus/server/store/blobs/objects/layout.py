@@ -1,12 +1,13 @@
-"""The subjects and messages of uploads and blobs in a bucket of JetStream's object store (NATS ADR-20). Pure.
+"""Subjects and message formats of the blob bucket, a JetStream object store (NATS ADR-20).
 
-    $O.<bucket>.C.<nuid>                     the chunks of one upload or blob, in order; each says the offset it has
-    $O.<bucket>.U.<scope>.<owner>.<blob>     the state of an upload: what counts of it, and whose turn it is
-    $O.<bucket>.M.<base64url of the name>    a blob: what ADR-20 has of an object called <scope>/<blob>, in JSON
-    $O.<bucket>.N.<scope>.<blob>             nothing; lists the blobs of one scope
-    $O.<bucket>.B                            nothing; written to learn that the stream's leader has a quorum
+    $O.<bucket>.C.<nuid>                     chunks of one upload or blob, in order, each with an offset header
+    $O.<bucket>.U.<scope>.<owner>.<blob>     an upload's state; its sequence fences off superseded senders
+    $O.<bucket>.M.<base64url of the name>    ADR-20 metadata (JSON) of the object <scope>/<blob>
+    $O.<bucket>.N.<scope>.<blob>             empty; indexes blobs by scope
+    $O.<bucket>.B                            empty; a barrier that proves the leader has a quorum
 
-Any object-store client sees C and M, and so can list and get blobs. Subjects are built from checked parts only.
+C and M are standard, so any object store client can list and download blobs. Subjects are built only from validated
+components.
 """
 
 import base64
@@ -21,55 +22,61 @@ from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeEr
 from unibus.server.store.blobs.interface import Held, Place, Upload, check_parts, is_part
 
 CHUNK = 128 * 1024
-"""Bytes of a chunk, as most object-store clients cut them; the last of a part has fewer."""
+"""The default of most object store clients. A part's last chunk may be shorter."""
 BATCH = 16 * CHUNK
-"""Bytes that are acknowledged at once, where a sender does not pause, and read at once."""
+"""Bytes written or read per request."""
 OFFSET = "Unibus-Offset"
 _MARKS = 256
 _ROLLUP = {"Nats-Rollup": "sub"}
 
 Marks = tuple[tuple[int, int], ...]
-"""Pairs of an offset, where a chunk begins, and that chunk's sequence in the stream; ascending, the first at 0."""
+"""Ascending (chunk offset, stream sequence) pairs, starting at offset 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """The names of one bucket."""
+    """Builds the stream name and subjects of one bucket."""
 
     bucket: str
 
     @property
     def stream(self) -> str:
+        """The name of the backing stream."""
         return f"OBJ_{self.bucket}"
 
     @property
     def barrier(self) -> str:
+        """The subject for barrier writes."""
         return f"$O.{self.bucket}.B"
 
     def all(self, kind: str) -> str:
-        """What matches all subjects of a kind: C, U, M or N."""
+        """Return the wildcard for one kind of subject: C, U, M or N."""
         return f"$O.{self.bucket}.{kind}.>"
 
     def chunks(self, nuid: str) -> str:
+        """Return the subject of an object's chunks."""
         return f"$O.{self.bucket}.C.{nuid}"
 
     def upload(self, place: Place) -> str:
+        """Return the subject of an upload's state."""
         return f"$O.{self.bucket}.U.{'.'.join(check_parts(place.scope, place.owner, place.blob))}"
 
     def meta(self, scope: str, blob: str) -> str:
+        """Return the subject of a blob's metadata."""
         name = "/".join(check_parts(scope, blob)).encode()
         return f"$O.{self.bucket}.M.{base64.urlsafe_b64encode(name).decode()}"
 
     def listed(self, scope: str, blob: str) -> str:
+        """Return the subject of a blob's index entry."""
         return f"$O.{self.bucket}.N.{'.'.join(check_parts(scope, blob))}"
 
     def scope(self, scope: str) -> str:
-        """What matches the subjects that list a scope's blobs."""
+        """Return the wildcard for a scope's index entries."""
         return f"$O.{self.bucket}.N.{check_parts(scope)[0]}.*"
 
 
 def settings(subjects: Subjects, replicas: int) -> dict[str, object]:
-    """The stream to make: ADR-20's, with subjects of our own and atomic batches besides."""
+    """Return the ADR-20 stream configuration, plus our extra subjects and atomic batches."""
     return {
         "name": subjects.stream,
         "subjects": [*map(subjects.all, "CMUN"), subjects.barrier],
@@ -84,18 +91,19 @@ def settings(subjects: Subjects, replicas: int) -> dict[str, object]:
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """A message to store if the last one on `guard`, by default on its own subject, has the sequence `expected`."""
+    """A message to store, provided that `guard` (by default its own subject) is at sequence `expected`."""
 
     subject: str
     data: bytes
     expected: int | None = None
     guard: str | None = None
     only: bool = False
-    """Whether all that is on the subject goes as this comes."""
+    """Whether this message replaces all earlier ones on its subject."""
     offset: int | None = None
 
     @property
     def headers(self) -> dict[str, str]:
+        """The NATS headers that encode these options."""
         headers = dict(_ROLLUP) if self.only else {}
         if self.expected is not None:
             headers["Nats-Expected-Last-Subject-Sequence"] = str(self.expected)
@@ -107,18 +115,18 @@ class Write:
 
 
 class State(StrEnum):
-    """The state of an upload. DONE and DROPPED have ended; what is left of them can be deleted."""
+    """An upload's phase. DONE and DROPPED are final, so their remains can be deleted."""
 
     OPEN = "open"
     TAKING = "taking"
-    """A part is on its way, or was cut: there may be chunks that do not count."""
+    """A part is in flight or was interrupted, so there may be uncommitted chunks."""
     DONE = "done"
     DROPPED = "dropped"
 
 
 @dataclass(frozen=True, slots=True)
 class Announced:
-    """An upload as its message says it. `chunks` is how many count, `last` the sequence of the last that does."""
+    """An upload's state message. `chunks` and `last_sequence` cover only committed chunks."""
 
     upload: Upload
     nuid: str
@@ -129,9 +137,11 @@ class Announced:
 
     @property
     def live(self) -> bool:
+        """Whether the upload is still in progress."""
         return self.state in {State.OPEN, State.TAKING}
 
     def encode(self) -> bytes:
+        """Serialize the state as JSON."""
         facts = {
             "nuid": self.nuid,
             "state": self.state,
@@ -146,7 +156,11 @@ class Announced:
 
 
 def read_announced(subject: str, data: bytes) -> Announced:
-    """The upload that a message announces. Raises StorageUnavailableError for anything else."""
+    """Parse an upload's state message.
+
+    Raises:
+        StorageUnavailableError: The message is malformed.
+    """
     scope, owner, blob = subject.split(".")[-3:]
     match _json(data):
         case {
@@ -167,7 +181,7 @@ def read_announced(subject: str, data: bytes) -> Announced:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A blob and where its chunks are."""
+    """A blob and the location of its chunks."""
 
     held: Held
     nuid: str
@@ -175,7 +189,7 @@ class Stored:
     marks: Marks
 
     def encode(self, bucket: str) -> bytes:
-        """ADR-20's object: digest and name with the padding that its clients want."""
+        """Serialize as ADR-20 object metadata, with the padded base64 that stock clients expect."""
         place, moment = self.held.place, datetime.fromtimestamp(self.held.stored_at, UTC)
         digest = base64.urlsafe_b64encode(unb64u(place.blob)).decode()
         facts = {
@@ -198,9 +212,10 @@ class Stored:
 
 
 def read_stored(scope: str, blob: str, data: bytes) -> Stored | None:
-    """The blob that a message on its subject says there is, None for what a stock client leaves where it deletes one.
+    """Parse object metadata, or return None for a stock client's delete marker.
 
-    Raises StorageUnavailableError for anything else.
+    Raises:
+        StorageUnavailableError: The message is malformed.
     """
     match _json(data):
         case {"deleted": True}:
@@ -223,7 +238,7 @@ def read_stored(scope: str, blob: str, data: bytes) -> Stored | None:
 
 
 def place_named(subject: str) -> tuple[str, str] | None:
-    """Scope and blob that the subject of a blob names, None for an object that somebody else put there."""
+    """Return the scope and blob ID in a metadata subject, or None for a foreign object."""
     try:
         name = base64.urlsafe_b64decode(subject.rpartition(".")[2]).decode()
     except ValueError:
@@ -236,7 +251,7 @@ def place_named(subject: str) -> tuple[str, str] | None:
 
 
 def nuid_in(data: bytes) -> str | None:
-    """Where any client's object, ours or not, has its chunks."""
+    """Return the NUID that locates an object's chunks, including for foreign objects."""
     match _json(data):
         case {"nuid": str(nuid)}:
             return nuid
@@ -245,34 +260,38 @@ def nuid_in(data: bytes) -> str | None:
 
 
 def marked(marks: Marks, offset: int, sequence: int, size: int) -> Marks:
-    """`marks` with one more, if it is far enough from the last one: even the largest blob has few."""
+    """Add a seek point if it is far enough from the previous one, which bounds the index size."""
     if marks and offset - marks[-1][0] < size / _MARKS:
         return marks
     return (*marks, (offset, sequence))
 
 
 def sequence_before(marks: Marks, offset: int) -> int:
-    """A sequence at or before that of the chunk with `offset`, and not long before.
+    """Return a close lower bound for the sequence of the chunk containing `offset`.
 
-    No chunk has more than CHUNK bytes and each has a sequence of its own: so between a mark and `offset` there are at
-    least as many sequences as full chunks.
+    Each chunk has its own sequence and at most `CHUNK_BYTES`, so there are at least as many sequences as full chunks
+    between a seek point and `offset`.
     """
     begins, sequence = max((mark for mark in marks if mark[0] <= offset), default=(0, 1))
     return sequence + (offset - begins) // CHUNK
 
 
 def chunks_of(batch: bytes, offset: int, subject: str, guard: str, expected: int) -> list[Write]:
-    """The messages that store `batch`, whose first byte has this `offset`. The first one guards them all."""
+    """Split a batch that starts at `offset` into chunk writes. The first carries the guard for all."""
     pieces = [Write(subject, batch[at : at + CHUNK], offset=offset + at) for at in range(0, len(batch), CHUNK)]
     return [Write(subject, pieces[0].data, expected, guard, offset=offset), *pieces[1:]]
 
 
 async def cut_at_batches(blocks: AsyncIterator[bytes], space: int) -> AsyncGenerator[bytes, None]:
-    """`blocks`, split where a batch is full. Raises TooLargeError beyond `space` bytes."""
+    """Split `blocks` at batch boundaries.
+
+    Raises:
+        TooLargeError: The data exceeds `max_bytes`.
+    """
     come = 0
     async for block in blocks:
         if come + len(block) > space:
-            raise TooLargeError("the part goes beyond the upload's size")
+            raise TooLargeError(f"the part exceeds the upload's remaining {space} bytes")
         left = block
         while left:
             end = BATCH - come % BATCH
@@ -282,9 +301,9 @@ async def cut_at_batches(blocks: AsyncIterator[bytes], space: int) -> AsyncGener
 
 
 def whole_chunks(rest: bytes, pieces: list[bytes], *, ended: bool) -> tuple[bytes, bytes]:
-    """What to send now of `rest` and `pieces`, and what to keep: less than a chunk, and nothing once all have `ended`.
+    """Split `rest` plus `pieces` into whole chunks and a remainder, which is empty if `final` is set.
 
-    Empties `pieces`, so that nothing is in memory twice.
+    Clears `pieces` so that the data is not in memory twice.
     """
     gathered = b"".join((rest, *pieces))
     pieces.clear()
@@ -293,7 +312,11 @@ def whole_chunks(rest: bytes, pieces: list[bytes], *, ended: bool) -> tuple[byte
 
 
 def offset_of(headers: Mapping[str, str]) -> int:
-    """The offset in a chunk's headers. Raises StorageUnavailableError if there is none."""
+    """Parse a chunk's offset header.
+
+    Raises:
+        StorageUnavailableError: The header is missing or malformed.
+    """
     text = headers.get(OFFSET, "")
     if not text.isdecimal():
         raise _damaged()
@@ -316,4 +339,4 @@ def _json(data: bytes | str) -> object:
 
 
 def _damaged() -> StorageUnavailableError:
-    return StorageUnavailableError("a blob's facts are damaged in the cluster: restore them from a backup")
+    return StorageUnavailableError("blob metadata in the cluster is damaged: restore a backup")

@@ -1,7 +1,7 @@
-"""Reads the chunks of an upload or blob in order, from servers that may be behind, restart or fail meanwhile.
+"""Reads chunks in order from replicas that may lag, restart or fail.
 
-It holds at most two times BATCH bytes: one batch that is given out while the next is fetched. A reader that goes away
-leaves nothing behind on a server. Must never give out bytes of the wrong offset.
+At most two batches are in memory: one being yielded and one being prefetched. Readers create no server-side state, and
+every chunk's offset is checked.
 """
 
 import asyncio
@@ -26,9 +26,11 @@ async def read_chunks(
     still_there: Callable[[], Awaitable[bool]],
     most: int = BATCH,
 ) -> AsyncGenerator[bytes, None]:
-    """The bytes from `start` up to `stop`, in blocks. `marks` tells where to look, `most` how much to fetch at once.
+    """Yield the byte range `[start, stop)`, fetching `batch_bytes` at a time.
 
-    Raises NotFoundError once `still_there` says no, StorageUnavailableError when no server has the next chunk for WITHIN seconds.
+    Raises:
+        NotFoundError: A chunk is missing and `exists` returns False.
+        StorageUnavailableError: No replica returned the next chunk within `REQUEST_TIMEOUT`.
     """
     if start >= stop:
         return
@@ -45,7 +47,7 @@ async def read_chunks(
                 sequence = max(chunk.sequence for chunk in found if offset_of(chunk.headers) < position) + 1
                 deadline = loop.time() + WITHIN
             elif loop.time() > deadline:
-                raise failed or StorageUnavailableError("a part of a blob is on no server that answers: try again")
+                raise failed or StorageUnavailableError("no reachable replica has the blob's next chunk: try again")
             else:
                 await _wait_for_more(still_there)
             if position < stop:
@@ -68,12 +70,12 @@ async def _outcome(coming: "asyncio.Task[list[Message]]") -> tuple[list[Message]
 async def _wait_for_more(still_there: Callable[[], Awaitable[bool]]) -> None:
     with contextlib.suppress(StorageUnavailableError):  # a server without a leader may still have chunks
         if not await still_there():
-            raise NotFoundError("there is no such blob for you")
+            raise NotFoundError("blob not found")
     await asyncio.sleep(_AGAIN)
 
 
 def following(found: Sequence[Message], position: int, stop: int) -> Iterator[bytes]:
-    """The bytes in `found` that continue at `position`, up to `stop` or to the first gap."""
+    """Yield the data in `messages` from `position` up to `stop` or the first gap."""
     for message in found:
         begins = offset_of(message.headers)
         if begins > position or position >= stop:

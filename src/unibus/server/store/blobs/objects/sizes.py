@@ -1,7 +1,7 @@
-"""The sizes of all uploads and blobs in a bucket, kept up to date by reading only what is new.
+"""An incrementally updated cache of upload and blob sizes.
 
-The names are listed each time, so what was deleted no longer counts. Must never be used to decide what to delete: a
-size that was read before may just have changed.
+Subjects are listed on every call, so deletions are noticed. Cached sizes may be stale: never use them to decide what to
+delete.
 """
 
 import asyncio
@@ -14,23 +14,23 @@ from unibus.server.store.blobs.objects.layout import Subjects, read_announced
 from unibus.server.store.jetstream import Message
 
 _Size = tuple[Place, int] | None
-"""None for what is no upload any more, or somebody else's."""
+"""None for a finished upload or a foreign object."""
 
 
 class Sizes:
-    """What is known of `bucket`. Raises StorageUnavailableError where it is asked."""
+    """Caches the sizes in one bucket."""
 
     def __init__(self, bucket: BlobBucket, subjects: Subjects) -> None:
         self._bucket = bucket
         self._subjects = subjects
-        self._known: dict[str, tuple[dict[str, _Size], int]] = {}  # by kind: sizes by subject, and up to which sequence
+        self._known: dict[str, tuple[dict[str, _Size], int]] = {}  # kind -> (sizes by subject, last sequence read)
         self._turn = asyncio.Lock()
 
     async def all(self) -> Mapping[Place, int]:
-        """The size of each upload and of each blob."""
+        """Refresh the cache and return the size of every upload and blob."""
         async with self._turn:
             current = await self._bucket.barrier()
-            # In this order: an upload that becomes a blob meanwhile is found as one of the two.
+            # Uploads first, so that one that finishes meanwhile appears in at least one listing.
             uploads = await self._of("U", current)
             return uploads | await self._of("M", current)
 
@@ -40,7 +40,7 @@ class Sizes:
         while known and (message := await self._bucket.next(subjects, upto + 1)) is not None:
             known[message.subject], upto = _read(kind, message), message.sequence
         listing = await self._bucket.listing(subjects, current)
-        if not known or listing.last < upto:  # nothing was read before, or it was of another bucket
+        if not known or listing.last < upto:  # first read, or the bucket was replaced
             known, upto = {}, current
         found = {name: known[name] for name in listing.counts if name in known}
         for new in await some_at_once(self._bucket.last, listing.counts.keys() - found.keys()):

@@ -34,7 +34,7 @@ class PartsSeen:
         part = request.method == "PATCH"
         if part and self.passing and not self._early:
             self.refused += 1
-            error = UploadConflictError("another request sends this upload now", offset=self.answered)
+            error = UploadConflictError("another request has taken over this upload", offset=self.answered)
             return web.json_response(to_problem(error), status=error.status, content_type="application/problem+json")
         self.passing += part
         self.most = max(self.most, self.passing)

@@ -1,4 +1,4 @@
-"""The real commands as a person types them: own home, own working directory, an environment of nothing else."""
+"""Runs the real `unibus` and daemon programs with an isolated home directory and environment."""
 
 import json
 import os
@@ -14,12 +14,12 @@ from tests.support import warm
 
 UNIBUS = Path(sys.executable).parent / "unibus"
 DAEMON = Path(sys.executable).parent / "unibus-membershipd"
-WAIT = 30.0  # seconds that one command may take
+WAIT = 30.0  # seconds
 
 
 @dataclass(frozen=True)
 class Ran:
-    """How a command ended: its exit status and what it printed."""
+    """A command's exit status and output."""
 
     status: int
     out: str
@@ -27,11 +27,11 @@ class Ran:
 
     @property
     def json(self) -> list[Any]:
-        """The values on standard output, one a line."""
+        """Standard output parsed as JSON lines."""
         return [json.loads(line) for line in self.out.splitlines()]
 
 
-# A first contact, and an invite for this machine only.
+# Notes on standard error that any successful command may print.
 _BESIDES = tuple(
     start + said
     for start in ("", '{"note": "')
@@ -40,7 +40,7 @@ _BESIDES = tuple(
 
 
 class Person:
-    """Somebody at a terminal with an identity of their own; `at` is where their daemon is, or "" for nowhere said."""
+    """A command-line user with their own home directory. `url` sets UNIBUS_URL unless it is empty."""
 
     def __init__(self, home: Path, at: str = "") -> None:
         home.mkdir(exist_ok=True)
@@ -54,14 +54,14 @@ class Person:
         return self.home / ".config" / "unibus" / "identity.nk"
 
     def write(self, name: str, content: str | bytes, mode: int = 0o600) -> Path:
-        """A file in the person's home."""
+        """Write a file in the home directory."""
         path = self.home / name
         path.write_bytes(content if isinstance(content, bytes) else content.encode())
         path.chmod(mode)
         return path
 
     def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-        """Begin a command, with pipes to talk to it."""
+        """Start a command with piped standard streams."""
         return subprocess.Popen(
             [UNIBUS, *arguments],
             cwd=self.home,
@@ -73,7 +73,7 @@ class Person:
         )
 
     def end(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> Ran:
-        """Wait for a command's end."""
+        """Wait for a started command to exit."""
         try:
             out, err = process.communicate(stdin, timeout=WAIT)
         finally:
@@ -82,8 +82,8 @@ class Person:
         return _ended(process.returncode, out or b"", err)
 
     def run(self, *arguments: str | bytes, stdin: bytes = b"") -> Ran:
-        """Run a command to its end."""
-        if any(name.startswith("PYTHON") for name in self.environment):  # what Python reads when it starts
+        """Run a command to completion."""
+        if any(name.startswith("PYTHON") for name in self.environment):  # these take effect only in a fresh interpreter
             return self.end(self.start(*arguments), stdin)
         with TemporaryDirectory() as directory:
             streams = [Path(directory, name) for name in ("in", "out", "err")]
@@ -93,18 +93,18 @@ class Person:
             return _ended(status, *(path.read_bytes() for path in streams[1:]))
 
     def does(self, *arguments: str | bytes, stdin: bytes = b"") -> str:
-        """What a command prints that has to succeed and to have nothing else to remark than what `_BESIDES` has."""
+        """Assert that a command succeeds without unexpected warnings, and return its output."""
         ran = self.run(*arguments, stdin=stdin)
         assert ran.status == 0, ran
         assert all(line.startswith(_BESIDES) for line in ran.err.splitlines()), ran
         return ran.out
 
     def values(self, *arguments: str, stdin: bytes = b"") -> list[Any]:
-        """What a command prints with --json."""
+        """Run a command with --json and return the parsed values."""
         return [json.loads(line) for line in self.does("--json", *arguments, stdin=stdin).splitlines()]
 
     def refused(self, *arguments: str | bytes, stdin: bytes = b"", status: int = 1) -> str:
-        """The one line of a command that has to fail, without its `unibus: `."""
+        """Assert that a command fails with a one-line error, and return it without the `unibus: ` prefix."""
         ran = self.run(*arguments, stdin=stdin)
         assert ran.status == status, ran
         assert ran.out == ""
@@ -114,7 +114,7 @@ class Person:
 
 
 def _ended(status: int, out: bytes, err: bytes) -> Ran:
-    """Whatever happened, nobody may ever see a traceback."""
+    """Build a result, asserting that the command printed no traceback."""
     ran = Ran(status, out.decode(), err.decode())
     assert "Traceback" not in ran.err, ran.err
     assert "never retrieved" not in ran.err, ran.err
@@ -122,12 +122,12 @@ def _ended(status: int, out: bytes, err: bytes) -> Ran:
 
 
 def interrupt(process: subprocess.Popen[bytes]) -> None:
-    """Ctrl-C."""
+    """Send Ctrl-C."""
     process.send_signal(signal.SIGINT)
 
 
 class Town:
-    """A daemon process on free ports, whose greeting was read to its end."""
+    """A daemon process on free ports. `banner` contains the lines it printed at startup."""
 
     def __init__(self, home: Path, *flags: str) -> None:
         self.data_dir = home / "local_files"
@@ -156,6 +156,6 @@ class Town:
         return self.process.pid
 
     def end(self) -> int:
-        """SIGTERM, and the exit status."""
+        """Send SIGTERM and return the exit status."""
         self.process.terminate()
         return warm.end(self.process, WAIT)

@@ -1,4 +1,4 @@
-"""One daemon for all command-line tests that do not end it. Ada founded its bus; each test brings its own people."""
+"""One daemon shared by the CLI tests. `ada` is its first admin; tests add their own users."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -16,8 +16,8 @@ ROOMS = 60
 
 @pytest.fixture(scope="session")
 def town(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Town]:
-    """A daemon with a bus."""
-    town = Town(tmp_path_factory.mktemp("town"))
+    """The shared daemon."""
+    town = Town(tmp_path_factory.mktemp("daemon"))
     try:
         yield town
     finally:
@@ -33,14 +33,14 @@ def ada(town: Town, tmp_path_factory: pytest.TempPathFactory) -> Person:
 
 
 @pytest.fixture
-def stranger(town: Town, ada: Person, tmp_path: Path) -> Person:  # noqa: ARG001 - ada has founded the bus by then
-    """Somebody without an identity, beside the daemon."""
-    return Person(tmp_path / "stranger", town.url)
+def stranger(town: Town, ada: Person, tmp_path: Path) -> Person:  # noqa: ARG001 - the bus must be initialized first
+    """A user who knows the daemon's URL but has no identity."""
+    return Person(tmp_path / "outsider", town.url)
 
 
 @pytest.fixture
 def newcomer(town: Town, ada: Person, tmp_path: Path) -> Newcomer:
-    """Makes people whom ada has let onto the bus under a handle."""
+    """A factory that adds a user with the given handle to the bus."""
 
     def make(handle: str) -> Person:
         person = Person(tmp_path / handle, town.url)
@@ -58,7 +58,7 @@ def newcomer(town: Town, ada: Person, tmp_path: Path) -> Newcomer:
 
 @pytest.fixture(scope="session")
 def rooms(town: Town, ada: Person) -> list[str]:
-    """Names of rooms that ada made, in one go because a command takes its time to start."""
+    """Names of rooms owned by ada, created in bulk because each CLI invocation is slow."""
     names = [f"room-{number}" for number in range(ROOMS)]
 
     async def make() -> None:
@@ -72,5 +72,5 @@ def rooms(town: Town, ada: Person) -> list[str]:
 
 @pytest.fixture
 def room(rooms: list[str]) -> str:
-    """A room of ada's that no other test has."""
+    """A room owned by ada that no other test uses."""
     return rooms.pop()

@@ -1,4 +1,4 @@
-"""What others wrote never controls the terminal, nor the shell into which somebody copies it; and how numbers read."""
+"""Tests for output escaping, shell quoting and formatting."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What a person sees only at a terminal or when something is amiss: progress bars, answers, a degraded node."""
+"""Tests for interactive output: suggested commands, progress bars, replies and health summaries."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ from unibus.model.records import DIRECTORY
 
 
 def at_a_terminal(person: Person, *arguments: str) -> tuple[str, str]:
-    """What a command prints on standard output, and what on the terminal that its standard error is."""
+    """Run a command with standard error on a pseudo-terminal, and return its standard output and error."""
     ours, theirs = pty.openpty()
     shown = bytearray()
 
@@ -151,7 +151,7 @@ def test_health_claims_nothing_of_records_without_a_leader_or_a_disk() -> None:
 def test_health_of_a_degraded_node_exits_with_1(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     chain, key = authority.server(lasts=timedelta(days=6))
-    (home := tmp_path / "town").mkdir()
+    (home := tmp_path / "daemon").mkdir()
     town = Town(home, f"--tls-cert={chain}", f"--tls-key={key}")
     try:
         person = Person(tmp_path / "person", town.url.replace("http://", "https://"))

@@ -1,4 +1,4 @@
-"""What a person at a terminal is told about certificates, and how they name their own authority."""
+"""Tests for the TLS options and certificate error messages."""
 
 import asyncio
 import shlex
@@ -21,9 +21,9 @@ def authority(tmp_path: Path) -> Authority:
 
 @pytest.fixture
 def guarded(tmp_path: Path, authority: Authority) -> Iterator[Town]:
-    """A daemon that has a certificate and wants one."""
+    """A daemon that requires mutual TLS."""
     chain, key = authority.server()
-    home = tmp_path / "town"
+    home = tmp_path / "daemon"
     home.mkdir()
     town = Town(home, f"--tls-cert={chain}", f"--tls-key={key}", f"--tls-ca={authority.ca}")
     try:
@@ -47,7 +47,7 @@ def test_the_authority_and_a_certificate_are_named_once_and_hold_for_all_command
 def test_the_command_in_the_greeting_names_what_tls_needs(guarded: Town, authority: Authority, tmp_path: Path) -> None:
     files = {"YOURS.pem": str(authority.client()), "AUTHORITY.pem": str(authority.ca), "YOUR-HANDLE": "ada"}
     command = [files.get(word, word) for word in shlex.split(guarded.greeting[-1])]
-    assert Person(tmp_path / "town").does(*command[1:]).startswith("you are ada, the first admin of bus ")
+    assert Person(tmp_path / "daemon").does(*command[1:]).startswith("you are ada, the first admin of bus ")
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_what_no_authority_mends_is_not_sought_with_one(
             return await asyncio.to_thread(person.refused, "--ca", str(authority.ca), "--url", url, "health")
 
     told = asyncio.run(meet())
-    assert fault in told  # newer editions of OpenSSL say more after it
+    assert fault in told  # newer OpenSSL versions append details
     assert told.endswith(remedy)
 
 

@@ -80,7 +80,7 @@ async def test_a_restored_bus_migrates_to_a_local_cluster_with_its_positions(tmp
         token = str(data_dir(base, nodes[0]) / "bootstrap-token")
         migrated = ada.run("migrate-to-kv", "--from", NAME, nodes[0].url, "--token-file", token)
         assert migrated.status == 0, migrated
-        await asyncio.sleep(5)  # `well` waits for less than the minute in which requests are refused
+        await asyncio.sleep(5)  # the restore cooldown can outlast the timeout of `wait_healthy`
         await cluster.well()
         (sent,) = ada.values("send", "ops", "new")
         result = ada.run("--json", "tail", "ops", "--since", "2.0", "--no-follow")

@@ -1,4 +1,4 @@
-"""`unibus user` and `unibus room`: what they show, and what they refuse."""
+"""Tests for `unibus user` and `unibus room`."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -128,7 +128,7 @@ def test_who_was_removed_or_has_left_is_told_so_and_warned_of_nothing(
     ada.does("room", "add", room, "grace-gone")
     (id_,) = (found["room"] for found in grace.values("room", "list"))
     ada.does("room", "remove", room, "grace-gone")
-    assert grace.values("room", "list") == []  # nor any remark
+    assert grace.values("room", "list") == []  # and no warning
     gone = f"you are no longer in the room {room!r}, as its log says"
     assert grace.refused("send", id_, "hello") == gone
     ada.does("room", "add", room, "grace-gone")
@@ -148,7 +148,7 @@ def test_rooms_and_users_that_are_not_there(ada: Person, room: str, newcomer: Ne
 
 
 def named_by(person: Person, rooms: list[str]) -> list[str]:
-    """How the list says that each of these rooms is named, to people and to programs."""
+    """Return each room's "named by" value, asserting that the table and the JSON output agree."""
     told = {room["room"]: room["named_by"] for room in person.values("room", "list")}
     shown = {row.split()[-1]: row.split()[-2] for row in person.does("room", "list").splitlines()[1:]}
     assert shown == told
@@ -191,7 +191,7 @@ def test_a_second_room_of_one_name_has_to_be_asked_for(ada: Person, room: str) -
     assert ada.refused("room", "rename", other, room) == taken
     assert ada.does("room", "rename", room, room) == f"renamed {room} to {room}\n"  # its own
     ada.does("room", "rename", other, room, "--same-name")
-    assert ada.values("room", "show", room)[0]["room"] == id_  # what the name has meant so far
+    assert ada.values("room", "show", room)[0]["room"] == id_  # the name still resolves to the first room
     assert ada.values("room", "show", other)[0]["name"] == room
 
 

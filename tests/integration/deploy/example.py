@@ -1,12 +1,13 @@
-"""A cluster of three for the tests, on addresses that nobody has (RFC 5737, RFC 4193)."""
+"""An example three-node cluster on reserved addresses (RFC 5737, RFC 4193)."""
 
 from pathlib import Path
 from random import Random
 
+from tests.support.paths import ROOT
 from unibus.deploy.nodes import Cluster, parse
 
 NOW = 1_800_000_000.0
-GOLDEN = Path(__file__).parent / "golden"
+GOLDEN = ROOT / "tests" / "support" / "golden"
 NAMES = ("magnus", "homer", "datardos")
 
 NODES = """\
@@ -23,12 +24,12 @@ NODE=datardos  2001:db8::3          10.9.0.3   root    /opt/unibus
 
 
 def example() -> Cluster:
-    """The cluster that `NODES` describes."""
+    """Parse `NODES`."""
     return parse(NODES)
 
 
 def random_bytes(seed: int = 1) -> "Bytes":
-    """Bytes that are the same in every run, for what takes randomness as an argument."""
+    """Return a deterministic replacement for `os.urandom`."""
     return Bytes(seed)
 
 
@@ -36,14 +37,14 @@ class Bytes:
     """See `random_bytes`."""
 
     def __init__(self, seed: int) -> None:
-        self._random = Random(seed)  # noqa: S311 - the point is that it repeats
+        self._random = Random(seed)  # noqa: S311 - must be reproducible
 
     def __call__(self, count: int) -> bytes:
         return self._random.randbytes(count)
 
 
 def place(base: Path, nodes: str = NODES) -> Path:
-    """A `deploy` directory with a `nodes.env` at `base`."""
+    """Create a deploy directory with a `nodes.env` at `base`."""
     (base / "cluster").mkdir(parents=True)
     (base / "cluster" / "nodes.env").write_text(nodes)
     return base

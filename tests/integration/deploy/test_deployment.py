@@ -1,4 +1,4 @@
-"""What a deployment plans, and what it refuses."""
+"""Tests for deployment planning and the resulting remote commands."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def health(*each: NodeHealth) -> dict[str, NodeHealth]:
 
 def refused(remote: dict[str, HostFacts], states: dict[str, NodeHealth], **how: object) -> str:
     with pytest.raises(ForbiddenError) as error:
-        plan(CLUSTER, HERE, remote, states, **how)  # type: ignore[arg-type]  # each test knows its own words
+        plan(CLUSTER, HERE, remote, states, **how)  # type: ignore[arg-type]  # forwarded keyword arguments
     return error.value.message
 
 
@@ -68,7 +68,7 @@ def test_only_what_differs_is_sent() -> None:
     [
         (SILENT, SILENT, SILENT),
         (WELL, SILENT, SILENT),
-        (WELL, WELL, SILENT),  # the two that change are the quorum's half each
+        (WELL, WELL, SILENT),  # changing either healthy node would break quorum
         (LONELY, LONELY, LONELY),
         (SILENT, WELL, LONELY),
     ],
@@ -158,7 +158,7 @@ def test_an_answer_is_read() -> None:
 
 @pytest.fixture
 def base(tmp_path: Path) -> Path:
-    """A `deploy` directory with everything made."""
+    """A deploy directory with all files generated."""
     base = place(tmp_path / "deploy")
     make_certs(base, How.KEEP, now=1.8e9, random=random_bytes())
     make_settings(base, new_secret=False, random=random_bytes())
@@ -221,7 +221,7 @@ def test_what_nodes_env_no_longer_says_is_not_sent(base: Path) -> None:
 
 
 def test_certificates_that_have_ended_are_not_sent(base: Path) -> None:
-    (base / "tls/ca.key").unlink()  # who keeps it elsewhere can deploy
+    (base / "tls/ca.key").unlink()  # deploying does not need the CA key
     check_made(base, CLUSTER, now=1.8e9)
     with pytest.raises(InvalidInputError, match=r"homer/server\.crt has expired: run generate-cluster-certs --renew"):
         check_made(base, CLUSTER, now=1.8e9 + NODE_LASTS.total_seconds())

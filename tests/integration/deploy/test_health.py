@@ -1,4 +1,4 @@
-"""What nodes say at `/healthz`, asked over real TLS: who lies, stammers or is silent has no quorum."""
+"""Tests for fetching `/healthz` over TLS. Untrusted, malformed or missing responses never count as quorum."""
 
 import json
 import os
@@ -38,14 +38,14 @@ def base(tmp_path: Path) -> Path:
 
 
 class Server(ThreadingHTTPServer):
-    """Does not say that a client has refused its certificate, as some are meant to."""
+    """Suppresses the handshake errors that some tests provoke."""
 
     def handle_error(self, *_: object) -> None: ...
 
 
 @contextmanager
 def answering(base: Path, shown: PairPlace, status: int, body: bytes) -> Iterator[int]:
-    """A server that answers everything with the same; its port."""
+    """Serve a fixed response over TLS, and yield the port."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -54,7 +54,7 @@ def answering(base: Path, shown: PairPlace, status: int, body: bytes) -> Iterato
             self.end_headers()
             self.wfile.write(body)
 
-        def log_message(self, *_: object) -> None: ...  # nothing is to be said
+        def log_message(self, *_: object) -> None: ...
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(base / shown.certificate, base / shown.key)
@@ -80,7 +80,7 @@ def test_a_node_that_is_well_is_heard(base: Path) -> None:
 
 
 def test_a_node_whose_certificate_has_ended_is_heard(tmp_path: Path) -> None:
-    """All end on one day. If that silenced them, no new ones could be sent to them."""
+    """All certificates expire together; rejecting them would make it impossible to deploy new ones."""
     base = place(tmp_path / "deploy", nodes(8470))
     make_certs(base, How.KEEP, now=time.time() - NODE_LASTS.total_seconds() - 60, random=os.urandom)
     ended = {**GOOD, "status": "degraded", "reasons": ["the certificate has expired"]}

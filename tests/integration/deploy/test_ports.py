@@ -1,4 +1,4 @@
-"""Ports that are free when they are looked for, and still when somebody listens on them a moment later."""
+"""Tests for finding free ports."""
 
 import socket
 import subprocess
@@ -12,7 +12,7 @@ LOOK = "from unibus.deploy.ports import free_ports; print(*free_ports(100), flus
 def test_a_port_that_somebody_listens_on_is_passed_over() -> None:
     (port,) = free_ports(1)
     with socket.create_server(("127.0.0.1", port)):
-        assert port not in free_ports(64) + free_ports(64)  # by which it has its turn again
+        assert port not in free_ports(64) + free_ports(64)  # a full cycle through the block
 
 
 def test_who_looks_at_the_same_time_finds_others() -> None:

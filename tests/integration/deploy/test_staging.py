@@ -1,4 +1,4 @@
-"""Sets of files appear wholly or not at all, and a secret is its owner's alone from the start."""
+"""Tests for atomic multi-file writes and the permissions of secrets."""
 
 import os
 import signal
@@ -87,7 +87,7 @@ def test_a_killed_process_leaves_no_mixture(base: Path) -> None:
         try:
             assert process.stdout is not None
             assert process.stdout.readline() == b"begun\n"
-            time.sleep(pause)  # where the cut falls is chance; that is the test
+            time.sleep(pause)  # kill at varying points of the write
         finally:
             process.send_signal(signal.SIGKILL)
             process.wait()
@@ -100,7 +100,7 @@ def test_a_killed_process_leaves_no_mixture(base: Path) -> None:
 
 
 def test_a_disk_that_is_full_leaves_the_old_set(base: Path) -> None:
-    # A name that no file system takes stands for any error in the middle of writing.
+    # An overlong name simulates any error in the middle of writing.
     broken = {**NEW, "z" * 300: NewFile(b"", secret=False)}
     with holding(base, base / "secrets"):
         with pytest.raises(OSError, match="too long"):

@@ -1,4 +1,4 @@
-"""The service of one user, under a real `systemd --user`: installed, killed, hung, changed, removed, and attacked."""
+"""Tests the user service's installation, recovery and sandbox under a real `systemd --user`."""
 
 import json
 import os
@@ -22,12 +22,12 @@ BUILD_NEEDS = ("hatchling>=1.27", "editables")
 
 
 def run(*command: str | Path) -> None:
-    """Run a command on the machine itself."""
+    """Run a command outside the test session."""
     subprocess.run(command, check=True)
 
 
 def copy_checkout(to: Path) -> None:
-    """What of this checkout an installation needs."""
+    """Copy the files that an installation needs."""
     to.mkdir()
     for part in PARTS:
         if (ROOT / part).is_dir():
@@ -38,7 +38,7 @@ def copy_checkout(to: Path) -> None:
 
 @pytest.fixture(scope="module")
 def ground() -> Iterator[Path]:
-    """A directory that every user may enter: a checkout with its environment, and what building that again takes."""
+    """A world-readable directory with a built checkout, and the wheels needed to rebuild it offline."""
     with tempfile.TemporaryDirectory(prefix="unibus-deploy-") as name:
         ground = Path(name)
         ground.chmod(0o755)
@@ -51,7 +51,7 @@ def ground() -> Iterator[Path]:
 
 
 class Host:
-    """A user's session beside a checkout that was never installed."""
+    """A user's systemd session and checkout."""
 
     def __init__(self, manager: UserManager, checkout: Path) -> None:
         self.manager = manager
@@ -59,7 +59,7 @@ class Host:
         self.data = checkout / "local_files"
 
     def install(self, *flags: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run install.sh; there is no network to build with but the wheels that lie there."""
+        """Run install.sh offline."""
         offline = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(self.checkout.parent / "wheels"), "PYTHON": str(PYTHON)}
         return self.manager.run(self.checkout / "deploy/install.sh", *flags, check=check, **offline)
 
@@ -80,7 +80,7 @@ class Host:
         return self.manager.show(UNIT, name)
 
     def settings(self, *lines: str) -> None:
-        """Local settings, as `systemctl --user edit` writes them."""
+        """Write a drop-in, as `systemctl --user edit` would."""
         place = self.manager.services / f"{UNIT}.d"
         place.mkdir(exist_ok=True)
         (place / "50-test.conf").write_text("\n".join(("[Service]", *lines, "")))
@@ -88,12 +88,12 @@ class Host:
 
     @property
     def daemon(self) -> int:
-        """The daemon's process, 0 if there is none now."""
+        """The daemon's PID, or 0 if it is not running."""
         return int(self.show("MainPID"))
 
     @property
     def child(self) -> int | None:
-        """The nats-server's process, None if there is none now."""
+        """nats-server's PID, or None if it is not running."""
         return self.manager.process(UNIT, "nats-server")
 
     def send(self, number: signal.Signals, pid: int | None) -> None:
@@ -114,7 +114,7 @@ def host(ground: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hos
 
 
 def snapshot(*places: Path) -> dict[Path, tuple[int, int]]:
-    """What stands in places, and when it was last changed."""
+    """Return the inode and modification time of everything under `directories`."""
     found = [path for place in places for path in (place, *place.rglob("*"))]
     return {path: (path.lstat().st_ino, path.lstat().st_mtime_ns) for path in found}
 
@@ -322,15 +322,15 @@ found = {
     "change the program": outcome(lambda: Path("src/unibus/evil.py").write_text("evil")),
     "change the environment": outcome(lambda: Path(".venv/evil").write_text("evil")),
     "change the unit": outcome(lambda: Path("deploy/evil").write_text("evil")),
-    "have systemd start something": outcome(lambda: dial(runtime + "/systemd/private")),
-    "the same by dbus": outcome(lambda: dial(runtime + "/bus")),
+    "connect to systemd": outcome(lambda: dial(runtime + "/systemd/private")),
+    "connect to dbus": outcome(lambda: dial(runtime + "/bus")),
     "make namespaces": call("unshare", 0x10000000),
     "trace a process": call("ptrace", 16, os.getppid(), 0, 0),
-    "leave by another process": sorted({
+    "escape through another process": sorted({
         outcome(lambda p=p: os.listdir(f"/proc/{p}/root")) for p in os.listdir("/proc")
         if p.isdigit() and os.stat(f"/proc/{p}").st_uid == os.getuid() and int(p) not in {os.getpid(), MAIN}
     } if (MAIN := int(sys.argv[1])) else ()),
-    "keep what it may": outcome(lambda: Path("local_files/attack").write_text("mine") and None),
+    "write to the data directory": outcome(lambda: Path("local_files/attack").write_text("mine") and None),
 }
 Path("local_files/attack.json").write_text(json.dumps(found))
 """
@@ -354,12 +354,12 @@ def test_whoever_takes_the_daemon_over_does_not_have_the_user(host: Host) -> Non
         "change the program": read_only,
         "change the environment": read_only,
         "change the unit": read_only,
-        "have systemd start something": nothing,
-        "the same by dbus": nothing,
+        "connect to systemd": nothing,
+        "connect to dbus": nothing,
         "make namespaces": refused,
         "trace a process": refused,
-        "leave by another process": ["Permission denied"],
-        "keep what it may": "done",
+        "escape through another process": ["Permission denied"],
+        "write to the data directory": "done",
     }
     main = f"/proc/{host.daemon}/status"
     facts = dict(line.split(":\t", 1) for line in host.manager.run_as_root("cat", main).stdout.splitlines())

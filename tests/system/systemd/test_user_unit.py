@@ -1,4 +1,4 @@
-"""The unit and its installer, as far as that needs no systemd that runs: they are sound, tight, and refuse by name."""
+"""Checks of the user unit and install.sh that need no running systemd."""
 
 import os
 import re
@@ -13,17 +13,17 @@ from tests.support.paths import ROOT
 DEPLOY = ROOT / "deploy"
 UNIT = "unibus-membershipd.service"
 EXPOSURE_EVERYWHERE, EXPOSURE_IN_SANDBOX = 64, 18
-"""What `systemd-analyze security` may give at most, in tenths: 0 is closed, 100 is open."""
+"""Limits for `systemd-analyze security`, in tenths: 0 is fully locked down, 100 is unrestricted."""
 
 
 @pytest.fixture
 def analyze(tmp_path: Path) -> list[str]:
-    """`systemd-analyze` for units of users; without a session it wants a place for one."""
+    """The `systemd-analyze` command for user units, which needs a runtime directory."""
     return ["env", f"XDG_RUNTIME_DIR={tmp_path}", "systemd-analyze", "--user", "--no-pager"]
 
 
 def outcome(*command: str | Path, **variables: str) -> tuple[int, str]:
-    """The exit status of a command and all that it said."""
+    """Run a command and return its exit status and combined output."""
     done = subprocess.run(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, env=os.environ | variables
     )
@@ -76,7 +76,7 @@ BOOTED = "mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && exec "
 
 
 def with_tools(tmp_path: Path, **scripts: str) -> str:
-    """A path with the few tools that the installer begins with, and `scripts` in place of what a machine has."""
+    """Return a PATH that contains the installer's basic tools and the given fake programs."""
     for tool in ("bash", "env", "dirname", "id", "sed", "getent"):
         (tmp_path / tool).symlink_to(shutil.which(tool) or tool)
     for name, script in scripts.items():

@@ -86,7 +86,7 @@ async def _serve(cli: Shared, made: "LocalNodes") -> None:
             progress("waiting for the cluster to form", 0, None)
             await made.well()
     except StartupError as error:
-        if "cannot listen on --http-bind" in error.message:  # the daemon's flag is not available here
+        if "cannot listen on --" in error.message:  # the daemon's bind flags are not available here
             raise StartupError(f"{error.message} (set the ports with --base-port)") from error
         raise
     _tell(cli, made)

@@ -1,0 +1,51 @@
+"""A member rotates the key with an invalid link to the previous one, so new members cannot read the history."""
+
+import asyncio
+import io
+
+from tests.integration.cli.commands import Person, Town
+from tests.integration.cli.conftest import Newcomer
+from tests.support.internals import context_of
+from unibus import RejectedFrame, connect, load_identity
+from unibus.errors import HistoryUnreadableError
+
+
+async def break_history(url: str, owner: Person, attacker: Person, name: str) -> None:
+    async with (
+        connect(url, load_identity(owner.identity)) as bus,
+        connect(url, load_identity(attacker.identity)) as evil,
+    ):
+        room = await bus.room(name)
+        await room.add("link-breaker")
+        await room.send("one")
+        await room.send("two")
+        await room.put_blob(io.BytesIO(b"old"), "old.txt")
+        state = (await evil.room(name)).state
+        change = context_of(evil).writer.signer().rotate(state, evil.directory, bytes(32))
+        await context_of(evil).api.append(change.log, change.record, change.sealed)
+        await room.remove("link-breaker")
+        await room.add("late-reader")
+        await room.send("three")
+
+
+async def read_history(url: str, reader: Person, name: str) -> tuple[list[str], list[RejectedFrame]]:
+    rejected: list[RejectedFrame] = []
+    async with connect(url, load_identity(reader.identity)) as bus:
+        room = await bus.room(name)
+        texts = [message.text async for message in room.messages("start", follow=False, on_rejected=rejected.append)]
+    return texts, rejected
+
+
+def test_library_and_cli_name_the_signer_once(town: Town, ada: Person, newcomer: Newcomer, room: str) -> None:
+    attacker, reader = newcomer("link-breaker"), newcomer("late-reader")
+    asyncio.run(break_history(town.url, ada, attacker, room))
+
+    assert asyncio.run(read_history(town.url, ada, room)) == (["one", "two", "three"], [])
+    texts, (rejected,) = asyncio.run(read_history(town.url, reader, room))
+    assert texts == ["three"]
+    assert isinstance(rejected.error, HistoryUnreadableError)
+    assert rejected.error.extra == {"epoch": 2, "signer": load_identity(attacker.identity).user}
+
+    for command in (("tail", room, "--since", "start", "--no-follow"), ("blob", "list", room)):
+        (warning,) = (line for line in reader.run(*command).err.splitlines() if "history-unreadable" in line)
+        assert "link-breaker" in warning

@@ -1,6 +1,6 @@
-"""What concerns a run of the tests as a whole: signals, and which tests this machine could not even begin.
+"""Session-wide pytest configuration.
 
-That is said here because only this file is read by the process that writes the summary when others run the tests.
+The summary hook is here because the xdist controller loads only the top-level conftest.
 """
 
 import signal
@@ -10,11 +10,11 @@ from hypothesis import HealthCheck, settings
 
 from tests.system.interop.machine import NEEDED, node_is_here
 
-# A shell's script that runs the tests in its background has them ignore these, and so would all that they start.
+# A shell script's background jobs ignore these signals, and processes started by tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 
-# Speed is no pass or fail: by default an example fails that takes 200 ms, as any may on a busy machine.
+# By default Hypothesis fails an example that takes 200 ms, which can happen to any of them on a busy machine.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("untimed")
 
@@ -28,7 +28,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say what was left out."""
+    """Report tests that were not collected because Node.js is missing."""
     if not node_is_here():
         wanted = ".".join(map(str, NEEDED))
         terminalreporter.section("not run")

@@ -1,1 +1,1 @@
-"""Real parts for tests to stand on: daemon processes, people on a bus. Nothing here stands in for our own code."""
+"""Shared test helpers. They run real daemons and clients; none of unibus is mocked."""

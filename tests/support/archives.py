@@ -1,4 +1,4 @@
-"""Backups as somebody makes them who has an admin's key and none of our manners: only what is inside is wrong."""
+"""Forge backups that have a valid admin signature but invalid contents."""
 
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -33,14 +33,13 @@ Change = Callable[["Forgery"], object]
 
 
 def members(path: Path) -> dict[str, bytes]:
-    """The members of a tar, as any tool reads it."""
     with open_tar(path) as tar:
         return {name: file.read() for name in tar.getnames() if (file := tar.extractfile(name)) is not None}
 
 
 @contextmanager
 def without_triggers(path: Path) -> Iterator[sqlite3.Connection]:
-    """The store in a file, open to any change: what keeps its tables as they are is put aside meanwhile."""
+    """Open a SQLite store with its append-only triggers temporarily dropped."""
     with closing(sqlite3.connect(path)) as db:
         triggers = db.execute("SELECT name, sql FROM sqlite_schema WHERE type = 'trigger'").fetchall()
         for name, _ in triggers:
@@ -52,12 +51,11 @@ def without_triggers(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def packed(name: str, data: bytes) -> bytes:
-    """One member of a backup."""
     return member(name, len(data)) + data + padding(len(data))
 
 
 class Forgery:
-    """A backup taken apart. Change what stands here, then `write` it with digests and a signature that fit."""
+    """An unpacked backup. Modify its attributes, then call `write` to repack and sign it."""
 
     def __init__(self, path: Path, work: Path) -> None:
         self.data = members(path)
@@ -72,10 +70,10 @@ class Forgery:
         self._work = work
 
     def alter_store(self, *statements: str, heads: bool = True) -> None:
-        """Run SQL on the store, its triggers put aside meanwhile; with `heads`, the manifest names what is there then.
+        """Run SQL on the store and, if `heads` is set, update the manifest's heads to match.
 
-        Every statement has to change something. `:directory`, `:room`, `:audit` stand for the numbers of those logs,
-        `:name` for the room's name.
+        Each statement must change something. `:directory`, `:room` and `:audit` are bound to the IDs of those logs, and
+        `:name` to the name of the room's log.
         """
         path = self._work / "forged.sqlite3"
         path.write_bytes(self.data[self.records.name])
@@ -94,11 +92,10 @@ class Forgery:
                 ]
 
     def alter(self, name: str, data: bytes) -> None:
-        """Give a member other bytes."""
         self.data[name] = data
 
     def write(self, path: Path) -> Path:
-        """The backup as a file at `path`."""
+        """Write the backup with recomputed digests and signature."""
         parts: list[Messages | StoredBlob | Records] = [
             self._measured(self.messages),
             *self.blobs,

@@ -1,7 +1,7 @@
-"""Small builders that tests share: identities from fixed secrets, and a story of a bus whose logs grow.
+"""Deterministic identities, and builders for directory and room logs.
 
-What a builder signs is what an honest client would sign; attacks are written out in the tests. Everything is the same
-on every run. Sealed keys are stand-ins of the right length, because neither reducers nor services can open one.
+The builders sign what an honest client would. Sealed keys are placeholders of the right length, which is enough because
+reducers and services never open them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -35,28 +35,28 @@ from unibus.model.records import DIRECTORY, Record, read_record, room_id, room_l
 from unibus.model.room import Room
 
 AT = 1_800_000_000
-"""The Unix time at which all stories are signed."""
+"""The Unix time of all records that the builders sign."""
 ANY_DIGEST = b64u(bytes(32))
 
 
 @cache
 def identity(name: str) -> Identity:
-    """The identity that all tests mean by `name`."""
+    """Return the fixed test identity for `name`."""
     return Identity.from_secret(sha256(b"unibus test identity " + name.encode()).digest())
 
 
 def user(name: str) -> str:
-    """The public nkey of `name`."""
+    """Return the public nkey of `name`."""
     return identity(name).user
 
 
 def salt(text: str) -> str:
-    """A fixed salt for a record."""
+    """Derive a record salt from `text`."""
     return b64u(sha256(text.encode()).digest()[:16])
 
 
 def stand_in_keys(users: Iterable[str]) -> dict[str, bytes]:
-    """What could be sealed keys of `users`: bytes of the right length that differ."""
+    """Return a distinct placeholder of the right length for each user."""
     return {name: shake_256(name.encode()).digest(SEALED_BYTES) for name in users}
 
 
@@ -69,7 +69,7 @@ class Change:
 
 
 class Story:
-    """A bus from its first record on. Methods named by nouns only sign; those named by verbs also apply."""
+    """Builds a directory log. The `sign*` methods return a record without applying it."""
 
     def __init__(self, admin: str = "ada", at: int = AT) -> None:
         self.at = at
@@ -111,7 +111,7 @@ class Story:
 
 
 class RoomStory:
-    """A room of a story, created by `owner`."""
+    """Builds the log of a room created by `owner`. The `sign*` methods return a change without applying it."""
 
     def __init__(self, story: Story, owner: str = "ada", *, history: History = "shared", name: str = "plans") -> None:
         self.story = story
@@ -128,11 +128,11 @@ class RoomStory:
         return self.state.id
 
     def key(self, number: int) -> bytes:
-        """The room key of epoch `number`."""
+        """Return the room key of epoch `number`."""
         return sha256(f"key {number} of {self.id}".encode()).digest()
 
     def epoch(self, history: History | None = None) -> Epoch:
-        """The next epoch, as an honest member starts it."""
+        """Return a valid next epoch."""
         number = len(self.state.epochs) + 1
         ref, key = self.state.epoch_ref(number), self.key(number)
         shared = (history or self.state.history) == "shared" and number > 1
@@ -140,7 +140,7 @@ class RoomStory:
         return Epoch(number=number, commitment=b64u(commitment(key, ref)), previous=previous)
 
     def sign(self, by: str, body: Strict, *, knows: Head | None = None) -> Change:
-        """`body` signed as the room's next record, with stand-in keys for whom it says the key must go to."""
+        """Sign `body` as the room's next record, with placeholder keys for its recipients."""
         sealed = stand_in_keys(self.state.recipients(self._record(by, body, knows), self.story.directory))
         body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
         return Change(self._record(by, body, knows).raw, sealed)
@@ -177,7 +177,7 @@ class RoomStory:
 
 
 def reduce_room(bus: str, room: str, records: Iterable[Record], directory: Directory) -> Room:
-    """The room that a whole log gives. Raises as `Room.check` for the first record that may not stand."""
+    """Check and apply a whole room log, and return the resulting state."""
     state = Room(bus, room)
     for record in records:
         state.check(record, directory)
@@ -186,10 +186,7 @@ def reduce_room(bus: str, room: str, records: Iterable[Record], directory: Direc
 
 
 def seal_chunks(key: bytes, plain: bytes, first: int, *, ends: bool) -> bytes:
-    """`plain` in sealed chunks, numbered from `first`. All are full but the last of a blob, which `ends` says it holds.
-
-    Raises as `Sealer.seal`.
-    """
+    """Encrypt `plaintext` as chunks numbered from `first`. If `final` is set, the last chunk ends the blob."""
     count = max(1, -(-len(plain) // CHUNK)) if ends else -(-len(plain) // CHUNK)
     sealer, view, sealed = Sealer(key), memoryview(plain), memoryview(bytearray(sealed_size(len(plain))))
     filled = 0
@@ -200,5 +197,5 @@ def seal_chunks(key: bytes, plain: bytes, first: int, *, ends: bool) -> bytes:
 
 
 def flipped(data: bytes, at: int) -> bytes:
-    """`data` with another byte at `at`, whichever was there."""
+    """Return `data` with one bit flipped in the byte at offset `at`."""
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]

@@ -1,13 +1,13 @@
-"""Control groups of a test's own: where they are made, and how they go. Must never touch one that another made."""
+"""Locate the cgroup2 hierarchy and remove cgroups that a test created."""
 
 import time
 from pathlib import Path
 
-WAIT = 30.0  # seconds in which the last process of a group has to be gone
+WAIT = 30.0  # seconds for a cgroup's last process to exit
 
 
 def cgroups() -> Path:
-    """Where cgroup2 is mounted."""
+    """Return the cgroup2 mount point."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, place, kind, *_ = line.split()
         if kind == "cgroup2":
@@ -16,12 +16,12 @@ def cgroups() -> Path:
 
 
 def remove_cgroup(top: Path) -> None:
-    """Remove a group, if it is there, and all below it, once their last processes are gone."""
+    """Remove a cgroup and its descendants, waiting for their processes to exit."""
     until = time.monotonic() + WAIT
     groups = sorted((path for path in top.rglob("*") if path.is_dir()), reverse=True)
     for group in (*groups, top):
         while not _removed(group):
-            assert time.monotonic() < until, f"{group} does not become empty"
+            assert time.monotonic() < until, f"{group} still has processes"
             time.sleep(0.05)
 
 
@@ -31,5 +31,5 @@ def _removed(group: Path) -> bool:
     except FileNotFoundError:
         return True
     except OSError:
-        return False  # its last process is still ending
+        return False  # its last process is still exiting
     return True

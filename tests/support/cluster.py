@@ -1,7 +1,6 @@
-"""A real cluster: daemons as processes, with TLS everywhere, started, stopped, killed, frozen and wiped one by one.
+"""A cluster of daemon processes with TLS, whose nodes can be stopped, killed, paused and wiped individually.
 
-They listen where `LocalNode` says: on free ports of this machine, or in network namespaces of a test's own. All are
-ended after the test, with their nats-servers.
+Nodes listen on free local ports or in network namespaces, as their `LocalNode` specifies.
 """
 
 import asyncio
@@ -28,7 +27,7 @@ from unibus.deploy.ports import free_nodes
 from unibus.errors import UnibusError
 from unibus.model.subjects import STREAM
 
-WAIT = 40.0  # seconds in which a cluster recovers from anything
+WAIT = 40.0  # seconds for a cluster to recover from any fault
 _LOOK = 0.05
 Health = Mapping[str, Any]
 LEADERS: Mapping[str, Callable[[Health], object]] = {
@@ -36,12 +35,17 @@ LEADERS: Mapping[str, Callable[[Health], object]] = {
     "messages": lambda told: (told["cluster"]["streams"].get(STREAM) or {}).get("leader"),
     "cluster": lambda told: told["cluster"]["leader"],
 }
-"""Each part of a cluster has a leader of its own, often on different nodes."""
+"""Extracts each Raft group's leader from a health report. The leaders are often on different nodes."""
 
 
 class ClusterNode:
-    """One node, running or not. `before` is a command that its daemon is started through, such as one that enters a
-    network namespace; `variables` are what its daemon is told beside the usual; `lives` are all its daemons so far."""
+    """A cluster node, running or stopped.
+
+    Attributes:
+        command_prefix: A command that wraps the daemon, for example to enter a network namespace.
+        env: The daemon's environment variables.
+        daemons: Every process started for this node so far.
+    """
 
     def __init__(self, base: Path, nodes: Sequence[LocalNode], place: LocalNode) -> None:
         self.name, self.url, self.place = place.name, place.url, place
@@ -53,7 +57,7 @@ class ClusterNode:
         self._tls = make_context(authority(base))
 
     async def spawn(self, *flags: str) -> Daemon:
-        """Start its process, and return at once."""
+        """Start the daemon without waiting for it."""
         if self.before:
             process: Process = await spawn(self.data_dir, *flags, before=self.before, **self.variables)
         else:
@@ -63,21 +67,21 @@ class ClusterNode:
         return self.daemon
 
     async def start(self) -> None:
-        """Start it, and return once it listens. That it has joined the others is another matter."""
+        """Start the daemon and wait until it listens. It may not have joined the cluster yet."""
         await (await self.spawn()).ready()
 
     @property
     def running(self) -> Daemon:
-        """Its process."""
+        """The most recently started daemon."""
         assert self.daemon is not None, f"{self.name} was not started"
         return self.daemon
 
     async def stop(self) -> int:
-        """SIGTERM; the exit status."""
+        """Send SIGTERM and return the exit status."""
         return await self.running.stop()
 
     async def kill(self) -> None:
-        """`kill -9` of the daemon; its nats-server is gone when this returns, too."""
+        """Kill the daemon and wait for its nats-server to exit."""
         await self.running.kill()
         await no_nats_server(self.data_dir)
 
@@ -87,27 +91,27 @@ class ClusterNode:
             os.kill(pid, number)
 
     def kill_child(self) -> None:
-        """`kill -9` of its nats-server only."""
+        """Kill only the node's nats-server."""
         kill_nats_server(self.data_dir)
 
     def wipe(self) -> None:
-        """Remove all that it has kept."""
+        """Delete the data directory."""
         shutil.rmtree(self.data_dir)
 
     async def end(self) -> None:
-        """Be over, whatever state it is in."""
+        """Kill the node if it is running or paused."""
         if self.daemon is not None and self.daemon.process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 self.send(signal.SIGCONT)
             await self.kill()
 
     async def health(self, seconds: float = 5.0) -> Health:
-        """What it says of itself. Raises UnibusError when it says nothing."""
+        """Fetch `/healthz`."""
         return (await fetch_health(self.url, seconds, self._tls)).model_dump(mode="json")
 
 
 class Cluster:
-    """The nodes, and whoever comes onto their bus. `ca` is what clients trust."""
+    """A set of nodes. `ca` is the CA certificate that clients trust."""
 
     def __init__(self, base: Path, places: Sequence[LocalNode]) -> None:
         self.bus_id = ""
@@ -124,23 +128,23 @@ class Cluster:
         return make_context(self.ca)
 
     def urls(self, *first: str) -> str:
-        """The addresses of all nodes, those called `first` before the others."""
+        """Return all node URLs, comma-separated, starting with the nodes named in `first`."""
         names = [*first, *(node.name for node in self.nodes if node.name not in first)]
         return ",".join(self[name].url for name in names)
 
     def others(self, *names: str) -> list[ClusterNode]:
-        """All nodes but those."""
+        """Return all nodes except the named ones."""
         return [node for node in self.nodes if node.name not in names]
 
     async def start(self) -> None:
-        """Start all nodes, and return once they are well."""
+        """Start all nodes and wait until they are healthy."""
         await asyncio.gather(*(node.start() for node in self.nodes))
         await self.well()
 
     async def until(
         self, holds: Callable[[Health], bool], nodes: Iterable[ClusterNode] | None = None, within: float = WAIT
     ) -> dict[str, Health]:
-        """What the nodes (all, unless some are named) say of themselves, once `holds` of each."""
+        """Poll `nodes` (default: all) until every health report satisfies `predicate`, and return the reports."""
         wanted = list(self.nodes if nodes is None else nodes)
         told: dict[str, Health | str] = {}
         try:
@@ -160,15 +164,15 @@ class Cluster:
                 name: (one["reasons"], (one["cluster"] or {}).get("streams")) if isinstance(one, Mapping) else one
                 for name, one in told.items()
             }
-            raise AssertionError(f"not within {within:g} s: {said}") from None
+            raise AssertionError(f"timed out after {within:g} s: {said}") from None
 
     async def well(self, within: float = WAIT, *names: str) -> dict[str, Health]:
-        """Return once all nodes, or those named, say that they are well."""
+        """Wait until the named nodes (default: all) are healthy."""
         nodes = [self[name] for name in names] if names else None
         return await self.until(lambda told: told["status"] == "ok", nodes, within)
 
     async def leader(self, of: str = "records") -> ClusterNode:
-        """The node that leads the records, or what else `LEADERS` names, as the first to know says."""
+        """Return the leader of a component in `LEADERS`, according to the first node that knows one."""
         async with asyncio.timeout(WAIT):
             while True:
                 for node in self.nodes:
@@ -179,11 +183,11 @@ class Cluster:
                 await asyncio.sleep(_LOOK)
 
     def token(self, name: str) -> Path:
-        """Where a node's bootstrap token is, if it is."""
+        """Return the path of a node's bootstrap token."""
         return self[name].data_dir / "bootstrap-token"
 
     async def found(self, *others: str, at: str = "n1") -> None:
-        """Make the bus by the token of a node, with ada as its admin and `others` as users."""
+        """Create the bus on node `at`, with ada as admin and `others` as users."""
         self.bus_id = await create_bus(
             self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls
         )
@@ -195,7 +199,7 @@ class Cluster:
     async def enter(
         self, name: str, *first: str, only: bool = False, state: Path | None = None
     ) -> AsyncIterator[Client]:
-        """Connect as `name`, to the nodes called `first` before the others, or to those `only`."""
+        """Connect as `name`, preferring the nodes in `first`. With `only`, use no other nodes."""
         url = ",".join(self[node].url for node in first) if only else self.urls(*first)
         async with connect(url, identity(name), ca=self.ca, state=state) as bus:
             yield bus
@@ -203,10 +207,10 @@ class Cluster:
 
 @asynccontextmanager
 async def cluster(base: Path, places: Sequence[LocalNode] | None = None) -> AsyncIterator[Cluster]:
-    """A cluster in `base`, none of whose nodes has started; all are ended in the end."""
+    """Prepare a cluster in `base` without starting it, and kill its nodes on exit."""
     made = Cluster(base, places or free_nodes())
     try:
         yield made
     finally:
-        for node in made.nodes:  # those that a test has put in, too
+        for node in made.nodes:  # includes nodes that the test added
             await node.end()

@@ -1,6 +1,6 @@
-"""The real `unibus-membershipd`, as a process with its own ports and data directory.
+"""Run `unibus-membershipd` as a process with its own ports and data directory.
 
-`fork` is the usual start. `spawn` is for tests of the start itself, or of what a process was started with.
+Prefer `fork`, which is fast. Use `spawn` to test startup itself, or the process's arguments and environment.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ _PORT = re.compile(rb"^  (http|nats)  \S+:([0-9]+)", re.MULTILINE)
 
 
 class Daemon:
-    """One running process. `http_port` and `nats_port` are known once `start` has returned."""
+    """A daemon process. `http_port` and `nats_port` are set by `wait_ready`."""
 
     def __init__(self, process: Process, data_dir: Path) -> None:
         self.process = process
@@ -31,7 +31,7 @@ class Daemon:
         self.greeting = b""
         self._said = bytearray()
         self._more = asyncio.Event()
-        self._listening = asyncio.create_task(self._listen(), name="daemon's log")
+        self._listening = asyncio.create_task(self._listen(), name="daemon-stderr")
 
     @property
     def url(self) -> str:
@@ -39,7 +39,7 @@ class Daemon:
 
     @property
     def said(self) -> str:
-        """All that it has said on standard error so far, its log among it."""
+        """Standard error so far, including the log."""
         return self._said.decode()
 
     @property
@@ -49,7 +49,7 @@ class Daemon:
         return [json.loads(line) for line in lines if line.startswith(b"{") and line.endswith(b"\n")]
 
     async def heard(self, event: str, times: int = 1) -> Mapping[str, object]:
-        """The first event of that name in the log, or the one of that number, now or soon."""
+        """Wait for the given occurrence of a log event and return its entry."""
         async with asyncio.timeout(WAIT):
             while True:
                 self._more.clear()
@@ -59,31 +59,31 @@ class Daemon:
                 await self._more.wait()
 
     async def kill(self) -> None:
-        """`kill -9`."""
+        """Send SIGKILL and wait for the process to exit."""
         self.process.kill()
         await self.ended()
 
     async def stop(self) -> int:
-        """SIGTERM; the exit status."""
+        """Send SIGTERM and return the exit status."""
         self.process.send_signal(signal.SIGTERM)
         return await self.ended()
 
     async def ended(self) -> int:
-        """Its exit status, once it has ended."""
+        """Wait for the process to exit and return its status."""
         async with asyncio.timeout(WAIT):
             status = await self.process.wait()
             await self._listening
         return status
 
     async def ready(self) -> None:
-        """Return once it has said where it listens; fail if it ends instead."""
+        """Wait until the daemon has printed its listen addresses."""
         assert self.process.stdout is not None
         async with asyncio.timeout(WAIT):
             while len(ports := dict(_PORT.findall(self.greeting))) < 2:
                 line = await self.process.stdout.readline()
                 if not line:
                     status = await self.ended()
-                    raise AssertionError(f"the daemon ended with {status}: {self._said.decode()}")
+                    raise AssertionError(f"the daemon exited with {status}: {self._said.decode()}")
                 self.greeting += line
             self.http_port, self.nats_port = int(ports[b"http"]), int(ports[b"nats"])
 
@@ -95,14 +95,14 @@ class Daemon:
 
 
 async def fork(data_dir: Path, *flags: str, **variables: str) -> warm.Process:
-    """Start a daemon on free ports, unless `flags` or UNIBUS_ `variables` say otherwise; return at once."""
+    """Fork a daemon without waiting for it. It uses free ports unless `flags` or `env` override them."""
     return await warm.daemon(flags, _environment(data_dir, variables))
 
 
 async def spawn(
     data_dir: Path, *flags: str, before: Sequence[str] = (), **variables: str
 ) -> asyncio.subprocess.Process:
-    """The same by the installed program. `before` is a command that it is started through."""
+    """Start a daemon like `fork`, but in a new interpreter, optionally wrapped in `command_prefix`."""
     return await asyncio.create_subprocess_exec(
         *(*before, sys.executable, "-m", "unibus.server.daemon", *flags),
         stdin=asyncio.subprocess.DEVNULL,
@@ -120,7 +120,7 @@ def _environment(data_dir: Path, variables: Mapping[str, str]) -> dict[str, str]
 
 
 async def refused(data_dir: Path, *flags: str, **variables: str) -> tuple[int, str]:
-    """The exit status of a daemon that is not to start, and what it said."""
+    """Run a daemon that should fail to start, and return its exit status and standard error."""
     daemon = Daemon(await fork(data_dir, *flags, **variables), data_dir)
     try:
         status = await daemon.ended()

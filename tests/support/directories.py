@@ -1,4 +1,4 @@
-"""Directories in which processes go on writing: their files come and go while they are looked at."""
+"""Inspect directories while other processes create and delete files in them."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 def seen(directory: Path, look: Callable[[Path], T]) -> dict[Path, T]:
-    """What `look` makes of the directory and of all below it, but for what it cannot: files that went meanwhile."""
+    """Apply `inspect` to a directory and everything below it, skipping files that disappear."""
     found = {}
     for place, _, names in os.walk(directory):
         for path in (Path(place), *(Path(place, name) for name in names)):
@@ -20,5 +20,5 @@ def seen(directory: Path, look: Callable[[Path], T]) -> dict[Path, T]:
 
 
 def contents(directory: Path) -> dict[Path, bytes]:
-    """The files below, and what stands in them."""
+    """Return the contents of all files below `directory`."""
     return seen(directory, Path.read_bytes)

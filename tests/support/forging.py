@@ -1,6 +1,6 @@
-"""What somebody can make who holds a user's key and none of our manners: signed tokens, cards, records and frames.
+"""Forge tokens, cards, records and frames that have a valid signature but invalid contents.
 
-Every signature here holds; only what is signed is wrong. Shared by the tests and by the generator of the vectors.
+Also used to generate the test vectors.
 """
 
 import struct
@@ -31,26 +31,26 @@ FRAME_HEADER = struct.Struct(">BI32s16sQ")
 
 
 def header(typ: str = TYP, by: str = "ada", **changes: object) -> Mapping[str, object]:
-    """The protected header as it should be, with changes."""
+    """Return a valid protected header with `changes` applied."""
     return {"alg": "EdDSA", "kid": identity(by).user, "typ": typ} | changes
 
 
 def token(head: object, payload: object, *, by: str = "ada") -> bytes:
-    """A compact JWS with whatever header and payload: bytes as they are, anything else as JSON."""
+    """Sign a compact JWS. Bytes are used verbatim; other values are encoded as JSON."""
     parts = (part if isinstance(part, bytes) else dump_json(part) for part in (head, payload))
     signed = ".".join(map(b64u, parts)).encode()
     return signed + b"." + b64u(identity(by).signing.sign(signed)).encode()
 
 
 def payload_of(raw: bytes) -> dict[str, Any]:
-    """What a token says."""
+    """Decode a token's payload without verifying it."""
     value = load_json(unb64u(raw.split(b".")[1]))
     assert isinstance(value, dict)
     return value
 
 
 def altered(raw: bytes, path: str, value: object) -> bytes:
-    """A record of Ada's with one member changed, or `REMOVED`, and signed anew by her."""
+    """Set the field at a dotted `path`, or delete it if `value` is `REMOVED`, and re-sign the record as ada."""
     payload = payload_of(raw)
     *parents, last = path.split(".")
     place = payload
@@ -64,19 +64,19 @@ def altered(raw: bytes, path: str, value: object) -> bytes:
 
 
 def card(by: str = "ada", typ: str = CARD_TYP, **changes: object) -> str:
-    """Ada's card with changes, signed by `by`."""
+    """Return ada's card with `changes` applied, signed by `by`."""
     ada = identity("ada")
     payload = {"sealing": keyed(ada.sealing.public), "user": ada.user, "v": 1}
     return token(header(typ, by), payload | changes, by=by).decode()
 
 
 def keyed(public: bytes, **changes: object) -> dict[str, object]:
-    """A card's `sealing` member."""
+    """Return a card's `sealing` field."""
     return {"key": b64u(public), "suite": sealing.SUITE} | changes
 
 
 def inner(content: Content, count: int, lengths: Sequence[int], data: bytes) -> bytes:
-    """A frame's plaintext in the documented layout, with any count, lengths and data."""
+    """Encode a frame's plaintext without checking that count, lengths and data agree."""
     room, directory = content.room_head, content.directory_head
     heads = (room.sequence, room.digest, directory.sequence, directory.digest)
     return (
@@ -94,7 +94,7 @@ def frame(
     version: int = 1,
     counter: int = 0,
 ) -> bytes:
-    """A frame around any plaintext, made from the documentation and not by our code."""
+    """Seal arbitrary plaintext as a frame, following the specification independently of `seal_frame`."""
     signer = identity(by)
     head = FRAME_HEADER.pack(version, epoch.number, nkeys.decode_public(signer.user), session, counter)
     bound = transcript("unibus frame v1", epoch.bus, epoch.room, head)

@@ -1,4 +1,4 @@
-"""A thread for which no file system knows links, as vfat does not: the kernel itself refuses them (seccomp(2))."""
+"""Simulate a file system without hard links, such as vfat, with a seccomp(2) filter."""
 
 import ctypes
 import errno
@@ -6,13 +6,13 @@ import platform
 import struct
 
 _SET_NO_NEW_PRIVILEGES, _SET_SECCOMP, _FILTER = 38, 22, 2  # prctl(2)
-_LOAD, _EQUAL, _RETURN = 0x20, 0x15, 0x06  # instructions of a BPF filter: code, two jumps, operand
+_LOAD, _EQUAL, _RETURN = 0x20, 0x15, 0x06  # BPF opcodes; an instruction is opcode, two jump offsets, operand
 _ALLOW, _REFUSE = 0x7FFF0000, 0x00050000
 _LINK = {"x86_64": (86, 265), "aarch64": (37, 37)}  # link(2) and linkat(2)
 
 
 def forbid_links() -> None:
-    """From now on this thread, and whatever it starts, is told EPERM where it makes a link. There is no way back."""
+    """Make link(2) fail with EPERM in this thread and its descendants. This cannot be undone."""
     link, linkat = _LINK[platform.machine()]
     steps = [
         (_LOAD, 0, 0, 0),  # the number of the system call
@@ -27,4 +27,4 @@ def forbid_links() -> None:
     control.argtypes = [ctypes.c_int, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_ulong]
     for option in ((_SET_NO_NEW_PRIVILEGES, 1, None, 0, 0), (_SET_SECCOMP, _FILTER, program, 0, 0)):
         if control(*option) != 0:
-            raise OSError(ctypes.get_errno(), "the kernel takes no filter")
+            raise OSError(ctypes.get_errno(), "cannot install the seccomp filter")

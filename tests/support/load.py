@@ -1,15 +1,15 @@
-"""A steady load on one room, whose sender and reader have to come through whatever happens meanwhile."""
+"""Generate steady load on a room and check what was delivered."""
 
 from tests.support.people import Tail
 from unibus import Room
 from unibus.client._sending.batching import PublishFuture
 from unibus.client.messages import Position
 
-AHEAD = 64  # messages that are posted and not yet acknowledged
+AHEAD = 64  # unacknowledged messages
 
 
 async def post(room: Room, total: int) -> list[Position]:
-    """Post `total` numbered messages; the positions that they were acknowledged with."""
+    """Send `total` numbered messages and return their positions."""
     acknowledged: list[Position] = []
     posted: list[PublishFuture] = []
     for number in range(total):
@@ -21,7 +21,7 @@ async def post(room: Room, total: int) -> list[Position]:
 
 
 def each_once_and_in_order(acknowledged: list[Position], reading: Tail) -> None:
-    """Assert that what was read is what was acknowledged: each message once, in order, in its place."""
+    """Assert that the reader received exactly the acknowledged messages, at the acknowledged positions."""
     assert reading.texts == [str(number) for number in range(len(acknowledged))]
     assert reading.positions == acknowledged == sorted(acknowledged)
     assert reading.refused == []

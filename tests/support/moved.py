@@ -1,4 +1,4 @@
-"""A bus that stands still, made to be moved, and the command that moves it; what has to be true of it afterwards."""
+"""Populate a bus, migrate it with `unibus migrate-to-kv`, and check the result."""
 
 import asyncio
 import os
@@ -20,12 +20,12 @@ from unibus.server.backup.migration_marker import Moved, note_moved
 WAIT = 60.0
 PART = 8 * 2**20
 BLOB = os.urandom(PART + 1000)
-"""Two parts."""
+"""Large enough to be uploaded in two parts."""
 
 
 @dataclass(frozen=True)
 class Kept:
-    """A bus as it was when its daemon was stopped; `states` are what its members have seen, one directory for all."""
+    """A stopped bus. `states` is the directory of its members' state files."""
 
     data_dir: Path
     states: Path
@@ -34,7 +34,7 @@ class Kept:
     positions: list[Position]
 
     def copy(self, to: Path, *, stood_still_for: float = 0.0) -> Path:
-        """A copy of the data directory, as it is when a move of it was tried that many seconds ago, if any."""
+        """Copy the data directory. With `stopped_for`, record a migration attempt that many seconds ago."""
         shutil.copytree(self.data_dir, to)
         if stood_still_for:
             at = int(time.time() - stood_still_for)
@@ -43,7 +43,7 @@ class Kept:
 
 
 async def make(place: Place, home: Path) -> Kept:
-    """Fill the bus that nobody has founded yet at `place`: ada and bob are in a room, eve was, and mal is revoked."""
+    """Create a bus where ada and bob share a room, eve was removed from it, and mal is revoked."""
     states = home / "states"
     await asyncio.to_thread(states.mkdir)
     await place.found("bob", "eve", "mal")
@@ -67,7 +67,7 @@ async def make(place: Place, home: Path) -> Kept:
 
 
 async def migrate(data_dir: Path, url: str, token: Path | str, *flags: str, options: tuple[str, ...] = ()) -> Ran:
-    """Run the command to its end."""
+    """Run the migration command to completion."""
     process = await start(data_dir, url, token, *flags, options=options)
     async with asyncio.timeout(WAIT):
         out, said = await process.communicate()
@@ -79,7 +79,7 @@ async def migrate(data_dir: Path, url: str, token: Path | str, *flags: str, opti
 async def start(
     data_dir: Path, url: str, token: Path | str, *flags: str, options: tuple[str, ...] = ()
 ) -> asyncio.subprocess.Process:
-    """Begin the command."""
+    """Start the migration command without waiting for it."""
     return await asyncio.create_subprocess_exec(
         *(UNIBUS, "--json", *options, "migrate-to-kv", url, "--from", data_dir, "--token-file", token, *flags),
         stdin=asyncio.subprocess.DEVNULL,
@@ -90,9 +90,9 @@ async def start(
 
 
 async def goes_on(kept: Kept, url: str, home: Path, ca: Path | None = None, *, since: int = 0) -> None:
-    """Check that members find at `url` all that they have seen, with what they had pinned, and nobody else anything.
+    """Assert that members can resume at `url` with their state files, and that removals still apply.
 
-    `since` is how many messages were sent after the move.
+    `new_messages` is the number of messages sent since the migration.
     """
     shutil.copytree(kept.states, home)
     async with connect(url, identity("bob"), state=home / "bob", ca=ca) as bob:

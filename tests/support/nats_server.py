@@ -1,4 +1,4 @@
-"""A nats-server that a test runs itself, as an operator would: from a configuration of its own."""
+"""A standalone nats-server with a custom configuration, and scripts that replace its binary."""
 
 import asyncio
 import signal
@@ -12,7 +12,7 @@ from unibus.server.broker.process import binary
 
 
 class NatsServer:
-    """nats-server on a free port, which it keeps when it is started again. `home` holds all that it writes."""
+    """A nats-server that keeps its port across restarts and writes only to `home`."""
 
     def __init__(self, home: Path) -> None:
         self.home = home
@@ -29,12 +29,12 @@ class NatsServer:
         return self._process.pid
 
     def configure(self, text: str) -> None:
-        """What its configuration says, besides where it listens."""
+        """Set the configuration, except for the listen address."""
         self.home.mkdir(exist_ok=True)
         (self.home / "extra.conf").write_text(text)
 
     async def start(self) -> None:
-        """Start it; return when it listens."""
+        """Start the server and wait until it listens."""
         listen = f'host: "127.0.0.1"\nport: {self.port}\nports_file_dir: "{self.home}"\ninclude "extra.conf"\n'
         (self.home / "server.conf").write_text(listen)
         log = (self.home / "log").open("ab")
@@ -56,14 +56,14 @@ class NatsServer:
         self._process.send_signal(number)
 
     async def kill(self) -> None:
-        """`kill -9`, if it still runs."""
+        """Kill the server if it is running."""
         if self._process is not None and self._process.returncode is None:
             self._process.kill()
             await self._process.wait()
 
 
 def script(path: Path, lines: str) -> Path:
-    """A program of the shell's at `path`; one that is there is replaced at once, as an upgrade would."""
+    """Write an executable shell script, replacing `path` atomically as an upgrade would."""
     partial = path.with_suffix(".new")
     partial.write_text(f"#!/bin/sh\n{lines}\n")
     partial.chmod(0o700)
@@ -71,18 +71,18 @@ def script(path: Path, lines: str) -> Path:
 
 
 def real_server(path: Path) -> Path:
-    """The right nats-server, under another name."""
+    """Write a script that executes the real nats-server."""
     return script(path, f'exec {binary.find(None)} "$@"')
 
 
 def seeming_server(path: Path, lines: str) -> Path:
-    """One that passes for the right program, and does `lines` of the shell when it is to serve."""
+    """Write a script that passes the version and configuration checks, and runs `lines` instead of serving."""
     return script(path, f'case "$1" in --version) echo "nats-server: v2.99.0"; exit;; -t) exit;; esac\n{lines}')
 
 
 @asynccontextmanager
 async def nats_server(home: Path, configuration: str) -> AsyncIterator[NatsServer]:
-    """One that runs, and is killed at the end."""
+    """Run a server for the duration of the block."""
     server = NatsServer(home)
     server.configure(configuration)
     try:

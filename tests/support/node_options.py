@@ -13,7 +13,7 @@ StartDaemon = Callable[..., Awaitable[Daemon]]
 
 
 def options(data_dir: Path, bus_auth: str = "enforce") -> Options:
-    """What the daemon would be told, on free ports."""
+    """Return daemon options with free loopback ports."""
     http_port, nats_port = free_ports(2)
     return Options(
         http_host="127.0.0.1",

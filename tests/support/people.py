@@ -1,4 +1,4 @@
-"""People on a real bus: founding it, coming in, and reading without end in the background."""
+"""Create a bus, connect to it as a test user, and read rooms in the background."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -18,18 +18,18 @@ WAIT = 30.0  # seconds
 
 @dataclass(frozen=True)
 class Place:
-    """Where a node serves, whatever it runs in."""
+    """The URL and data directory of a node, in this process or another."""
 
     url: str
     data_dir: Path
 
     @property
     def token(self) -> str:
-        """The bootstrap token, as a reader of the data directory sees it."""
+        """The bootstrap token."""
         return (self.data_dir / "bootstrap-token").read_text().strip()
 
     async def found(self, *others: str) -> str:
-        """Make the bus, with ada as its admin and `others` as users; its id."""
+        """Create the bus with ada as admin and `others` as users, and return its ID."""
         bus = await create_bus(self.url, identity("ada"), self.token, "ada")
         if others:
             async with self.enter("ada") as ada:
@@ -39,17 +39,16 @@ class Place:
 
     @asynccontextmanager
     async def enter(self, name: str, state: Path | None = None) -> AsyncIterator[Client]:
-        """Connect as `name`."""
         async with connect(self.url, identity(name), state=state) as bus:
             yield bus
 
     def bytes_on_disk(self) -> bytes:
-        """All that stands in the files of the data directory."""
+        """Return the concatenated contents of the data directory."""
         return b"\0".join(contents(self.data_dir).values())
 
 
 class Tail:
-    """Reads a room in the background. `got` is what came, `refused` what was not believed."""
+    """Reads a room in the background, collecting `messages` and `rejected` frames."""
 
     def __init__(self, room: Room, since: Since = "start") -> None:
         self.got: list[Message] = []
@@ -74,7 +73,7 @@ class Tail:
         return [message.position for message in self.got]
 
     async def until(self, count: int) -> list[str]:
-        """The texts, once there are `count`; what ended the reading, if it ended before."""
+        """Wait for at least `count` messages and return their texts. Re-raises the error if reading fails first."""
         async with asyncio.timeout(WAIT):
             while len(self.got) < count:
                 self._more.clear()
@@ -84,7 +83,7 @@ class Tail:
         return self.texts
 
     async def end(self) -> BaseException | None:
-        """What ended the reading by itself, once it has."""
+        """Wait until reading stops and return the exception that stopped it."""
         async with asyncio.timeout(WAIT):
             await asyncio.wait([self._task])
         return self._task.exception()
@@ -97,7 +96,7 @@ class Tail:
 
 @asynccontextmanager
 async def tail(room: Room, since: Since = "start") -> AsyncIterator[Tail]:
-    """A `Tail` that ends with the block."""
+    """Read `room` in the background for the duration of the block."""
     reading = Tail(room, since)
     try:
         yield reading

@@ -1,4 +1,4 @@
-"""Real certificates for tests: an authority, and what it vouches for, good or amiss."""
+"""A certificate authority that issues valid and deliberately invalid certificates."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -22,9 +22,9 @@ LOOPBACK = x509.IPAddress(ip_address("127.0.0.1"))
 
 
 class Authority:
-    """A certificate authority with its files in `home`; `ca` is what its clients are told to trust.
+    """A certificate authority with its files in `home`. `ca` is the path of its certificate.
 
-    One that is `plain` does not say what its key is for, like those that `openssl req -x509` makes.
+    `omit_key_usage` leaves out the key usage extension, as `openssl req -x509` does.
     """
 
     def __init__(self, home: Path, name: str = "authority", *, plain: bool = False) -> None:
@@ -45,14 +45,14 @@ class Authority:
         begins: timedelta = -2 * HOUR,
         key: Key | None = None,
     ) -> tuple[Path, Path]:
-        """The files of a certificate for `host` and of its `key`, good from `begins` to `lasts` from now."""
+        """Issue a server certificate and return the certificate and key paths."""
         extensions: list[x509.ExtensionType] = [x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])]
         if host is not None:
             extensions.append(x509.SubjectAlternativeName([host]))
         return self._issue(name, lasts, begins, extensions, key)
 
     def client(self, name: str = "client") -> Path:
-        """One file with a client's certificate and its key."""
+        """Issue a client certificate and return one file with both certificate and key."""
         usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
         chain, key = self._issue(name, timedelta(days=90), -2 * HOUR, [usage])
         both = self.home / f"{name}-both.pem"
@@ -66,19 +66,18 @@ class Authority:
         lasts: timedelta = timedelta(days=90),
         usages: Sequence[x509.ObjectIdentifier] = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
     ) -> tuple[Path, Path]:
-        """The files of a certificate for one end of a cluster's route, and of its key."""
+        """Issue a cluster route certificate and return the certificate and key paths."""
         extensions = [x509.ExtendedKeyUsage(usages), x509.SubjectAlternativeName([LOOPBACK])]
         return self._issue(name, lasts, -2 * HOUR, extensions)
 
     def reissued(self, name: str) -> Path:
-        """Another certificate of this authority's key, which calls itself `name`."""
+        """Issue a new CA certificate for the same key under another name."""
         self._subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         path = self.home / f"{name}-again.pem"
         path.write_bytes(self._certify().public_bytes(Encoding.PEM))
         return path
 
     def note(self, text: str) -> Path:
-        """A private file that holds `text`."""
         path = self.home / "note"
         path.touch(0o600)
         path.write_text(text)

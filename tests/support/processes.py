@@ -1,15 +1,15 @@
-"""What runs on this machine, read from /proc: so that tests can kill the real thing and see that nothing is left."""
+"""Find, kill and pause nats-server processes, using /proc."""
 
 import asyncio
 import os
 import signal
 from pathlib import Path
 
-WAIT = 30.0  # seconds that anything here may take
+WAIT = 30.0  # seconds
 
 
 def nats_servers(data_dir: Path) -> list[int]:
-    """The process numbers of the nats-servers that run on `data_dir`."""
+    """Return the PIDs of the nats-servers that use `data_dir`."""
     wanted = str(data_dir / "run" / "nats-server.conf").encode()
     found = []
     for entry in Path("/proc").iterdir():
@@ -17,26 +17,26 @@ def nats_servers(data_dir: Path) -> list[int]:
             try:
                 arguments = (entry / "cmdline").read_bytes().split(b"\0")
             except OSError:
-                continue  # it ended while we looked
+                continue  # the process has exited
             if wanted in arguments and b"nats-server" in arguments[0]:
                 found.append(int(entry.name))
     return found
 
 
 def kill_nats_server(data_dir: Path) -> None:
-    """`kill -9` the one nats-server of `data_dir`."""
+    """Send SIGKILL to the nats-server that uses `data_dir`."""
     (pid,) = nats_servers(data_dir)
     os.kill(pid, signal.SIGKILL)
 
 
 def freeze(pid: int) -> None:
-    """Stop a child of this process, and return when none of its threads runs any more: until then it still answers."""
+    """Send SIGSTOP to a child and wait until all its threads have stopped. Until then it may still respond."""
     os.kill(pid, signal.SIGSTOP)
     os.waitid(os.P_PID, pid, os.WSTOPPED)
 
 
 async def no_nats_server(data_dir: Path) -> None:
-    """Return once no nats-server runs on `data_dir`; fail if that takes too long."""
+    """Wait until no nats-server uses `data_dir`."""
     async with asyncio.timeout(WAIT):
-        while nats_servers(data_dir):  # noqa: ASYNC110 - the kernel tells only the parent, and that is gone
+        while nats_servers(data_dir):  # noqa: ASYNC110 - cannot wait() for another process's child
             await asyncio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""A node of its own for each client to see, of which there is but one behind: real TCP proxies that cut and swallow."""
+"""TCP proxies that inject network faults and make one daemon look like several nodes."""
 
 import asyncio
 import re
@@ -10,24 +10,23 @@ from typing import Self
 from unibus.deploy.ports import free_ports
 from unibus.tasks import end_tasks
 
-SIP = 4096  # bytes that a slow proxy passes on at once
+SIP = 4096  # bytes
 _PLACE = re.compile(rb'"nats_port":[0-9]{5}\b')
 Side = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class State(Enum):
-    """OPEN passes everything on; CUT refuses and ends connections; MUTE takes and gives nothing; LOSING takes only."""
-
     OPEN = 1
-    CUT = 2
-    MUTE = 3
-    LOSING = 4
+    CUT = 2  # closes existing connections and refuses new ones
+    MUTE = 3  # accepts connections but forwards nothing
+    LOSING = 4  # forwards requests, then disconnects instead of forwarding the response
 
 
 class Proxy:
-    """Listens on a port of its own for what listens on `target`. `rewrite` changes what goes back to the client.
+    """Forwards a free port to the port `target`.
 
-    `up` and `down` are the bytes a second that it lets through from a client and to it; None is as many as there are.
+    `rewrite` replaces the `nats_port` field in responses. `up` and `down` limit the bytes per second from and to the
+    client.
     """
 
     def __init__(
@@ -43,13 +42,12 @@ class Proxy:
         self._opened.set()
         (self.port,) = free_ports(1)
         self.taken = asyncio.Event()
-        """Set when something was taken from a client in any state."""
+        """Set when a client sends data, in any state."""
         self.carried = self.connections = 0
-        """Bytes taken from clients, and how often one connected."""
+        """Bytes received from clients, and connections accepted."""
 
     @property
     def url(self) -> str:
-        """Where a control plane behind it is reached."""
         return f"http://127.0.0.1:{self.port}"
 
     async def __aenter__(self) -> Self:
@@ -60,7 +58,7 @@ class Proxy:
         await self._close()
 
     async def become(self, state: State) -> None:
-        """Go into `state`. What is open stays, unless it is cut."""
+        """Switch to `state`. Only `DISCONNECTED` closes existing connections."""
         self._state = state
         self.taken.clear()
         if state is State.MUTE:
@@ -78,13 +76,13 @@ class Proxy:
     async def _close(self) -> None:
         server, self._server = self._server, None
         if server is not None:
-            # asyncio leaves a connection open, with nobody behind it, if it is accepted just before its server closes.
+            # asyncio leaks a connection that is accepted just before its server closes.
             asyncio.get_running_loop().remove_reader(server.sockets[0])
-            for _ in range(4):  # the turns from being accepted to being served
+            for _ in range(4):  # loop iterations between accept() and the handler
                 await asyncio.sleep(0)
             server.close()
         await end_tasks(*self._tasks)
-        await asyncio.sleep(0)  # transports that were aborted let go of their sockets in the loop's next turn
+        await asyncio.sleep(0)  # aborted transports close their sockets in the next loop iteration
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -98,13 +96,13 @@ class Proxy:
             finally:
                 node[1].transport.abort()
         except (OSError, asyncio.IncompleteReadError):
-            pass  # one of the two has gone
+            pass  # either side disconnected
         finally:
             writer.transport.abort()
             self._tasks.discard(task)
 
     async def carry(self, client: Side, node: Side) -> None:
-        """Pass on what each of the two says to the other."""
+        """Forward data in both directions."""
         await asyncio.gather(self._pass(client[0], node[1], back=False), self._pass(node[0], client[1], back=True))
 
     async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, back: bool) -> None:
@@ -128,7 +126,7 @@ class Proxy:
 
 
 class ProxiedNode:
-    """What a client takes for a node: a control plane and the NATS plane that it names."""
+    """An HTTP proxy and the NATS proxy that it advertises, which together look like a node."""
 
     def __init__(self, http: Proxy, nats: Proxy) -> None:
         self.http = http
@@ -139,7 +137,6 @@ class ProxiedNode:
         return self.http.url
 
     async def become(self, state: State) -> None:
-        """Have both planes go into `state`."""
         await self.nats.become(state)
         await self.http.become(state)
 
@@ -148,7 +145,7 @@ class ProxiedNode:
 async def proxied(
     http_port: int, nats_port: int, count: int, *, up: float | None = None, down: float | None = None
 ) -> AsyncIterator[list[ProxiedNode]]:
-    """`count` nodes before the daemon on these ports; `up` and `down` slow the way to nats-server and back."""
+    """Yield `count` proxied nodes for one daemon. `up` and `down` throttle only NATS traffic."""
     async with AsyncExitStack() as ending:
         nodes = []
         for _ in range(count):

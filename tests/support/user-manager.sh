@@ -1,9 +1,10 @@
 #!/bin/sh
-# Becomes a host that systemd runs, as far as one user can tell: user $1 with number $2 and home $3, and its `systemd --user`.
+# Simulate a systemd host for one user, and run that user's `systemd --user`.
+# Usage: user-manager.sh USER UID HOME PYTHON_PREFIX
 #
-# Started in new cgroup, mount, network and process namespaces and in a cgroup of its own; all of it ends with it. $4 is the
-# directory of the Python that the user runs, which may stand in a home that is closed to others. A neighbour on the
-# network (`ip netns exec neighbour`, 10.250.0.2) sees this host as 10.250.0.1. Must never touch the machine outside.
+# Must run in its own cgroup and in new cgroup, mount, network and PID namespaces, so that the real machine is unchanged.
+# PYTHON_PREFIX is made accessible even if it is inside a private directory. The host is 10.250.0.1, and
+# `ip netns exec neighbour` runs a command on a second host, 10.250.0.2.
 set -eu
 user=$1 uid=$2 home=$3 python=$4
 run=/run/user/$uid
@@ -15,7 +16,7 @@ mkdir /sys/fs/cgroup/manager
 echo $$ >/sys/fs/cgroup/manager/cgroup.procs
 chown "$uid" /sys/fs/cgroup/cgroup.procs /sys/fs/cgroup/manager /sys/fs/cgroup/manager/cgroup.*
 
-# What the system's own systemd would have made: sd_booted(3) looks for the first, sandboxes stand on the second.
+# Normally created by PID 1. sd_booted(3) checks the first directory, and unit sandboxing needs the second.
 mount -t tmpfs -o mode=755 tmpfs /run/systemd
 mkdir /run/systemd/system /run/systemd/unit-root
 mount -t tmpfs -o mode=755 tmpfs /run/user
@@ -28,16 +29,16 @@ done
 echo "$user:x:$uid:$uid::$home:/bin/sh" >>/etc/passwd
 echo "$user:x:$uid:" >>/etc/group
 
-closed=
-above=$python
-while [ "$above" != / ]; do
-	case $(stat -c %A "$above") in *x) ;; *) closed=$above ;; esac
-	above=$(dirname "$above")
+private_dir=
+parent=$python
+while [ "$parent" != / ]; do
+	case $(stat -c %A "$parent") in *x) ;; *) private_dir=$parent ;; esac
+	parent=$(dirname "$parent")
 done
-if [ -n "$closed" ]; then
+if [ -n "$private_dir" ]; then
 	mkdir /run/user/python
 	mount --bind "$python" /run/user/python
-	mount -t tmpfs -o mode=755 tmpfs "$closed"
+	mount -t tmpfs -o mode=755 tmpfs "$private_dir"
 	mkdir -p "$python"
 	mount --move /run/user/python "$python"
 fi

@@ -1,6 +1,6 @@
-"""A real `systemd --user` of an unprivileged user, in namespaces of its own: for tests of what a user can install.
+"""Run `systemd --user` for an unprivileged user in private namespaces, to test user-level installation.
 
-Needs root, systemd, dbus-user-session and iproute2 (tests/debian-packages-hosts.txt). Leaves nothing on the machine.
+Requires root, systemd, dbus-user-session and iproute2 (tests/debian-packages-hosts.txt). The machine is left unchanged.
 """
 
 import os
@@ -21,15 +21,15 @@ _SCRIPT = Path(__file__).with_name("user-manager.sh")
 
 
 def until(seen: Callable[[], bool], what: str, seconds: float = WAIT) -> None:
-    """Return once `seen`; fail, saying `what` was waited for, if that takes too long."""
+    """Poll until `predicate` is true."""
     end = time.monotonic() + seconds
     while not seen():
-        assert time.monotonic() < end, f"waited in vain for: {what}"
+        assert time.monotonic() < end, f"timed out waiting for {what}"
         time.sleep(0.05)
 
 
 class UserManager:
-    """The host and its user's systemd while entered; `home` is the user's."""
+    """A context manager that runs the simulated host. `home` is the user's home directory."""
 
     def __init__(self, home: Path) -> None:
         self.home = home
@@ -60,7 +60,7 @@ class UserManager:
         self._end()
 
     def run(self, *command: str | Path, check: bool = True, **variables: str) -> subprocess.CompletedProcess[str]:
-        """Run a command as the user, in the user's session, and return when it has ended; its outcome."""
+        """Run a command in the user's session."""
         session = {
             "HOME": str(self.home),
             "USER": USER,
@@ -73,18 +73,18 @@ class UserManager:
         return self.run_as_root(*becoming, *command, check=check)
 
     def run_as_root(self, *command: str | Path, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """The same as the host's root."""
+        """Run a command as root on the simulated host."""
         inside: list[str | Path] = ["nsenter", "--target", self._init, "--all", *command]
         outcome = subprocess.run(inside, capture_output=True, text=True, check=False, timeout=2 * WAIT, cwd="/")
         assert not check or outcome.returncode == 0, f"{command}: {outcome.stdout}{outcome.stderr}"
         return outcome
 
     def show(self, unit: str, name: str) -> str:
-        """A property of a unit, as systemd says it."""
+        """Return a property of a unit."""
         return self.run("systemctl", "--user", "show", "--value", "--property", name, unit).stdout.strip()
 
     def process(self, unit: str, name: str) -> int | None:
-        """The number, inside the host, of the one process of that name in a unit; None if there is none now."""
+        """Return the PID, inside the namespace, of the unit's process called `name`, if there is one."""
         group = f"/sys/fs/cgroup{self.show(unit, 'ControlGroup')}/cgroup.procs"
         for pid in self.run_as_root("cat", group, check=False).stdout.split():
             if self.run_as_root("cat", f"/proc/{pid}/comm", check=False).stdout.strip() == name:
@@ -93,12 +93,12 @@ class UserManager:
 
     def _is_up(self) -> bool:
         assert self._process is not None
-        assert self._process.poll() is None, "the user manager ended"
+        assert self._process.poll() is None, "the user manager exited"
         asked = self.run("systemctl", "--user", "is-system-running", check=False)
         return asked.stdout.strip() == "running"
 
     def _end(self) -> None:
         if self._process is not None:
-            self._process.kill()  # unshare takes its child along, and with that all in its process namespace
+            self._process.kill()  # --kill-child makes this kill the whole PID namespace
             self._process.wait()
         remove_cgroup(self._cgroup)

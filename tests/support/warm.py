@@ -1,8 +1,7 @@
-"""Programs that begin at once: each is a process of its own, forked from one that has loaded what they load.
+"""Start the CLI and the daemon quickly by forking a process that has already imported them.
 
-Python's start and its imports are most of what a command takes, and of what a daemon's start does. Must not stand in
-where that start is what a test is about, where a test looks at what a process inherits or was started with, where a
-signal ends a command, or where somebody talks to it while it runs: those run the installed programs.
+Interpreter startup and imports dominate the run time of most commands. Run the installed programs instead if a test
+covers startup, inspects inherited state, signals a command, or interacts with one while it runs.
 """
 
 import asyncio
@@ -33,9 +32,9 @@ def begin(
     environment: Mapping[str, str],
     streams: Sequence[Path | Connection],
 ) -> ForkServerProcess:
-    """Start a program in the directory `home`. `streams` are standard input, output and error: files, or ends of pipes.
+    """Start a program in the directory `home`, with `streams` as standard input, output and error.
 
-    The first one waits until all is loaded.
+    The first call blocks until the fork server has finished its imports.
     """
     process = _FORKING.Process(target=_become, args=(program, arguments, home, dict(environment), streams))
     process.start()
@@ -48,12 +47,12 @@ def begin(
 def run(
     arguments: Sequence[str], home: Path, environment: Mapping[str, str], streams: Sequence[Path], seconds: float
 ) -> int:
-    """Run `unibus` to its end; its exit status."""
+    """Run `unibus` and return its exit status."""
     return end(begin("unibus", arguments, home, environment, streams), seconds)
 
 
 def end(process: ForkServerProcess, seconds: float) -> int:
-    """The exit status of what ends by itself within `seconds`, or is killed."""
+    """Wait for a process, killing it after `timeout` seconds, and return its exit status."""
     try:
         process.join(seconds)
     finally:
@@ -64,12 +63,12 @@ def end(process: ForkServerProcess, seconds: float) -> int:
 
 
 def pipe() -> tuple[Connection, Connection]:
-    """The end to read from, and the one to write to."""
+    """Return the read and write ends of a new pipe."""
     return _FORKING.Pipe(duplex=False)
 
 
 class Process:
-    """A daemon, with that of `asyncio.subprocess.Process` which tests use."""
+    """The subset of `asyncio.subprocess.Process` that tests use."""
 
     def __init__(self, process: ForkServerProcess, stdout: asyncio.StreamReader, stderr: asyncio.StreamReader) -> None:
         assert process.pid is not None
@@ -80,19 +79,15 @@ class Process:
 
     @property
     def returncode(self) -> int | None:
-        """Its exit status, or the signal that ended it as a negative number; None while it runs."""
         return self._process.exitcode
 
     def send_signal(self, number: int) -> None:
-        """Send a signal."""
         os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """SIGKILL."""
         self.send_signal(signal.SIGKILL)
 
     async def wait(self) -> int:
-        """Its exit status, once it has ended."""
         await self._ended.wait()
         assert self.returncode is not None
         return self.returncode

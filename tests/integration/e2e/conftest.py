@@ -1,4 +1,4 @@
-"""Nodes in this process and daemons in their own, each on free ports and in a directory of its own, all ended after."""
+"""Fixtures that run in-process nodes and daemon processes on free ports."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -15,7 +15,7 @@ from unibus.server.daemon.node import Node, open_node
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    """The data directory, which no daemon has made yet."""
+    """The path of a data directory that does not exist yet."""
     return tmp_path / "data"
 
 
@@ -29,7 +29,7 @@ async def node_stack(data_dir: Path) -> AsyncIterator[AsyncExitStack]:
 
 @pytest.fixture
 def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
-    """Starts a node in this process; `bus_auth` may be given."""
+    """A factory for in-process nodes."""
 
     async def start(bus_auth: str = "enforce") -> Node:
         return await node_stack.enter_async_context(open_node(options(data_dir, bus_auth)))
@@ -39,11 +39,11 @@ def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
 
 @pytest.fixture
 async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
-    """Starts a daemon process; flags and another way to `begin` it may be given. Those that still run are killed."""
+    """A factory for daemon processes, which are killed after the test."""
     started: list[Daemon] = []
 
-    async def start(*flags: str, begin: Begin = fork) -> Daemon:
-        daemon = Daemon(await begin(data_dir, *flags), data_dir)
+    async def start(*flags: str, launcher: Begin = fork) -> Daemon:
+        daemon = Daemon(await launcher(data_dir, *flags), data_dir)
         started.append(daemon)
         await daemon.ready()
         return daemon
@@ -58,12 +58,12 @@ async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
 
 @pytest.fixture
 async def node(start_node: StartNode, data_dir: Path) -> tuple[Node, Place]:
-    """A node in this process, and where it serves."""
+    """An in-process node and its endpoint."""
     node = await start_node()
     return node, Place(f"http://127.0.0.1:{node.http_port}", data_dir)
 
 
 @pytest.fixture
 def place(node: tuple[Node, Place]) -> Place:
-    """Where a node in this process serves."""
+    """The endpoint of an in-process node."""
     return node[1]

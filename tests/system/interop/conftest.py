@@ -1,4 +1,4 @@
-"""What the tests of the JavaScript client stand on. Where there is no Node.js, they are not collected."""
+"""Fixtures for the interoperability tests. The JavaScript tests are collected only if Node.js is available."""
 
 import shutil
 import subprocess
@@ -13,12 +13,12 @@ from tests.support.processes import no_nats_server
 from tests.system.interop.machine import node_is_here
 from tests.system.interop.program import HERE, Client, start
 
-collect_ignore = [] if node_is_here() else ["test_javascript.py"]  # tests/conftest.py says so in the summary
+collect_ignore = [] if node_is_here() else ["test_javascript.py"]  # tests/conftest.py reports this in the summary
 
 
 @pytest.fixture(scope="session")
 def node() -> str:
-    """Where Node.js is. The client's libraries are fetched if they are not those of package-lock.json."""
+    """The path of Node.js. Runs `npm ci` first if the dependencies are out of date."""
     node, npm = shutil.which("node"), shutil.which("npm")
     assert node is not None
     assert npm is not None
@@ -32,7 +32,7 @@ def node() -> str:
 
 @pytest.fixture
 async def client(node: str) -> AsyncIterator[Client]:
-    """The client in JavaScript, as a program."""
+    """The JavaScript client process."""
     client = await start(node)
     try:
         yield client
@@ -43,7 +43,7 @@ async def client(node: str) -> AsyncIterator[Client]:
 
 @pytest.fixture
 async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
-    """A daemon of the test's own, without a bus yet."""
+    """A daemon with no bus yet."""
     data_dir = tmp_path / "data"
     daemon = Daemon(await fork(data_dir), data_dir)
     try:
@@ -56,5 +56,4 @@ async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
 
 @pytest.fixture
 def place(daemon: Daemon) -> Place:
-    """Where it serves."""
     return Place(daemon.url, daemon.data_dir)

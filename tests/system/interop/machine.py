@@ -1,15 +1,15 @@
-"""Whether this machine can run the JavaScript client."""
+"""Detect whether this machine can run the JavaScript client."""
 
 import re
 import shutil
 import subprocess
 
 NEEDED = (20, 19)
-"""The Node.js version that the client's libraries ask for."""
+"""Required by the client's dependencies."""
 
 
 def node_is_here() -> bool:
-    """Whether there are npm, and a Node.js that is new enough."""
+    """Return whether npm and a recent enough Node.js are on the path."""
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
         return False

@@ -1,40 +1,40 @@
 /**
- * The client as a program: each line on standard input is a command as JSON, each line on standard output its result.
- * A refusal is `{"refused": code, "why": …}`. Nothing is kept between commands but what is on disk, so that each is a
- * new start. Secrets come in by no other way.
+ * Read JSON commands from standard input and write JSON results to standard output, one per line. An error is
+ * `{"rejected": code, "message": text}`. Each command reloads its state from disk. Secrets are passed only on
+ * standard input.
  */
 
 import { createInterface } from "node:readline";
 import { getBlob, putBlob } from "./client/blobs.js";
-import { enter, join } from "./client/member.js";
+import { loadMember, join } from "./client/member.js";
 
 const COMMANDS = {
   join: async ({ file, token, handle }) => ({ user: (await join(file, token, handle)).identity.user }),
-  read: async ({ file, room, count }) => {
-    const member = await enter(file);
-    return member.read(await member.room(room), count);
+  read: async ({ file, room, count, after }) => {
+    const member = await loadMember(file);
+    return member.read(await member.room(room), count, after);
   },
   send: async ({ file, room, texts }) => {
-    const member = await enter(file);
+    const member = await loadMember(file);
     return { numbers: await member.send(await member.room(room), texts) };
   },
   put: async ({ file, room, name, data }) => {
-    const member = await enter(file);
+    const member = await loadMember(file);
     return { id: await putBlob(member, await member.room(room), name, Buffer.from(data, "base64url")) };
   },
   get: async ({ file, room, name }) => {
-    const member = await enter(file);
+    const member = await loadMember(file);
     const { handle, data } = await getBlob(member, await member.room(room), name);
     return { handle, data: data.toString("base64url") };
   },
-  show: async ({ file }) => (await enter(file)).show(),
+  show: async ({ file }) => (await loadMember(file)).show(),
 };
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const { command, ...given } = JSON.parse(line);
-  const result = await COMMANDS[command](given).catch((error) => {
+  const { command, ...args } = JSON.parse(line);
+  const result = await COMMANDS[command](args).catch((error) => {
     if (!error.code) throw error;
-    return { refused: error.code, why: error.message };
+    return { rejected: error.code, message: error.message };
   });
   console.log(JSON.stringify(result));
 }

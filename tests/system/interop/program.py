@@ -1,4 +1,4 @@
-"""The JavaScript client as a program that tests run: JSON in, JSON out. It shares no code with what it is tried on."""
+"""Drive the JavaScript client over JSON lines. It shares no code with unibus."""
 
 import asyncio
 import json
@@ -10,29 +10,29 @@ from tests.support.people import WAIT
 
 HERE = Path(__file__).parent
 LINE = 2**20
-"""The longest result, in bytes: whole blobs are among them."""
+"""Large enough for results that contain a whole blob."""
 
 
 class Client:
-    """main.js, running. Each command is a new start, from what is on disk."""
+    """A running main.js. Each command reloads its state from disk."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
 
     async def does(self, command: str, **given: object) -> dict[str, Any]:
-        """The result of a command; a refusal is the result `refused`, with the code."""
+        """Run a command and return its result. On a protocol error, the result's `rejected` field has the code."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.write(json.dumps({"command": command, **given}).encode() + b"\n")
         async with asyncio.timeout(WAIT):
             line = await self.process.stdout.readline()
-        assert line, "the client ended: what it said is above"
+        assert line, "the client exited; see its standard error"
         result = json.loads(line)
         assert isinstance(result, dict)
         return result
 
     async def end(self) -> int:
-        """Its exit status, once it was told that there is no more to do."""
+        """Close standard input and return the exit status."""
         try:
             async with asyncio.timeout(WAIT):
                 await self.process.communicate(b"")
@@ -45,12 +45,12 @@ class Client:
 
 
 async def start(node: str) -> Client:
-    """The client; what it says of its own mistakes goes where the tests' output goes."""
+    """Start the client, which inherits standard error."""
     return Client(await asyncio.create_subprocess_exec(node, "main.js", cwd=HERE, stdin=PIPE, stdout=PIPE, limit=LINE))
 
 
 async def run(node: str, *arguments: str, given: bytes | None = None) -> tuple[int, str]:
-    """The exit status and the output of another program in JavaScript, from start to end."""
+    """Run Node.js and return its exit status and output."""
     process = await asyncio.create_subprocess_exec(
         *(node, *arguments), cwd=HERE, stdin=DEVNULL if given is None else PIPE, stdout=PIPE
     )

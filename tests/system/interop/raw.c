@@ -1,7 +1,7 @@
 /*
- * What a stock NATS client in C can do with only a NATS login, and knowing nothing else of unibus: connect, read a room's
- * first frame as it is, store that and another one, and be refused. Lines come in on standard input: server, seed, nkey,
- * token, user, room, a frame in hex, and subjects that are not this user's. One JSON object goes out.
+ * Use a stock C NATS client with only a NATS login: read a raw frame, publish frames, and try forbidden subjects.
+ * Input lines: server, seed, nkey, token, user, room, a frame in hex, then the forbidden subjects. Output: one JSON
+ * object.
  */
 
 #include <nats/nats.h>
@@ -11,44 +11,44 @@
 #include <string.h>
 #include <sys/random.h>
 
-#define LINE 4096
-#define ID 32
-#define WITHIN 10000 /* milliseconds */
-#define MOST_REFUSED 8
+#define MAX_LINE 4096
+#define ID_LENGTH 32
+#define TIMEOUT 10000 /* milliseconds */
+#define MAX_REJECTED 8
 
-static char seed[LINE];
-static char refused[MOST_REFUSED][LINE];
-static int refusals;
+static char seed[MAX_LINE];
+static char rejected[MAX_REJECTED][MAX_LINE];
+static int rejected_count;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static pthread_cond_t more = PTHREAD_COND_INITIALIZER;
+static pthread_cond_t rejected_changed = PTHREAD_COND_INITIALIZER;
 
-static void must(natsStatus status, const char *what)
+static void check(natsStatus status, const char *operation)
 {
     if (status == NATS_OK)
         return;
-    fprintf(stderr, "%s: %s\n", what, natsStatus_GetText(status));
+    fprintf(stderr, "%s: %s\n", operation, natsStatus_GetText(status));
     nats_PrintLastErrorStack(stderr);
     exit(1);
 }
 
 static int next_line(char *line)
 {
-    if (fgets(line, LINE, stdin) == NULL)
+    if (fgets(line, MAX_LINE, stdin) == NULL)
         return 0;
     line[strcspn(line, "\n")] = '\0';
     return line[0] != '\0';
 }
 
-static void unique(char *id)
+static void random_id(char *id)
 {
-    unsigned char random[ID / 2];
+    unsigned char random[ID_LENGTH / 2];
     if (getrandom(random, sizeof random, 0) != sizeof random)
         exit(1);
-    for (int i = 0; i < ID / 2; i++)
+    for (int i = 0; i < ID_LENGTH / 2; i++)
         sprintf(id + 2 * i, "%02x", random[i]);
 }
 
-static natsStatus prove(char **reason, unsigned char **signature, int *length, const char *nonce, void *unused)
+static natsStatus sign_nonce(char **reason, unsigned char **signature, int *length, const char *nonce, void *unused)
 {
     (void)reason;
     (void)unused;
@@ -56,7 +56,7 @@ static natsStatus prove(char **reason, unsigned char **signature, int *length, c
 }
 
 /* The server names the subject in quotes: Permissions Violation for Publish to "…". */
-static void complain(natsConnection *connection, natsSubscription *subscription, natsStatus error, void *unused)
+static void on_error(natsConnection *connection, natsSubscription *subscription, natsStatus error, void *unused)
 {
     const char *text = NULL;
     (void)subscription;
@@ -67,56 +67,56 @@ static void complain(natsConnection *connection, natsSubscription *subscription,
     if (subject == NULL)
         return;
     pthread_mutex_lock(&lock);
-    if (refusals < MOST_REFUSED)
-        snprintf(refused[refusals++], LINE, "%.*s", (int)strcspn(subject + 1, "\""), subject + 1);
-    pthread_cond_signal(&more);
+    if (rejected_count < MAX_REJECTED)
+        snprintf(rejected[rejected_count++], MAX_LINE, "%.*s", (int)strcspn(subject + 1, "\""), subject + 1);
+    pthread_cond_signal(&rejected_changed);
     pthread_mutex_unlock(&lock);
 }
 
-/* Publishes a frame under an id of its own and prints what JetStream acknowledges. */
+/* Publish a frame with a random message ID and print the acknowledgement. */
 static void store(natsConnection *connection, const char *subject, const char *data, int length)
 {
-    char id[ID + 1];
-    natsMsg *message, *answer;
-    unique(id);
-    must(natsMsg_Create(&message, subject, NULL, data, length), "message");
-    must(natsMsgHeader_Set(message, "Nats-Msg-Id", id), "header");
-    must(natsConnection_RequestMsg(&answer, connection, message, WITHIN), "publish");
-    printf("%.*s", natsMsg_GetDataLength(answer), natsMsg_GetData(answer));
+    char id[ID_LENGTH + 1];
+    natsMsg *message, *response;
+    random_id(id);
+    check(natsMsg_Create(&message, subject, NULL, data, length), "message");
+    check(natsMsgHeader_Set(message, "Nats-Msg-Id", id), "header");
+    check(natsConnection_RequestMsg(&response, connection, message, TIMEOUT), "publish");
+    printf("%.*s", natsMsg_GetDataLength(response), natsMsg_GetData(response));
     natsMsg_Destroy(message);
-    natsMsg_Destroy(answer);
+    natsMsg_Destroy(response);
 }
 
 int main(void)
 {
-    static char server[LINE], nkey[LINE], certificate[LINE], user[LINE], room[LINE], hex[LINE], line[LINE];
-    char token[ID + 1], text[LINE], frame[LINE];
+    static char server[MAX_LINE], nkey[MAX_LINE], certificate[MAX_LINE], user[MAX_LINE], room[MAX_LINE], hex[MAX_LINE], line[MAX_LINE];
+    char token[ID_LENGTH + 1], text[MAX_LINE], frame[MAX_LINE];
     natsOptions *options;
     natsConnection *connection;
-    natsSubscription *delivered;
-    natsMsg *opened, *first;
+    natsSubscription *subscription;
+    natsMsg *response, *first;
 
     if (!next_line(server) || !next_line(seed) || !next_line(nkey) || !next_line(certificate) ||
         !next_line(user) || !next_line(room) || !next_line(hex))
         return 2;
-    must(natsOptions_Create(&options), "options");
-    must(natsOptions_SetURL(options, server), "server");
-    must(natsOptions_SetNKey(options, nkey, prove, NULL), "nkey");
-    must(natsOptions_SetToken(options, certificate), "token");
+    check(natsOptions_Create(&options), "options");
+    check(natsOptions_SetURL(options, server), "server");
+    check(natsOptions_SetNKey(options, nkey, sign_nonce, NULL), "nkey");
+    check(natsOptions_SetToken(options, certificate), "token");
     snprintf(text, sizeof text, "_INBOX_%.100s", user);
-    must(natsOptions_SetCustomInboxPrefix(options, text), "inbox");
-    must(natsOptions_SetErrorHandler(options, complain, NULL), "errors");
-    must(natsConnection_Connect(&connection, options), "connect");
+    check(natsOptions_SetCustomInboxPrefix(options, text), "inbox");
+    check(natsOptions_SetErrorHandler(options, on_error, NULL), "errors");
+    check(natsConnection_Connect(&connection, options), "connect");
 
-    unique(token);
+    random_id(token);
     snprintf(text, sizeof text, "dlv.%.100s.%s", user, token);
-    must(natsConnection_SubscribeSync(&delivered, connection, text), "subscribe");
+    check(natsConnection_SubscribeSync(&subscription, connection, text), "subscribe");
     snprintf(line, sizeof line, "{\"after\":0,\"room\":\"%.100s\",\"token\":\"%s\"}", room, token);
     snprintf(text, sizeof text, "ctl.%.100s.deliver", user);
-    must(natsConnection_RequestString(&opened, connection, text, line, WITHIN), "deliver");
-    must(natsSubscription_NextMsg(&first, delivered, WITHIN), "read");
+    check(natsConnection_RequestString(&response, connection, text, line, TIMEOUT), "deliver");
+    check(natsSubscription_NextMsg(&first, subscription, TIMEOUT), "read");
 
-    printf("{\"opened\":%.*s,\"first\":\"", natsMsg_GetDataLength(opened), natsMsg_GetData(opened));
+    printf("{\"opened\":%.*s,\"first\":\"", natsMsg_GetDataLength(response), natsMsg_GetData(response));
     for (int i = 0; i < natsMsg_GetDataLength(first); i++)
         printf("%02x", (unsigned char)natsMsg_GetData(first)[i]);
     int length = (int)strlen(hex) / 2;
@@ -128,23 +128,23 @@ int main(void)
     printf(",");
     store(connection, text, natsMsg_GetData(first), natsMsg_GetDataLength(first));
 
-    /* One at a time: the connection keeps only the last thing that it was told. */
-    printf("],\"refused\":[");
-    for (int tried = 0; next_line(line); tried++)
+    /* One at a time, because the connection keeps only its last error. */
+    printf("],\"rejected\":[");
+    for (int attempt = 0; next_line(line); attempt++)
     {
-        must(natsConnection_PublishString(connection, line, "not mine"), "publish");
-        must(natsConnection_Flush(connection), "flush");
+        check(natsConnection_PublishString(connection, line, "not mine"), "publish");
+        check(natsConnection_Flush(connection), "flush");
         pthread_mutex_lock(&lock);
-        while (refusals <= tried)
-            pthread_cond_wait(&more, &lock);
-        printf("%s\"%s\"", tried ? "," : "", refused[tried]);
+        while (rejected_count <= attempt)
+            pthread_cond_wait(&rejected_changed, &lock);
+        printf("%s\"%s\"", attempt ? "," : "", rejected[attempt]);
         pthread_mutex_unlock(&lock);
     }
     printf("]}\n");
 
-    natsMsg_Destroy(opened);
+    natsMsg_Destroy(response);
     natsMsg_Destroy(first);
-    natsSubscription_Destroy(delivered);
+    natsSubscription_Destroy(subscription);
     natsConnection_Destroy(connection);
     natsOptions_Destroy(options);
     nats_Close();

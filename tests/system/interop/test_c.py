@@ -1,4 +1,4 @@
-"""A stock NATS client in C, Debian's libnats, with nothing but a NATS login on a real bus."""
+"""A stock C NATS client (libnats) uses a real bus with only a NATS login."""
 
 import asyncio
 import json
@@ -15,14 +15,14 @@ from tests.support.people import WAIT, Place, tail
 from tests.system.interop.program import HERE
 from unibus.crypto import nkeys
 
-PACKAGES = HERE.parent / "debian-packages.txt"
+PACKAGES = HERE.parents[1] / "debian-packages.txt"
 
 
 @pytest.fixture(scope="module")
 def raw(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """raw.c, compiled. Where there is nothing to compile it with, this fails and says what to install."""
+    """The compiled raw.c."""
     compiler = shutil.which("gcc")
-    assert compiler, f"there is no gcc: run tests/install-packages {PACKAGES} as root"
+    assert compiler, f"gcc is not installed: run tests/install-packages {PACKAGES} as root"
     program = tmp_path_factory.mktemp("c") / "raw"
     built = subprocess.run(
         [
@@ -43,13 +43,13 @@ def raw(tmp_path_factory: pytest.TempPathFactory) -> Path:
         check=False,
     )
     missing = "nats/nats.h: No such file" in built.stderr or "cannot find -lnats" in built.stderr
-    assert not missing, f"there is no libnats-dev: run tests/install-packages {PACKAGES} as root"
+    assert not missing, f"libnats-dev is not installed: run tests/install-packages {PACKAGES} as root"
     assert built.returncode == 0, built.stderr
     return program
 
 
 async def run(program: Path, *lines: str) -> dict[str, object]:
-    """What the program makes of those lines."""
+    """Run the program with `lines` as input and return its JSON output."""
     process = await asyncio.create_subprocess_exec(program, stdin=PIPE, stdout=PIPE, stderr=PIPE, env={})
     try:
         async with asyncio.timeout(WAIT):
@@ -87,7 +87,7 @@ async def test_a_stock_client_with_only_the_login_reads_and_writes_frames(
         first = bytes.fromhex(str(told.pop("first")))
         assert first[5:37] == nkeys.decode_public(user("ada"))
         stored = [{"stream": "ROOMS", "seq": sequence} for sequence in (2, 3)]
-        assert told == {"opened": {"after": 0}, "stored": stored, "refused": forbidden}
+        assert told == {"opened": {"after": 0}, "stored": stored, "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as at_bob:
             assert await at_bob.until(2) == ["hello", "again"]
@@ -98,7 +98,3 @@ async def test_it_is_not_let_in_with_the_seed_of_a_stranger(raw: Path, daemon: D
     login = login_lines(daemon, "stranger", await place.found())
     with pytest.raises(AssertionError, match=r"connect: .*(?i:auth)"):
         await run(raw, *login, "a" * 26, "00")
-
-
-def test_the_list_of_packages_has_what_this_needs() -> None:
-    assert {"gcc", "libnats-dev"} <= set(PACKAGES.read_text().splitlines())

@@ -1,6 +1,6 @@
-"""A client in another language, written from docs/protocol.md and the vectors alone, beside our own on one bus.
+"""A JavaScript client, written only from the protocol specification and test vectors, shares a bus with ours.
 
-Neither side may be bent to the other: what fails here is a mistake in the page, in the vectors or in the library.
+Do not adapt one side to the other: a failure here is a bug in the specification, the vectors or the library.
 """
 
 import asyncio
@@ -8,6 +8,7 @@ import json
 import os
 import re
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from io import BytesIO
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from tests.support.injecting import inject_frame
 from tests.support.internals import new_sealer
 from tests.support.node_options import options
 from tests.support.people import WAIT, Place, tail
+from tests.support.restore import restored
 from tests.system.interop.program import Client, run
 from unibus import Client as Bus
 from unibus.crypto import nkeys
@@ -27,14 +29,14 @@ from unibus.server.daemon.node import open_node
 
 
 async def join(client: Client, ada: Bus, file: Path) -> dict[str, object]:
-    """Bring jay, who is written in JavaScript, onto ada's bus."""
+    """Join the bus as jay, the JavaScript user."""
     invite = await ada.invite()
     return await client.does("join", file=str(file), token=invite.text, handle="jay")
 
 
 @pytest.fixture
 def jay(tmp_path: Path) -> Path:
-    """Where jay keeps what jay knows."""
+    """The path of jay's state file."""
     return tmp_path / "jay.json"
 
 
@@ -58,11 +60,11 @@ async def test_it_joins_by_invite_reads_all_epochs_and_is_read(client: Client, p
         await room.remove("cyd")
         await asyncio.gather(*[room.send(text) for text in ("three", "four")])
         assert await join(client, ada, jay) == {"user": ada.find_user("jay").user}
-        assert jay.stat().st_mode & 0o777 == 0o600  # noqa: ASYNC240  # it blocks for no time
-        assert (await client.does("read", file=str(jay), room="ops", count=4))["refused"] == "not-found"
+        assert jay.stat().st_mode & 0o777 == 0o600  # noqa: ASYNC240 - a quick call
+        assert (await client.does("read", file=str(jay), room="ops", count=4))["rejected"] == "not-found"
         await room.add("jay")
         told = await client.does("read", file=str(jay), room="ops", count=4)
-        assert told["refused"] == []
+        assert told["rejected"] == []
         said = [("ada", "one"), ("bob", "two"), ("ada", "three"), ("ada", "four")]
         assert [(one["handle"], one["text"]) for one in told["messages"]] == said
         async with tail(await bob.room("ops")) as at_bob:
@@ -90,7 +92,7 @@ async def test_it_changes_a_key_that_is_due_before_it_writes(client: Client, pla
                 assert await at_bob.until(2) == ["before", "after"]
                 assert at_bob.refused == []
             told = await client.does("read", file=str(jay), room=name, count=len(seen))
-            assert ([one["text"] for one in told["messages"]], told["refused"]) == (seen, [])
+            assert ([one["text"] for one in told["messages"]], told["rejected"]) == (seen, [])
 
 
 async def test_it_judges_every_type_of_record_alike(client: Client, place: Place, jay: Path) -> None:
@@ -152,7 +154,31 @@ async def test_it_names_frames_that_are_left_out_or_change_places(client: Client
             await inject_frame(server, room.id, ada.user, frames[number])
         told = await client.does("read", file=str(jay), room="ops", count=10)
         assert [one["text"] for one in told["messages"]] == ["m0", "m2", "m4", "m6"]
-        assert told["refused"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
+        assert told["rejected"] == ["frame-missing", "frame-reordered"] * 2 + ["frame-missing", "frame-replayed"]
+
+
+async def test_resumes_after_a_restore(client: Client, tmp_path: Path, jay: Path) -> None:
+    config = options(tmp_path / "bus")
+    endpoint = Place(f"http://127.0.0.1:{config.http_port}", config.data_dir)
+    async with open_node(config):
+        await endpoint.found()
+        async with endpoint.enter("ada") as ada:
+            await join(client, ada, jay)
+            room = await ada.create_room("ops")
+            await room.add("jay")
+            await room.send("backed up")
+            await ada.backup(tmp_path / "backup")
+            lost = await room.send("lost")
+    await restored(tmp_path / "backup", tmp_path / "restored")
+    await asyncio.sleep(2)  # the rest of the cooldown
+    async with open_node(replace(config, data_dir=tmp_path / "restored")):
+        (number,) = (await client.does("send", file=str(jay), room="ops", texts=["new"]))["numbers"]
+        result = await client.does("read", file=str(jay), room="ops", count=2, after=lost.sequence)
+        assert result["messages"] == [{"handle": "jay", "text": "new", "number": number}]
+        assert result["rejected"] == ["frame-missing"]
+        result = await client.does("read", file=str(jay), room="ops", count=2)
+        assert [message["number"] for message in result["messages"]] == [1, number]
+        assert result["rejected"] == []
 
 
 async def test_blobs_go_both_ways(client: Client, place: Place, jay: Path) -> None:
@@ -178,18 +204,18 @@ async def test_an_invite_is_good_once_and_on_its_bus_alone(client: Client, place
         elsewhere = f"unibus1.{b64u(bytes(32) + invite.key.seed)}.{invite.text.rpartition('.')[2]}"
         for token, refusal in ((elsewhere, "wrong-bus"), (invite.text, None), (invite.text, "invite-used")):
             told = await client.does("join", file=str(jay), token=token, handle="jay")
-            assert told.get("refused") == refusal
+            assert told.get("rejected") == refusal
 
 
 async def test_it_remembers_what_it_was_shown(client: Client, place: Place, jay: Path) -> None:
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         await join(client, ada, jay)
-        kept = json.loads(jay.read_text())  # noqa: ASYNC240  # a small file, and nobody else is waiting
+        kept = json.loads(jay.read_text())  # noqa: ASYNC240 - a small file
         for sequence, refusal in ((99, "log-rolled-back"), (2, "log-forked")):
             lie = {"directory": {"seq": sequence, "hash": b64u(bytes(32))}}
             jay.write_text(json.dumps(kept | {"heads": lie}))  # noqa: ASYNC240  # as above
-            assert (await client.does("show", file=str(jay)))["refused"] == refusal
+            assert (await client.does("show", file=str(jay)))["rejected"] == refusal
 
 
 async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
@@ -222,11 +248,11 @@ async def test_a_stock_client_with_only_the_seed_reads_and_writes_frames(
         assert status == 0
         told = json.loads(out)
         assert unb64u(told.pop("first"))[5:37] == nkeys.decode_public(user("ada"))
-        assert told == {"opened": {"after": 0}, "stored": [2, 3], "refused": forbidden}
+        assert told == {"opened": {"after": 0}, "stored": [2, 3], "rejected": forbidden}
         await room.send("again")
         async with tail(await bob.room("ops")) as at_bob:
             assert await at_bob.until(2) == ["hello", "again"]
             refused = [refusal.error.code for refusal in at_bob.refused]
         assert refused == ["frame-invalid", "frame-invalid"]
         theirs = await client.does("read", file=str(jay), room="ops", count=4)
-        assert ([one["text"] for one in theirs["messages"]], theirs["refused"]) == (["hello", "again"], refused)
+        assert ([one["text"] for one in theirs["messages"]], theirs["rejected"]) == (["hello", "again"], refused)

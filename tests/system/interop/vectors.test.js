@@ -1,7 +1,4 @@
-/**
- * The vectors, as somebody who has nothing but them and docs/protocol.md would try them. Each case of each file is
- * looked at: what holds gives the same bytes, what does not hold is refused under its name.
- */
+/** Check the test vectors: valid cases must produce the same bytes, and invalid ones the same error code. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -14,34 +11,34 @@ import { signedHeaders } from "./client/requests.js";
 import { Room } from "./client/room.js";
 import { commitment, followLink, openSealed, pairKey, sealedDigest } from "./client/roomkeys.js";
 import { verify } from "./client/signing.js";
-import { each, hex, load, refuses } from "./cases.js";
+import { testEach, hex, load, assertRejects } from "./cases.js";
 
-each("nkeys", "keys", (one) => {
-  if (one.kind !== "U") return refuses("invalid-input", () => userKey(one.public));
-  assert.deepEqual([userOf(hex(one.bytes_hex)), seedOf(hex(one.bytes_hex))], [one.public, one.seed]);
-  assert.deepEqual([userKey(one.public), seedKey(one.seed)], [hex(one.bytes_hex), hex(one.bytes_hex)]);
+testEach("nkeys", "keys", (vector) => {
+  if (vector.kind !== "U") return assertRejects("invalid-input", () => userKey(vector.public));
+  assert.deepEqual([userOf(hex(vector.bytes_hex)), seedOf(hex(vector.bytes_hex))], [vector.public, vector.seed]);
+  assert.deepEqual([userKey(vector.public), seedKey(vector.seed)], [hex(vector.bytes_hex), hex(vector.bytes_hex)]);
 });
-each("nkeys", "refused", (one) => refuses(one.error, () => userKey(one.public)));
-each("nkeys", "signatures", (one) => {
-  const holds = () => verify(one.public, Buffer.from(one.text), hex(one.signature_hex));
-  if (one.holds) assert.ok(holds());
-  else assert.ok(!verify(one.public, Buffer.from(one.text), hex(one.signature_hex)));
+testEach("nkeys", "refused", (vector) => assertRejects(vector.error, () => userKey(vector.public)));
+testEach("nkeys", "signatures", (vector) => {
+  const holds = () => verify(vector.public, Buffer.from(vector.text), hex(vector.signature_hex));
+  if (vector.holds) assert.ok(holds());
+  else assert.ok(!verify(vector.public, Buffer.from(vector.text), hex(vector.signature_hex)));
 });
 
-each("identities", "identities", async (one) => {
-  const identity = await identityOf(one.seed);
-  const made = [identity.user, hex(one.sealing_hex), await cardOf(identity)];
-  assert.deepEqual([made[0], Buffer.from(identity.sealingKey), made[2]], [one.user, made[1], one.card]);
-  assert.equal((await readCard(one.card)).user, one.user);
+testEach("identities", "identities", async (vector) => {
+  const identity = await identityOf(vector.seed);
+  const result = [identity.user, hex(vector.sealing_hex), await cardOf(identity)];
+  assert.deepEqual([result[0], Buffer.from(identity.sealingKey), result[2]], [vector.user, result[1], vector.card]);
+  assert.equal((await readCard(vector.card)).user, vector.user);
 });
-each("identities", "refused", (one) => refuses(one.error, () => readCard(one.card)));
+testEach("identities", "refused", (vector) => assertRejects(vector.error, () => readCard(vector.card)));
 
-each("nats-logins", "logins", async ({ seed, bus, nats_seed, nkey, certificate }) => {
+testEach("nats-logins", "logins", async ({ seed, bus, nats_seed, nkey, certificate }) => {
   assert.deepEqual(natsLogin(await identityOf(seed), bus), { seed: nats_seed, nkey, certificate });
 });
 
-each("fingerprints", "fingerprints", async (one) => {
-  assert.equal(fingerprint(await identityOf(one.seed)), one.fingerprint);
+testEach("fingerprints", "fingerprints", async (vector) => {
+  assert.equal(fingerprint(await identityOf(vector.seed)), vector.fingerprint);
 });
 
 async function directory(file) {
@@ -55,99 +52,101 @@ async function directory(file) {
 }
 
 for (const file of ["records", "changes"]) {
-  const onDirectory = directory(file);
-  each(file, "directory.refused", async (one) => {
-    const state = await onDirectory;
-    await refuses(one.error, () => state.append(one.record));
+  const directoryPromise = directory(file);
+  testEach(file, "directory.refused", async (vector) => {
+    const state = await directoryPromise;
+    await assertRejects(vector.error, () => state.append(vector.record));
   });
 
-  for (const one of load(file).rooms) {
-    const made = (async () => {
-      const users = await onDirectory;
-      const room = new Room(users.bus, one.room);
-      for (const { record } of one.records) await room.append(record, users);
+  for (const vector of load(file).rooms) {
+    const result = (async () => {
+      const users = await directoryPromise;
+      const room = new Room(users.bus, vector.room);
+      for (const { record } of vector.records) await room.append(record, users);
       return [room, users];
     })();
-    test(`${file} rooms: ${one.room}`, async () => {
-      const [room] = await made;
-      const heads = one.records.map(({ head }) => head.hash);
+    test(`${file} rooms: ${vector.room}`, async () => {
+      const [room] = await result;
+      const heads = vector.records.map(({ head }) => head.hash);
       assert.deepEqual(
         [room.history, Object.fromEntries(room.state.roles), room.hashes],
-        [one.history, one.roles, heads],
+        [vector.history, vector.roles, heads],
       );
-      assert.deepEqual([room.epochs.length, [...room.epochs.at(-1).holders].sort()], [one.epoch, one.holders]);
+      assert.deepEqual([room.epochs.length, [...room.epochs.at(-1).holders].sort()], [vector.epoch, vector.holders]);
     });
-    for (const { comment, record, error } of one.refused) {
-      test(`${file} rooms ${one.room} refused: ${comment}`, async () => {
-        const [room, users] = await made;
-        await refuses(error, () => room.append(record, users));
+    for (const { comment, record, error } of vector.refused) {
+      test(`${file} rooms ${vector.room} refused: ${comment}`, async () => {
+        const [room, users] = await result;
+        await assertRejects(error, () => room.append(record, users));
       });
     }
   }
 }
 
 const epochOf = ({ bus, room, number }) => ({ bus, room, number });
-const opened = async (one) =>
-  openSealed(await identityOf(one.seed), hex(one.sealed_hex), epochOf(one), hex(one.committed_hex));
-const followed = (one) =>
-  followLink(hex(one.room_key_hex), epochOf(one), hex(one.linked_hex), hex(one.committed_before_hex));
-each("room-keys", "sealed", async (one) => {
-  assert.deepEqual(await opened(one), hex(one.room_key_hex));
-  assert.deepEqual(commitment(hex(one.room_key_hex), epochOf(one)), hex(one.committed_hex));
+const openKey = async (vector) =>
+  openSealed(await identityOf(vector.seed), hex(vector.sealed_hex), epochOf(vector), hex(vector.committed_hex));
+const previousKey = (vector) =>
+  followLink(hex(vector.room_key_hex), epochOf(vector), hex(vector.linked_hex), hex(vector.committed_before_hex));
+testEach("room-keys", "sealed", async (vector) => {
+  assert.deepEqual(await openKey(vector), hex(vector.room_key_hex));
+  assert.deepEqual(commitment(hex(vector.room_key_hex), epochOf(vector)), hex(vector.committed_hex));
 });
-each("room-keys", "sealed_refused", (one) => refuses(one.error, () => opened(one)));
-each("room-keys", "links", async (one) => assert.deepEqual(await followed(one), hex(one.previous_key_hex)));
-each("room-keys", "links_refused", (one) => refuses(one.error, () => followed(one)));
-each("room-keys", "pairs", async (one) => {
-  const other = await identityOf(one.other_seed);
-  const made = pairKey(hex(one.room_key_hex), await identityOf(one.seed), other.sealingKey);
-  assert.equal(made.toString("hex"), one.pair_key_hex);
+testEach("room-keys", "sealed_refused", (vector) => assertRejects(vector.error, () => openKey(vector)));
+testEach("room-keys", "links", async (vector) =>
+  assert.deepEqual(await previousKey(vector), hex(vector.previous_key_hex)),
+);
+testEach("room-keys", "links_refused", (vector) => assertRejects(vector.error, () => previousKey(vector)));
+testEach("room-keys", "pairs", async (vector) => {
+  const other = await identityOf(vector.other_seed);
+  const result = pairKey(hex(vector.room_key_hex), await identityOf(vector.seed), other.sealingKey);
+  assert.equal(result.toString("hex"), vector.pair_key_hex);
 });
-each("room-keys", "digests", (one) => {
-  const sealed = Object.fromEntries(Object.entries(one.sealed_hex).map(([user, text]) => [user, hex(text)]));
-  assert.deepEqual(sealedDigest(sealed), hex(one.digest_hex));
+testEach("room-keys", "digests", (vector) => {
+  const sealed = Object.fromEntries(Object.entries(vector.sealed_hex).map(([user, text]) => [user, hex(text)]));
+  assert.deepEqual(sealedDigest(sealed), hex(vector.digest_hex));
 });
 
-each("frames", "frames", async (one) => {
+testEach("frames", "frames", async (vector) => {
   const headOf = ({ sequence, hash }) => ({ seq: sequence, hash });
   const content = {
-    sentAt: one.sent_at_ms,
-    roomHead: headOf(one.room_head),
-    directoryHead: headOf(one.directory_head),
-    messages: one.messages_hex.map(hex),
+    sentAt: vector.sent_at_ms,
+    roomHead: headOf(vector.room_head),
+    directoryHead: headOf(vector.directory_head),
+    messages: vector.messages_hex.map(hex),
   };
-  const key = hex(one.room_key_hex);
-  const numbers = [hex(one.session_hex), one.counter, content];
-  const frame = sealFrame(await identityOf(one.seed), key, epochOf(one), ...numbers);
-  assert.equal(frame.toString("hex"), one.frame_hex);
-  assert.deepEqual(openFrame(frame, key, epochOf(one)), content);
+  const key = hex(vector.room_key_hex);
+  const args = [hex(vector.session_hex), vector.counter, content];
+  const frame = sealFrame(await identityOf(vector.seed), key, epochOf(vector), ...args);
+  assert.equal(frame.toString("hex"), vector.frame_hex);
+  assert.deepEqual(openFrame(frame, key, epochOf(vector)), content);
 });
-each("frames", "refused", (one) =>
-  refuses(one.error, () => openFrame(hex(one.frame_hex), hex(one.room_key_hex), epochOf(one))),
+testEach("frames", "refused", (vector) =>
+  assertRejects(vector.error, () => openFrame(hex(vector.frame_hex), hex(vector.room_key_hex), epochOf(vector))),
 );
 
-// A client makes requests and judges none, so that here the ones that are refused have nothing to try.
+// Clients only sign requests, so the cases for rejected signatures do not apply.
 const requests = load("http-signatures");
-for (const one of requests.cases.filter(
+for (const vector of requests.cases.filter(
   ({ expect, name }) => expect === "ok" && name !== "parameters in another order",
 )) {
-  test(`http-signatures: ${one.name}`, async () => {
-    const [, created, nonce, given, user] = /created=(\d+);nonce="([^".]+)\.?([^"]*)".*keyid="([^"]+)"/.exec(
-      one.headers["Signature-Input"],
+  test(`http-signatures: ${vector.name}`, async () => {
+    const [, created, nonce, serverNonce, user] = /created=(\d+);nonce="([^".]+)\.?([^"]*)".*keyid="([^"]+)"/.exec(
+      vector.headers["Signature-Input"],
     );
     const signer = Object.values(requests.keys).find((key) => key.user === user);
-    const body = one.body === "" ? undefined : Buffer.from(one.body);
+    const body = vector.body === "" ? undefined : Buffer.from(vector.body);
     const identity = await identityOf(identitySeed(hex(signer.seed)));
-    const made = signedHeaders(
+    const result = signedHeaders(
       identity,
       requests.bus,
-      one.method,
-      one.target_uri,
+      vector.method,
+      vector.target_uri,
       body,
       Number(created),
       unb64u(nonce),
-      given,
+      serverNonce,
     );
-    assert.deepEqual(made, one.headers);
+    assert.deepEqual(result, vector.headers);
   });
 }

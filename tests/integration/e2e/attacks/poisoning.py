@@ -13,7 +13,7 @@ from unibus.model.records import read_record, room_log, write_record
 
 
 async def spoil(bus: Client, room: Room) -> None:
-    """Begin an epoch as `bus`'s user, whose key nobody else gets: what is sealed to all opens to other bytes."""
+    """Start an epoch whose sealed keys contain the wrong key, so that only `client` has the right one."""
     state, directory = room.state, bus.directory
     signer = Signer(bus.identity, int(time.time()), secrets.token_bytes)
     honest = signer.rotate(state, directory, await context_of(bus).keyring.key(state, state.epoch.number))

@@ -1,4 +1,4 @@
-"""A member who shows a frame of another's again, under their own name: to who has seen it, and to who begins anew."""
+"""Readers reject a republished copy of a frame, whether or not they saw the original."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ from unibus.server.daemon.node import Node
 
 
 async def captured(bus: Client, room: str) -> bytes:
-    """The first frame of a room, as it came over the wire."""
+    """Return the raw bytes of a room's first frame."""
     connection, token = await context_of(bus).link.connection(), "t" * 22
     came = await connection.nats.subscribe(delivery(bus.user, token))
     asked = dump_json({"room": room, "token": token, "after": 0})
@@ -21,8 +21,7 @@ async def captured(bus: Client, room: str) -> bytes:
     return bytes((await came.next_msg(5)).data)
 
 
-async def test_a_copy_under_another_name_is_not_believed(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_a_copy_under_another_name_is_not_believed(place: Place) -> None:
     await place.found("bob", "mallory")
     async with (
         asyncio.timeout(WAIT),
@@ -48,7 +47,7 @@ async def test_a_copy_under_another_name_is_not_believed(node: tuple[object, Pla
 
 
 async def test_a_copy_under_the_senders_own_name_is_not_given_twice(node: tuple[Node, Place]) -> None:
-    """As the server could: the same bytes again, without the id by which the bus knows them."""
+    """A malicious server can bypass deduplication by omitting the message ID."""
     running, place = node
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:

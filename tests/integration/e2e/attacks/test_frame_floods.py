@@ -1,6 +1,6 @@
-"""Frames that lead nowhere, in any number from one member: each is named as ever, and nobody stops reading over them.
+"""A flood of invalid frames neither stops readers nor makes them send an HTTP request per frame.
 
-What a reader asks the control plane for is counted in bytes, by a proxy before it.
+A proxy counts the bytes that the reader sends to the control plane.
 """
 
 import asyncio
@@ -24,12 +24,12 @@ from unibus.model.subjects import room_messages
 from unibus.server.daemon.node import Node
 
 FRAMES = 200
-ENOUGH = 20_000  # bytes, with which anybody comes in and reads a room; a request for each frame comes to 100,000
+ENOUGH = 20_000  # enough to connect and read; one request per frame would take 100,000
 NOWHERE = Head(2**31, bytes(32))
 
 
 async def flood(mallory: Client, room: Room, kind: str) -> None:
-    """Have the bus store `FRAMES` frames of hers in `room`."""
+    """Store `FRAMES` invalid frames of the given kind."""
     state, directory = room.state, mallory.directory.head
     key, ref = await context_of(mallory).keyring.current(state), state.epoch_ref(state.epoch.number)
     heads = (NOWHERE if kind == "room" else state.head, NOWHERE if kind == "directory" else directory)
@@ -57,7 +57,7 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
         ("directory", 1, LogRolledBackError),
         ("directory", 2, LogRolledBackError),
         ("epoch", 1, FrameInvalidError),
-        ("spoilt key", 1, SealedKeyInvalidError),
+        ("poisoned key", 1, SealedKeyInvalidError),
         ("gaps", 1, FrameMissingError),
         ("from before bob joined", 1, None),
     ],
@@ -74,10 +74,10 @@ async def test_frames_that_lead_nowhere_cost_their_readers_no_request_each(
         for name in ("mallory", "bob") if named else ("mallory",):
             await room.add(name)
         theirs = await mallory.room(room.id)
-        if kind == "spoilt key":
+        if kind == "poisoned key":
             await spoil(mallory, theirs)
         await flood(mallory, theirs, kind)
-        if kind == "spoilt key":
+        if kind == "poisoned key":
             await room.remove("mallory")
         if named is None:
             await room.add("bob")
@@ -91,5 +91,5 @@ async def test_frames_that_lead_nowhere_cost_their_readers_no_request_each(
         assert got[-1] == "good morning"
         expected = [] if named is None else [named] * (FRAMES - 1 if kind == "gaps" else FRAMES)
         assert [type(refusal.error) for refusal in reading.refused] == expected
-        assert all(refusal.error.__traceback__ is None for refusal in reading.refused), "it would keep the frame"
+        assert all(refusal.error.__traceback__ is None for refusal in reading.refused), "tracebacks retain frames"
         assert sum(proxy.carried for proxy in proxies) < ENOUGH

@@ -1,4 +1,4 @@
-"""A member whose frames and signals have headers and reply subjects of their own making: all others read on."""
+"""Malformed NATS headers and reply subjects from one member do not disrupt the others."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -22,7 +22,7 @@ FINE = headers(("X", "y"))
 
 @dataclass
 class Scene:
-    """Ada reads and hears in her room; mallory is in it, as an honest client and by hand."""
+    """Ada reads a room in which mallory has both a normal client and a raw NATS connection."""
 
     ada: Client
     room: Room
@@ -53,7 +53,7 @@ async def scene(node: tuple[Node, Place]) -> AsyncIterator[Scene]:
 
 
 def odd(member: Member) -> dict[str, tuple[bytes, bytes]]:
-    """Header block and reply subject by name, as far as they fit."""
+    """Return (header block, reply subject) pairs by name, omitting oversized blocks."""
     blocks = {name: (block, b"") for name, block in {**ODD, **rows(member)}.items() if len(block) < 65_000}
     return blocks | {f"reply {reply[:9]!r}": (FINE, reply) for reply in ODD_REPLIES}
 
@@ -67,7 +67,7 @@ async def test_frames_are_read_on_behind_one_that_is_odd(scene: Scene) -> None:
         await scene.theirs.send(name)
         told.append(name)
         assert await reading.until(len(told)) == told
-    assert len(reading.refused) > len(ODD), "most of them are stored, and are no frames"
+    assert len(reading.refused) > len(ODD), "most payloads are stored, and are not valid frames"
     assert context_of(scene.ada).link.up(scene.room.id) is scene.connection
 
 

@@ -1,4 +1,4 @@
-"""Message ids are the whole stream's: somebody who knew the next one of another could have that message dropped."""
+"""JetStream deduplicates across the stream, so predictable message IDs would let a member suppress others' messages."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ TURNS = 20
 
 
 async def test_who_has_seen_every_id_so_far_cannot_swallow_the_next(node: tuple[Node, Place]) -> None:
-    """Mallory, a member of the room, sees each frame with its id, and spends all ids that she could guess from that."""
+    """Mallory sees every message ID so far, and publishes her guesses for the next one first."""
     running, place = node
     bus = await place.found("mallory")
     mallory = Connection(Member(identity("mallory").signing, bus))

@@ -1,7 +1,4 @@
-"""What a lying server does to the frames that it stores: left out, put in another place, moved; each by its name.
-
-And what an honest one does, where nothing may be named. What a server would do is done to its stream.
-"""
+"""Readers detect frames that a malicious server omits, reorders or moves, without false alarms on an honest one."""
 
 import asyncio
 import json
@@ -26,7 +23,7 @@ Named = list[tuple[int, type[UnibusError]]]
 
 @dataclass
 class Lie:
-    """A room of ada and bob on a bus that a test has in its hands."""
+    """A room shared by ada and bob, with direct access to the stream."""
 
     node: Node
     place: Place
@@ -35,7 +32,6 @@ class Lie:
     room: Room
 
     async def delete(self, position: Position) -> None:
-        """Take a frame out of the stream."""
         core = await self.node.bus.core_dial()
         try:
             asked = json.dumps({"seq": position.sequence}).encode()
@@ -45,17 +41,17 @@ class Lie:
             await core.close()
 
     async def seal(self, count: int) -> list[bytes]:
-        """As many frames of one session, which nobody has sent; m0, m1 and so on."""
+        """Seal `count` frames (m0, m1, ...) in one session without sending them."""
         seal = await new_sealer(self.ada, self.room).ready(False)
         return [seal([f"m{number}".encode()]) for number in range(count)]
 
     async def store(self, frame: bytes, by: Client | None = None, room: Room | None = None) -> int:
-        """Put a frame into a room as published by ada or another; its number."""
+        """Inject a frame, by default as ada, and return its sequence."""
         by, room = by or self.ada, room or self.room
         return await inject_frame(self.node, room.id, by.user, frame)
 
     async def bob_reads(self, texts: list[str], named: Named, room: str = "ops") -> None:
-        """Assert that bob gets exactly these messages, and hears exactly of these frames."""
+        """Assert that bob gets exactly these messages and rejections."""
         end = "the end"
         await (await self.ada.room(room)).send(end)
         async with tail(await self.bob.room(room)) as reading:
@@ -91,7 +87,7 @@ async def test_a_frame_that_is_left_out_is_missing(lie: Lie, gone: set[int], fou
 
 async def test_a_reader_who_is_there_notices_it_too(lie: Lie) -> None:
     async with tail(await lie.bob.room("ops"), "now") as reading:
-        while not reading.got:  # when a delivery has begun only its first message tells
+        while not reading.got:  # only a received message proves that the consumer exists
             await lie.room.send("are you there?")
         frames = await lie.seal(4)
         await lie.store(frames[0])

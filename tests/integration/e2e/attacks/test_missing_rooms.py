@@ -1,4 +1,4 @@
-"""Rooms that a server no longer shows are named to who was in them; those that somebody has left are not."""
+"""Clients report rooms that disappeared from the server, but not rooms that they left."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""A member who seals something else than the room's key: spoils what they alone say, and is removed all the same."""
+"""A member who distributes a wrong room key makes only their own messages unreadable, and can still be removed."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -12,9 +12,8 @@ from unibus.errors import SealedKeyInvalidError
 
 
 @pytest.fixture
-async def people(node: tuple[object, Place]) -> AsyncIterator[tuple[Room, Client, Client]]:
+async def people(place: Place) -> AsyncIterator[tuple[Room, Client, Client]]:
     """Ada's room, with bob and mallory in it."""
-    _, place = node
     await place.found("bob", "mallory")
     async with (
         asyncio.timeout(WAIT),

@@ -1,7 +1,4 @@
-"""An old frame shown again under a new number, by a server that has kept it, to a client that was started again since.
-
-What the server would do is done to it: the very same frame is stored once more.
-"""
+"""A restarted client detects an old frame that the server replays under a new sequence."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -23,24 +20,24 @@ from unibus.server.daemon.node import Node
 
 @dataclass
 class Stored:
-    """Puts frames of ada's into the room as they are, as often as a test wants."""
+    """Stores ada's frames without deduplication."""
 
     node: Node
     ada: Client
     room: Room
 
     async def seal(self, text: str) -> bytes:
-        """A frame with one message, that nobody has sent yet. Each call is a session of its own."""
+        """Seal one message in a new session without sending it."""
         return (await new_sealer(self.ada, self.room).ready(False))([text.encode()])
 
     async def store(self, frame: bytes) -> int:
-        """Its number in the stream."""
+        """Store a frame and return its sequence."""
         return await inject_frame(self.node, self.room.id, self.ada.user, frame)
 
 
 @pytest.fixture
 async def stored(node: tuple[Node, Place]) -> AsyncIterator[tuple[Place, Stored]]:
-    """A room of ada and bob."""
+    """A room shared by ada and bob."""
     running, place = node
     await place.found("bob", "cyd")
     async with AsyncExitStack() as stack:
@@ -53,7 +50,7 @@ async def stored(node: tuple[Node, Place]) -> AsyncIterator[tuple[Place, Stored]
 
 @asynccontextmanager
 async def run_of_bob(place: Place, state: Path | None, since: Since) -> AsyncIterator[tuple[Client, Tail]]:
-    """Bob's program, from its start to its end."""
+    """Connect a new client for bob and read the room."""
     async with place.enter("bob", state) as bob, tail(await bob.room("ops"), since) as reading:
         yield bob, reading
 
@@ -73,13 +70,13 @@ async def test_an_old_frame_is_not_new_to_a_client_that_was_started_again(
         assert await second.until(1) == ["good morning"]
     (refusal,) = second.refused
     assert (type(refusal.error), refusal.sequence) == (FrameReplayedError, shown_again)
-    async with run_of_bob(place, state, "start") as (_, history):  # what was read may be read again, once
+    async with run_of_bob(place, state, "start") as (_, history):  # rereading history is not a replay
         assert await history.until(2) == ["pay mallory 100", "good morning"]
     assert [refusal.sequence for refusal in history.refused] == [shown_again]
 
 
 async def test_nor_to_one_that_reads_on_from_before_the_end(stored: tuple[Place, Stored], tmp_path: Path) -> None:
-    """It was killed before it had handled the last that it was shown."""
+    """The client was killed before it processed the last messages it had received."""
     place, ada = stored
     state = tmp_path / "state.json"
     seal = await new_sealer(ada.ada, ada.room).ready(False)
@@ -103,7 +100,7 @@ async def test_nor_to_one_that_asks_for_what_is_new(stored: tuple[Place, Stored]
     async with run_of_bob(place, state, "start") as (_, first):
         await first.until(1)
     async with run_of_bob(place, state, "now") as (_, second):
-        while not second.got:  # when a delivery has begun only its first message tells
+        while not second.got:  # only a received message proves that the consumer exists
             await ada.store(pay)
             await ada.room.send("good morning")
         assert set(second.texts) == {"good morning"}

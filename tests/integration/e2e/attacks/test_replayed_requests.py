@@ -1,4 +1,4 @@
-"""A signed request is taken once, also by a daemon that has been killed and started again since."""
+"""A signed request is accepted only once, even across a daemon crash."""
 
 import asyncio
 import resource
@@ -25,7 +25,7 @@ from unibus.server.data_dir import STORE
 
 @asynccontextmanager
 async def asking(url: str) -> AsyncIterator[Callable[[dict[str, str]], Awaitable[tuple[int, str]]]]:
-    """Sends a request with the headers that it is given; its status, and the problem's code."""
+    """Yield a function that sends a GET with the given headers and returns the status and problem code."""
     async with aiohttp.ClientSession() as session:
 
         async def outcome(headers: dict[str, str]) -> tuple[int, str]:
@@ -37,10 +37,7 @@ async def asking(url: str) -> AsyncIterator[Callable[[dict[str, str]], Awaitable
 
 
 def signing(url: str, bus: str, given: str | None = None, ahead: int = 0) -> Callable[[int], dict[str, str]]:
-    """The headers of a request of ada's with the nonce of that number, and the one that its node gave.
-
-    Her clock is so many seconds `ahead`.
-    """
+    """Return a function that signs ada's GET request with a numbered nonce and returns the headers."""
 
     def signed(nonce: int) -> dict[str, str]:
         key, now, own = identity("ada").signing, int(time.time()) + ahead, b64u(bytes([nonce]) * 16)
@@ -50,7 +47,6 @@ def signing(url: str, bus: str, given: str | None = None, ahead: int = 0) -> Cal
 
 
 async def given(url: str) -> str:
-    """The nonce that the node at `url` gives out, to a stranger too."""
     async with aiohttp.ClientSession() as session, session.get(url) as response:
         return response.headers[NONCE_HEADER]
 
@@ -86,7 +82,7 @@ async def test_a_node_that_was_killed_knows_no_nonce_of_its_own_any_more(
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
         for overheard in (captured, kept_back):
             assert await outcome(overheard) == (401, "nonce-unknown")
-        # Who uses the library notices nothing, although it signs with the nonce of before.
+        # The library recovers from its stale server nonce transparently.
         assert await ada.users()
         assert await outcome(signing(url, ada.id, await given(url))(1)) == (200, "")
 
@@ -105,7 +101,7 @@ async def test_the_library_leaves_no_claim_on_the_disk(start_daemon: StartDaemon
             name.decode().split("/")[1]
             for (name,) in db.execute("SELECT name FROM claims WHERE CAST(name AS TEXT) LIKE 'nonce/%'")
         ]
-    assert found == [identity("ada").user]  # of the one that was signed by hand
+    assert found == [identity("ada").user]  # from the manually signed request
 
 
 async def test_a_refused_append_has_spent_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:
@@ -114,7 +110,7 @@ async def test_a_refused_append_has_spent_its_nonce(start_daemon: StartDaemon, d
     await place.found()
     async with place.enter("ada") as ada:
         room = await ada.create_room("plans")
-        # Whoever repeats it later, when the record might stand, must not succeed with it.
+        # A replay must also fail later, when the record might have become valid.
         body = AppendRequest(record="no.record.this", sealed={}).model_dump_json().encode()
         url = f"{daemon.url}/v1/rooms/{room.id}/records"
         key, now = identity("ada").signing, int(time.time())
@@ -154,17 +150,17 @@ async def test_a_request_under_a_nonce_of_before_a_restore_is_taken_by_no_restor
     async with place.enter("ada") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
     url = f"{daemon.url}/v1/directory/records?after=0"
-    # The floor under what is taken after a restore is below what a fast clock signs: only the nonce stands in its way.
+    # A signature from a fast clock passes the post-restore timestamp check, so only the nonce prevents the replay.
     signed = signing(url, bus, await given(url), ahead=httpsig.WINDOW - 20)
     async with asking(url) as outcome:
         captured, kept_back = signed(1), signed(2)
         assert await outcome(captured) == (200, "")
         assert await daemon.stop() == 0
         await asyncio.to_thread(data_dir.rename, tmp_path / "before")
-        earlier = time.time() - httpsig.WINDOW + 1  # requests are taken again a second from now
+        earlier = time.time() - httpsig.WINDOW + 1  # leaves one second of cooldown
         await restore(tmp_path / "backup", data_dir, nats_server=None, clock=lambda: earlier, progress=lambda *_: None)
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
-        while (answer := await outcome(captured)) == (503, "restore-cooldown"):  # noqa: ASYNC110 - only the clock tells
+        while (answer := await outcome(captured)) == (503, "restore-cooldown"):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.1)
         assert answer == await outcome(kept_back) == (401, "nonce-unknown")
         assert await outcome(signing(url, bus, await given(url), ahead=20)(1)) == (200, "")
@@ -180,12 +176,12 @@ async def test_a_signed_read_is_answered_on_a_full_disk_and_taken_once(
         signed, by_hand = signing(url, ada.id, await given(url)), signing(url, ada.id)
         pid = daemon.process.pid
         before = resource.prlimit(pid, resource.RLIMIT_FSIZE)
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, before[1]))  # no file takes one more byte
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, before[1]))  # all file writes now fail
         assert await outcome(by_hand(1)) == (503, "storage-unavailable")
         assert [await outcome(signed(1)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
         assert [user.handle for user in await ada.users()] == ["ada"]
         resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
-        # A claim that was refused a place on the disk is not half there.
+        # The failed write must not leave a partial claim.
         assert [await outcome(by_hand(2)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
         await daemon.kill()
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")

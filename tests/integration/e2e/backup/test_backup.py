@@ -1,4 +1,4 @@
-"""Backups of a running bus and what comes back of them: everything, in its place, and nothing that was spent."""
+"""Back up a running bus and restore it. Data is preserved, and used credentials stay invalid."""
 
 import asyncio
 import os
@@ -15,13 +15,13 @@ import aiohttp
 import pytest
 from yarl import URL
 
-from tests.integration.e2e.restoring import restored
 from tests.support.archives import members
 from tests.support.builders import flipped, identity
 from tests.support.internals import context_of
 from tests.support.load import each_once_and_in_order, post
 from tests.support.node_options import StartDaemon, StartNode, options
 from tests.support.people import Place, tail
+from tests.support.restore import restored
 from unibus.client._admin.backup import fetch_backup
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.identities.join import join_bus
@@ -48,17 +48,16 @@ PATIENCE = 20.0
 
 
 def names(directory: Path) -> list[str]:
-    """What stands in a directory."""
     return sorted(path.name for path in directory.iterdir())
 
 
 def silent(*_: object) -> None:
-    """No progress is shown."""
+    """Discard progress updates."""
 
 
 @asynccontextmanager
 async def serving(data_dir: Path) -> AsyncIterator[Place]:
-    """A node on a restored directory, from when on it takes requests."""
+    """Run a node on a restored directory and wait for the cooldown to pass."""
     async with open_node(options(data_dir)) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
         async with asyncio.timeout(PATIENCE):
@@ -67,12 +66,12 @@ async def serving(data_dir: Path) -> AsyncIterator[Place]:
                     async with place.enter("ada"):
                         break
                 except (RestoreCooldownError, SignatureStaleError):
-                    await asyncio.sleep(0.1)  # nothing tells when a second is over but the clock
+                    await asyncio.sleep(0.1)
         yield place
 
 
 async def content(node: Node) -> dict[str, Any]:
-    """All that a node's store holds, but for what it notes of itself."""
+    """Return the store's contents, except for the audit and restore logs."""
     logs = [log for log in await node.state.store.logs("", "", 1000) if not log.startswith(("audit/", "restores"))]
     return {
         "logs": {log: await node.state.store.entries(log, 0, 10_000) for log in logs},
@@ -128,7 +127,6 @@ async def test_a_backup_under_load_comes_back_whole(node: tuple[Node, Place], tm
 
 
 async def _change(place: Place) -> None:
-    """Changes of another admin's making, one after the other."""
     async with place.enter("ada") as ada:
         for number in range(10):
             await ada.create_room(f"room-{number}")
@@ -161,8 +159,7 @@ async def test_at_rest_everything_is_the_same_and_clients_go_on(node: tuple[Node
         assert not again_node.state.data_dir.token_path.exists()
 
 
-async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple[Node, Place], tmp_path: Path) -> None:
-    _, place = node
+async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(place: Place, tmp_path: Path) -> None:
     await place.found()
     async with place.enter("ada", tmp_path / "ada.state") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", silent)
@@ -171,7 +168,7 @@ async def test_what_is_newer_than_the_backup_is_missed_by_who_saw_it(node: tuple
     async with serving(tmp_path / "again") as again:
         with pytest.raises(LogRolledBackError):
             async with again.enter("ada", tmp_path / "ada.state"):
-                pytest.fail("she was let in without noticing")
+                pytest.fail("the rollback was not detected")
 
 
 async def test_nothing_that_was_spent_is_good_again(
@@ -197,9 +194,9 @@ async def test_nothing_that_was_spent_is_good_again(
         async def outcome(headers: dict[str, str]) -> str:
             async with session.get(url, headers=headers) as response:
                 found = await response.json(content_type=None)
-                return "taken" if response.status == 200 else str(found["type"]).rpartition(":")[2]
+                return "accepted" if response.status == 200 else str(found["type"]).rpartition(":")[2]
 
-        assert [await outcome(headers) for headers in (slow, right, fast)] == ["taken"] * 3
+        assert [await outcome(headers) for headers in (slow, right, fast)] == ["accepted"] * 3
         await node_stack.aclose()
         await restored(tmp_path / "backup", tmp_path / "soon", ago=0)
         async with open_node(replace(options(tmp_path / "soon"), http_port=port)) as soon:
@@ -210,7 +207,7 @@ async def test_nothing_that_was_spent_is_good_again(
         await restored(tmp_path / "backup", tmp_path / "later")
         async with open_node(replace(options(tmp_path / "later"), http_port=port)) as later:
             number = 10
-            while await outcome(signed(time.time(), number := number + 1)) != "taken":  # noqa: ASYNC110 - only the clock tells
+            while await outcome(signed(time.time(), number := number + 1)) != "accepted":  # noqa: ASYNC110 - polling
                 await asyncio.sleep(0.1)
             assert [await outcome(headers) for headers in (slow, right)] == ["signature-stale"] * 2
             with pytest.raises(BootstrapTokenError):
@@ -253,8 +250,7 @@ async def test_only_an_admin_gets_one_and_only_one_at_a_time(node: tuple[Node, P
     assert names(tmp_path) == ["data", "first"]
 
 
-async def test_an_admin_who_is_revoked_gets_no_more_of_it(node: tuple[Node, Place], tmp_path: Path) -> None:
-    _, place = node
+async def test_an_admin_who_is_revoked_gets_no_more_of_it(place: Place, tmp_path: Path) -> None:
     await place.found()
     async with place.enter("ada") as ada:
         await ada.add_user("ann", identity("ann").card(), "admin")
@@ -270,9 +266,8 @@ async def test_an_admin_who_is_revoked_gets_no_more_of_it(node: tuple[Node, Plac
 
 
 async def test_a_blob_that_is_damaged_on_disk_is_not_backed_up_as_if_it_were_whole(
-    node: tuple[Node, Place], tmp_path: Path
+    place: Place, tmp_path: Path
 ) -> None:
-    _, place = node
     await place.found()
     async with place.enter("ada") as ada:
         (tmp_path / "source").write_bytes(os.urandom(100_000))
@@ -305,8 +300,7 @@ async def test_a_kill_in_the_middle_leaves_nothing_behind(start_daemon: StartDae
     assert not (daemon.data_dir / "backup").exists()
 
 
-async def test_a_directory_in_use_or_with_a_bus_is_left_alone(node: tuple[Node, Place], tmp_path: Path) -> None:
-    _, place = node
+async def test_a_directory_in_use_or_with_a_bus_is_left_alone(place: Place, tmp_path: Path) -> None:
     await place.found()
     async with place.enter("ada") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", silent)
@@ -345,8 +339,7 @@ async def test_a_restore_that_was_cut_is_undone_at_the_next_start(start_node: St
     assert not (data_dir / "restoring").exists()
 
 
-async def test_a_used_invite_stays_used(node: tuple[Node, Place], tmp_path: Path) -> None:
-    _, place = node
+async def test_a_used_invite_stays_used(place: Place, tmp_path: Path) -> None:
     await place.found()
     async with place.enter("ada") as ada:
         invite = await ada.invite()
@@ -359,9 +352,8 @@ async def test_a_used_invite_stays_used(node: tuple[Node, Place], tmp_path: Path
 
 
 async def test_an_invite_from_before_a_restore_may_have_been_used_and_is_taken_no_more(
-    node: tuple[Node, Place], tmp_path: Path
+    place: Place, tmp_path: Path
 ) -> None:
-    _, place = node
     await place.found()
     async with place.enter("ada") as ada:
         invite = await ada.invite()
@@ -372,6 +364,6 @@ async def test_an_invite_from_before_a_restore_may_have_been_used_and_is_taken_n
         with pytest.raises(InviteRevokedError, match="restored"):
             await join_bus(type(invite)(invite.bus, invite.key, again.url), identity("eve"), "eve")
         async with again.enter("ada") as ada:
-            await asyncio.sleep(1.1)  # an invite is as old as its second
+            await asyncio.sleep(1.1)  # invite timestamps have one-second resolution
             fresh = await ada.invite()
         assert await join_bus(type(fresh)(fresh.bus, fresh.key, again.url), identity("eve"), "eve") == "eve"

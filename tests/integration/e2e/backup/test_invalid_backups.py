@@ -1,4 +1,4 @@
-"""What is no true backup is refused by name, before anything of it is used and with the directory as it was."""
+"""Restore rejects invalid backups with a specific error and leaves the target directory unchanged."""
 
 import asyncio
 import time
@@ -22,7 +22,7 @@ from unibus.server.daemon.node import open_node
 
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A true backup of a bus with a room of two, messages and a blob. Bob is no admin, eve was revoked."""
+    """A valid backup with a room, messages and a blob. Bob is not an admin, and eve is revoked."""
     home = tmp_path_factory.mktemp("home")
 
     async def make() -> None:
@@ -45,13 +45,12 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def true(backup: Path) -> bytes:
-    """The backup's bytes."""
     return backup.read_bytes()
 
 
 @pytest.fixture(params=["missing", "empty", "with a file"])
 def target(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """A directory in which there is no bus."""
+    """A restore target that contains no bus."""
     target = tmp_path / "target"
     if request.param != "missing":
         target.mkdir()
@@ -61,14 +60,14 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 def found(path: Path) -> list[tuple[str, bytes]] | None:
-    """All that stands in a directory; None if there is none."""
+    """Return a directory's contents, or None if it does not exist."""
     if not path.exists():
         return None
     return [(str(file), file.read_bytes() if file.is_file() else b"") for file in sorted(path.rglob("*"))]
 
 
 async def refusal(path: Path, target: Path, *, now: Callable[[], float] = time.time) -> str:
-    """Why the backup at `path` is refused, after which the directory has to be as it was."""
+    """Assert that the restore fails without changing `target`, and return the error message."""
     before = found(target)
     with pytest.raises((BackupInvalidError, StartupError)) as caught:
         await restore(path, target, nats_server=None, clock=now, progress=lambda *_: None)
@@ -105,7 +104,7 @@ async def test_one_that_was_cut_is_noticed_wherever(true: bytes, tmp_path: Path)
 
 
 def symbolic_link(data: bytes) -> bytes:
-    """The file with its store turned into a link to somewhere else, as tar writes one."""
+    """Turn the archive's store member into a symbolic link."""
     place = data.index(b"store.sqlite3\0")
     header = bytearray(data[place : place + BLOCK])
     header[156:157], header[157:168] = b"2", b"/etc/passwd"
@@ -176,7 +175,7 @@ def heads(change: Callable[[list[LogHead]], list[LogHead]]) -> Change:
 
 
 def a_blob_of_other_bytes(forgery: Forgery) -> None:
-    """A second blob is named, with the bytes of the first."""
+    """Add a second blob ID that has the first blob's bytes."""
     (true,) = forgery.blobs
     forgery.blobs = [true, true.model_copy(update={"id": b64u(bytes(32))})]
     forgery.alter(forgery.blobs[1].name, forgery.data[true.name])
@@ -277,7 +276,7 @@ async def test_what_an_admin_could_forge_is_refused(backup: Path, tmp_path: Path
     forgery = Forgery(backup, tmp_path)
     change(forgery)
     path = forgery.write(tmp_path / "forged")
-    if not words:  # fewer blobs are no lie: an admin may delete them
+    if not words:  # omitting blobs is valid, because an admin may delete them
         assert (await restore(path, tmp_path / "target", nats_server=None, clock=time.time, progress=print)).blobs == 0
         return
     assert words in await refusal(path, tmp_path / "target")

@@ -1,4 +1,4 @@
-"""A bus moves from a node that is alone into the KV of another, by the real command between real daemons."""
+"""Migrate a standalone node into another node's KV store, using the real command and daemons."""
 
 import asyncio
 import shutil
@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.health_checks import health
+from tests.integration.e2e.backup.stalling_proxy import Stopping
 from tests.integration.server.daemon.test_data_dir import no_room
 from tests.support.archives import without_triggers
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork, refused
+from tests.support.health_checks import health
 from tests.support.moved import Kept, goes_on, make, migrate, start
 from tests.support.node_options import options
 from tests.support.people import Place
 from tests.support.processes import no_nats_server
-from tests.support.stopping import Stopping
 from unibus import connect
 from unibus.client._admin.migration_api import reach_target, target_url
 from unibus.client._http.health import fetch_health
@@ -30,13 +30,13 @@ from unibus.server.daemon.node import open_node
 pytestmark = pytest.mark.slow
 
 AGES = 61.0
-"""Seconds after which no request from before can be used again, and all others are taken."""
+"""Seconds after which requests signed before the migration can no longer be replayed."""
 Start = Callable[..., Awaitable[Daemon]]
 
 
 @pytest.fixture(scope="module")
 def kept(tmp_path_factory: pytest.TempPathFactory) -> Kept:
-    """A bus on sqlite."""
+    """A stopped bus that uses SQLite."""
     home = tmp_path_factory.mktemp("kept")
 
     async def fill() -> Kept:
@@ -48,7 +48,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Kept:
 
 @pytest.fixture
 async def begin(tmp_path: Path) -> AsyncIterator[Start]:
-    """Starts daemons in directories of `tmp_path`, with a kv of their own unless flags say otherwise."""
+    """A factory for daemons in subdirectories of `tmp_path`, with `--store kv` by default."""
     async with AsyncExitStack() as ending:
 
         async def begin(name: str, *flags: str, **variables: str) -> Daemon:
@@ -68,31 +68,27 @@ async def begin(tmp_path: Path) -> AsyncIterator[Start]:
 
 @pytest.fixture
 async def node(begin: Start) -> Daemon:
-    """A node with a kv that has no bus yet."""
+    """An empty node with a KV store."""
     daemon = await begin("node")
     await daemon.heard("this bus has no users yet")
     return daemon
 
 
 def token(daemon: Daemon) -> Path:
-    """Where its bootstrap token is."""
     return daemon.data_dir / "bootstrap-token"
 
 
 async def stage(daemon: Daemon) -> str:
-    """How far the node says that a move is."""
     async with reach_target(target_url(daemon.url, None), token(daemon).read_text().strip, None) as target:
         return (await target.look()).stage
 
 
 def said(error: str) -> str:
-    """The one line of a command that failed."""
     (line,) = error.splitlines()
     return line.removeprefix("unibus: ")
 
 
 def contents(path: Path) -> dict[str, bytes]:
-    """All files in a directory but the lock."""
     return {str(file.relative_to(path)): file.read_bytes() for file in path.rglob("*") if file.is_file()}
 
 
@@ -121,14 +117,14 @@ async def test_a_bus_is_moved_and_its_members_go_on(kept: Kept, node: Daemon, tm
 
 
 async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: Daemon, tmp_path: Path) -> None:
-    """Also one that was killed: what its copy of the records lacks then is in its nats-server."""
+    """After a crash, records missing from the local replica are read from nats-server."""
     alone = await begin("alone")
     await alone.heard("this bus has no users yet")
     kept = await make(Place(alone.url, alone.data_dir), tmp_path)
     await alone.kill()
     await no_nats_server(alone.data_dir)
     assert (await migrate(alone.data_dir, node.url, token(node), "--dry-run")).status == 0
-    again = await begin("alone")  # nothing tells that somebody has looked
+    again = await begin("alone")  # the dry run left no trace
     async with connect(again.url, identity("ada")) as ada:
         assert ada.id == kept.bus
     assert not (await fetch_health(again.url, 5.0)).reasons
@@ -136,7 +132,7 @@ async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: D
     await no_nats_server(alone.data_dir)
     source = kept.copy(tmp_path / "source", stood_still_for=AGES - 4)
     assert (await migrate(source, node.url, token(node))).status == 0
-    await asyncio.sleep(4)  # what was used up to the end is not good until a window later
+    await asyncio.sleep(4)  # the rest of the cooldown
     await goes_on(kept, node.url, tmp_path / "members")
     status, why = await refused(source, "--store", "kv")
     assert (status, "was moved to" in why) == (1, True)
@@ -150,7 +146,7 @@ CUTS = (
     ("PUT /v1/migration/messages", None),
     ("POST /v1/migration", None),
 )
-"""Where a move is broken off: after so many bytes of a request, or after all of it, its answer unheard."""
+"""Where to interrupt: after that many bytes of a request or, for None, just before its response."""
 
 
 async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, tmp_path: Path) -> None:
@@ -164,7 +160,7 @@ async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, 
     status, why = await refused(source)
     assert (status, "is being moved to" in why) == (1, True)
     done = await migrate(source, node.url, tmp_path / "spent")
-    assert (done.status, done.json[0]["already_migrated"]) == (0, True)  # the last one had been heard, to the end
+    assert (done.status, done.json[0]["already_migrated"]) == (0, True)  # the node completed the last request
     await goes_on(kept, node.url, tmp_path / "members")
 
 

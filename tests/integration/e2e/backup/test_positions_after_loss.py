@@ -35,7 +35,7 @@ class Server(AsyncExitStack):
         await asyncio.sleep(max(0, node.state.books.floor + 1 - time.time()))
 
     async def restore(self, backup: Path) -> None:
-        """Restore with a clock that is behind, which skips the minute in which requests are refused."""
+        """Restore with a backdated clock to skip the cooldown."""
         await self.aclose()
         data_dir = self.place.data_dir
         shutil.rmtree(data_dir)

@@ -1,4 +1,4 @@
-"""What the tests of blobs from end to end play on: a room with owner, member and reader, and somebody outside of it."""
+"""Shared setup for the blob tests."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -15,7 +15,7 @@ from unibus import Client, Room
 
 @dataclass
 class Scene:
-    """Ada's room with bob in it, eve on the bus and not in the room, rex a reader."""
+    """A room with ada as owner, bob as member and rex as reader. Eve is on the bus but not in the room."""
 
     place: Place
     buses: Mapping[str, Client]
@@ -26,18 +26,17 @@ class Scene:
         return self.rooms["ada"].id
 
     def held(self, blob: str) -> Path:
-        """Where the node keeps a blob."""
         return self.place.data_dir / "blobs" / "held" / self.room / blob
 
     def kept(self) -> list[str]:
-        """All that the node keeps of blobs."""
+        """List the files in the node's blob store."""
         root = self.place.data_dir / "blobs"
         return sorted(str(path.relative_to(root)) for path in root.rglob("*") if path.is_file())
 
     async def ask(
         self, who: str, method: str, what: str, body: bytes = b"", headers: Mapping[str, str] | None = None
     ) -> tuple[int, Mapping[str, str], bytes]:
-        """A well-signed request about `what` below the room's blobs; the answer, or the error that it stands for."""
+        """Send a signed request below the room's `/blobs` path and return status, headers and body."""
         target = URL(f"/v1/rooms/{self.room}/blobs{what}", encoded=True)
         async with context_of(self.buses[who]).api.exchange(method, target, body, headers) as answer:
             return answer.status, answer.headers, await answer.read()
@@ -45,7 +44,6 @@ class Scene:
 
 @asynccontextmanager
 async def blob_scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
-    """The scene on a node of its own."""
     node = await start_node()
     place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
     await place.found("bob", "eve", "rex")
@@ -63,5 +61,4 @@ async def blob_scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Sce
 
 
 def names(path: Path) -> list[str]:
-    """What stands in a directory."""
     return sorted(entry.name for entry in path.iterdir())

@@ -1,4 +1,4 @@
-"""Blobs from end to end: stored by one, fetched by another; and who may ask for what over HTTP."""
+"""Blob upload and download, and the authorization and validation of the blob routes."""
 
 import asyncio
 import io
@@ -71,7 +71,7 @@ async def test_a_blob_can_be_fetched_to_where_no_links_are_known(scene: Scene, t
             with pytest.raises(InvalidInputError, match="there is a"):
                 await room.get_blob(blob, tmp_path / "target")
 
-    with ThreadPoolExecutor(1) as other:  # which ends with what it may not do
+    with ThreadPoolExecutor(1) as other:  # the seccomp filter is discarded with this thread
         await asyncio.get_running_loop().run_in_executor(other, asyncio.run, fetch())
     assert (tmp_path / "target").read_bytes() == b"for the stick"
     assert names(tmp_path) == ["data", "target"]
@@ -123,7 +123,7 @@ async def test_who_is_not_in_the_room_finds_nothing(scene: Scene) -> None:
         for known in (what, what.replace(ID, blob)):
             with pytest.raises(UnibusError) as refused:
                 await scene.ask("eve", method, known, body)
-            # An answer to HEAD has no body that could say more.
+            # A HEAD response has no body to carry the message.
             if method != "HEAD":
                 assert (known, refused.value.message) == (known, "there is no such room for you")
     assert scene.kept() == before
@@ -223,7 +223,7 @@ async def test_a_part_that_its_address_names_needs_no_other_digest(scene: Scene)
     assert await patch(0, first, SEALED, sent_to=other.partition("&")[0]) == (401, "signature-invalid")
     assert await patch(0, "A", SEALED[:half]) == (422, "digest-mismatch")
     assert (await patch(0, first, SEALED[:half]))[0] == 200
-    # The digest of the part alone says nothing of what came before it.
+    # The digest must also cover all preceding parts.
     assert await patch(half, b64u(sha256(SEALED[half:]).digest()), SEALED[half:]) == (422, "digest-mismatch")
     assert (await patch(half, all_of_it, SEALED[half:]))[0] == 200
     _, _, view = await scene.ask("bob", "GET", UPLOAD)

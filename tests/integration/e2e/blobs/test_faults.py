@@ -1,4 +1,4 @@
-"""Cuts, kills and a full disk in the middle of a blob: what goes on, goes on; what is refused leaves nothing behind."""
+"""Blob transfers resume after interruptions and crashes, and failed ones leave no files behind."""
 
 import asyncio
 import json
@@ -26,15 +26,15 @@ from unibus.model.wire import BlobBegin, UploadView
 
 SIZE = 3 * PART
 ONE_PART = opened_size(part_begins(1))
-"""As progress counts it: in bytes of the file, which are fewer than the sealed ones of `PART`."""
+"""One part in plaintext bytes, which is what progress callbacks count."""
 
 
 class Cut(Exception):
-    """Ends an attempt where a test wants it ended."""
+    """Raised by a progress callback to interrupt a transfer."""
 
 
 class Halt:
-    """A progress that notes how far it was, and ends the attempt once `at` bytes are done."""
+    """Records progress and aborts the transfer after `at` bytes."""
 
     def __init__(self, at: int = 2**63) -> None:
         self.at = at
@@ -49,7 +49,7 @@ class Halt:
 
 
 class Watch(Halt):
-    """A progress that only tells that `at` bytes are done."""
+    """Records progress and sets `reached` after `at` bytes."""
 
     def __call__(self, done: int, _all: int) -> None:
         self.seen.append(done)
@@ -67,23 +67,20 @@ class Scene:
 
     @property
     def binds(self) -> tuple[str, str]:
-        """The flags that make another daemon listen where this one did."""
+        """Flags to restart the daemon on the same ports."""
         daemon = self.daemon
         return f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
 
     def kept(self) -> list[str]:
-        """The files that the daemon keeps of blobs and uploads."""
         root = self.place.data_dir / "blobs"
         return sorted(path.name for path in root.rglob("*") if path.is_file())
 
 
 def names(path: Path) -> list[str]:
-    """What stands in a directory."""
     return sorted(entry.name for entry in path.iterdir())
 
 
 def alter(path: Path) -> None:
-    """Change the first byte of a file."""
     path.write_bytes(flipped(path.read_bytes(), 0))
 
 
@@ -100,7 +97,7 @@ async def scene(start_daemon: StartDaemon, tmp_path: Path) -> AsyncIterator[Scen
 
 @pytest.mark.parametrize(
     ("cut", "there"),
-    # What was on its way when the first part was heard of may be there.
+    # Parts in flight when the first one was acknowledged may also have been stored.
     [(ONE_PART, [ONE_PART * (1 + more) for more in range(AHEAD + 1)]), (SIZE, [SIZE])],
     ids=["after the first part", "after the last"],
 )
@@ -128,7 +125,7 @@ async def test_an_upload_that_ended_unheard_is_not_sent_again(scene: Scene, tmp_
 
     blob = await scene.room.put_blob(scene.source, "x", resume=resume, progress=put_aside)
     assert names(resume) == []
-    # As if the process had ended before it heard that the blob is stored.
+    # Simulate a process that exited before it received the final response.
     assert await scene.room.put_blob(scene.source, "x", resume=aside, progress=after) == blob
     assert (after.seen, names(aside)) == ([], [])
     assert [found.id for found in await scene.room.blobs()] == [blob]

@@ -1,4 +1,4 @@
-"""The daemon's limits on blobs hold."""
+"""The daemon's blob size limit and quotas."""
 
 import io
 

@@ -1,4 +1,4 @@
-"""Manifests that a member made with a program of their own, stored on an honest node: each spoils its own blob only."""
+"""An invalid manifest from a malicious member affects only its own blob."""
 
 import json
 import secrets
@@ -24,7 +24,7 @@ from unibus.model.blobs import manifest_purpose
 
 ONE = b"x"
 Text = Callable[[str], str]
-"""A manifest of `ONE` by the key's text."""
+"""Builds a manifest for `CONTENT` from the encoded blob key."""
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
 
 
 async def store(scene: Scene, sealed: bytes, *messages: str, **changes: object) -> str:
-    """Store sealed bytes as bob, under a manifest that says whatever bob likes; the blob's id."""
+    """Upload ciphertext as bob with an arbitrary manifest, and return the blob ID."""
     bus, room = scene.buses["bob"], scene.rooms["bob"].state
     blob = b64u(sha256(sealed).digest())
     told = {"sent_at": AT * 1000, "room_head": room.head, "directory_head": bus.directory.head} | changes
@@ -49,7 +49,7 @@ async def store(scene: Scene, sealed: bytes, *messages: str, **changes: object) 
 
 
 def manifest(**changes: object) -> Text:
-    """One that is right but for `changes`; what is not there is given as None."""
+    """Return a factory for a valid manifest with `changes` applied. None omits a field."""
 
     def text(key: str) -> str:
         told = {"name": "x", "size": 1, "key": key} | changes
@@ -62,13 +62,13 @@ REFUSED: dict[str, Text] = {
     "nothing": lambda _: "",
     "no object": lambda _: "[]",
     "nested deeply": lambda _: '{"name":' + "[" * 1500 + "]" * 1500 + "}",
-    "a member twice": lambda key: f'{{"key":"{b64u(bytes(32))}","key":"{key}","name":"x","size":1}}',
-    "a member more": manifest(more=1),
+    "a duplicate field": lambda key: f'{{"key":"{b64u(bytes(32))}","key":"{key}","name":"x","size":1}}',
+    "an unknown field": manifest(more=1),
     "no name": manifest(name=None),
     "an empty name": manifest(name=""),
     "a name that is a path": manifest(name="../x"),
-    "a name of half a character": manifest(name="\ud800"),
-    "half a character, encoded": lambda key: f'{{"key":"{key}","name":"\ud800","size":1}}',
+    "a lone surrogate": manifest(name="\ud800"),
+    "an unescaped lone surrogate": lambda key: f'{{"key":"{key}","name":"\ud800","size":1}}',
     "a name that is too long": manifest(name="x" * 256),
     "a name that is a number": manifest(name=1),
     "a size below zero": manifest(size=-1),
@@ -79,12 +79,12 @@ REFUSED: dict[str, Text] = {
     "a size of 2,000 digits": manifest(size=10**1999),
     "a size that is a fraction": manifest(size=1.0),
     "a size beyond a double": lambda key: f'{{"key":"{key}","name":"x","size":1e999}}',
-    "a size that is none": lambda key: f'{{"key":"{key}","name":"x","size":NaN}}',
+    "a size that is NaN": lambda key: f'{{"key":"{key}","name":"x","size":NaN}}',
     "a size that is true": manifest(size=True),
     "a short key": lambda key: manifest(key=key[:-1])(key),
     "a long key": lambda key: manifest(key=key + "A")(key),
     "a key with stray bits": lambda key: manifest(key=key[:-1] + "B")(key),
-    "a type that is none": manifest(media_type="x"),
+    "an invalid type": manifest(media_type="x"),
     "a type of two lines": manifest(media_type="text/plain\n"),
     "a type that is too long": manifest(media_type="text/" + "x" * 123),
 }
@@ -109,11 +109,11 @@ async def test_no_manifest_ends_the_list(scene: Scene) -> None:
     assert len(refused) == len(bad)
     for what, blob in bad.items():
         with pytest.raises(VerificationError):
-            pytest.fail(f"{what} is believed: {await scene.rooms['ada'].blob(blob)}")
+            pytest.fail(f"{what} was accepted: {await scene.rooms['ada'].blob(blob)}")
 
 
 async def test_one_id_has_one_content_whatever_its_manifest_says(scene: Scene, tmp_path: Path) -> None:
-    # Two keys open this chunk. Stored, fetched, deleted and stored again, it would be another text under the same id.
+    # This chunk decrypts under two keys. Without key commitment, a re-upload could change the content behind an ID.
     one, other = bytes(32), bytes([1]) * 32
     sealed = commitment(one) + chunk_of_two_keys(one, other)
     blob = await store(scene, sealed, manifest(size=16)(b64u(one)))

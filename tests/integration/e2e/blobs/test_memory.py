@@ -1,7 +1,6 @@
-"""A large blob through a daemon that the kernel holds to 200 MB.
+"""Transfer large blobs through a daemon limited to 200 MB.
 
-All that it may have as data of its own (RLIMIT_DATA: heap, stacks, private mappings) is limited while it runs, and what
-it had resident at the most is looked at too. 256 MiB in every run; `make test-large` runs 2 GiB.
+RLIMIT_DATA caps heap, stacks and private mappings; peak resident memory is checked as well.
 """
 
 import asyncio
@@ -21,7 +20,7 @@ LIMIT = 200_000_000
 
 
 def written(path: Path, size: int) -> str:
-    """Make a file of `size` bytes that no compression shortens; its hash."""
+    """Write `size` random bytes and return their SHA-256."""
     block, hasher = os.urandom(2**20), hashlib.sha256()
     with path.open("wb") as file:
         for number in range(size // len(block)):
@@ -32,15 +31,15 @@ def written(path: Path, size: int) -> str:
 
 
 def most_memory(pid: int) -> int:
-    """The most bytes that the process ever had in memory (proc(5), VmHWM)."""
+    """Return the peak resident set size in bytes (VmHWM in proc(5))."""
     found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     assert found is not None
     return int(found[1]) * 1024
 
 
 async def through(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
-    """Store and fetch `size` bytes by way of a daemon; the most memory it had."""
-    daemon = await start_daemon("--blob-quota-user", "20G", begin=spawn)
+    """Upload and download `size` bytes, and return the daemon's peak memory."""
+    daemon = await start_daemon("--blob-quota-user", "20G", launcher=spawn)
     resource.prlimit(daemon.process.pid, resource.RLIMIT_DATA, (LIMIT, LIMIT))
     place = Place(daemon.url, daemon.data_dir)
     await place.found("bob")

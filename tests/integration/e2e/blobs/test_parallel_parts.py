@@ -1,4 +1,4 @@
-"""Parts of a blob that are on their way at once: a node that takes one at a time, and `kill -9` between them."""
+"""Parallel upload of blob parts: fallback to sequential parts, and crashes between parts."""
 
 import os
 import struct
@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.e2e.blobs.upload_proxy import PartsSeen, parts_seen
 from tests.support.daemon import Daemon
 from tests.support.node_options import StartDaemon
 from tests.support.people import Place
-from tests.support.refusing import PartsSeen, parts_seen
 from unibus.client._blobs.source import PART
 
 SIZE = 6 * PART
@@ -30,12 +30,10 @@ def source(tmp_path: Path) -> Path:
 
 
 def same(one: Path, other: Path) -> bool:
-    """Whether two files hold the same bytes."""
     return one.read_bytes() == other.read_bytes()
 
 
 async def store_and_fetch(seen: PartsSeen, source: Path) -> Path:
-    """Store a blob by way of `seen` and fetch it again."""
     place, target = Place(seen.url, source.parent), source.with_name("target")
     async with place.enter("ada") as ada:
         room = await ada.create_room("ops")
@@ -50,7 +48,7 @@ async def test_a_node_that_refuses_parts_that_come_early_gets_one_at_a_time(daem
         target = await store_and_fetch(seen, source)
     assert same(target, source)
     assert (seen.most, seen.answered > SIZE) == (1, True)
-    assert 1 <= seen.refused <= 4  # of each of two attempts, what was on its way; then it waits for each answer
+    assert 1 <= seen.refused <= 4  # the parts in flight in two attempts, before the fallback
 
 
 async def test_a_node_killed_between_parts_keeps_what_it_acknowledged(

@@ -1,4 +1,4 @@
-"""Blobs from end to end, where somebody lies: a server, a member, or whoever can write where a blob is fetched to."""
+"""Blob tampering by a server, a member, or a local user who can write to the download directory."""
 
 import asyncio
 import io
@@ -104,7 +104,7 @@ async def test_a_server_that_lies_is_named_and_leaves_no_file(
 
 
 async def test_a_member_who_gives_two_contents_one_id_is_noticed(scene: Scene, tmp_path: Path) -> None:
-    # Whoever has the key can seal other bytes that open; with a server's help they would stand under the same id.
+    # A member with the key can encrypt other content, which a colluding server could serve under the same ID.
     blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")
     key = (await scene.rooms["ada"].blob(blob)).key
     scene.held(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, ends=True))

@@ -1,4 +1,4 @@
-"""The weaker modes: they work, they let strangers in as they say, they say so to whoever asks, and warn names it."""
+"""The `--bus-auth` modes: who can connect, and what health and logs report."""
 
 import asyncio
 import json
@@ -26,7 +26,6 @@ async def posture(place: Place) -> dict[str, Any]:
 
 
 async def the_main_job(place: Place) -> None:
-    """Messages both ways, and a removal after which nothing new can be read."""
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")

@@ -1,4 +1,4 @@
-"""SIGHUP takes up a renewed certificate on both planes, and nobody who is connected notices."""
+"""SIGHUP reloads the certificate for HTTP and NATS without dropping connections."""
 
 import asyncio
 import signal
@@ -49,7 +49,7 @@ def at(daemon: Daemon) -> str:
 
 
 async def shown(port: int, trust: ssl.SSLContext) -> bytes:
-    """The certificate that whoever connects to `port` now is shown, in DER."""
+    """Return the DER certificate that `port` presents."""
     _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trust)
     found: ssl.SSLObject = writer.get_extra_info("ssl_object")
     certificate = found.getpeercert(binary_form=True)
@@ -66,7 +66,7 @@ async def on_all_listeners(daemon: Daemon, trust: ssl.SSLContext) -> list[bytes]
 
 @asynccontextmanager
 async def stock_client(daemon: Daemon, bus: str, trust: ssl.SSLContext) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
-    """A NATS client with nothing of ours but the login, and what tells that its connection has ended."""
+    """Yield a plain nats-py client and an event that is set when it disconnects."""
     client, ended = Nats(), asyncio.Event()
     login = ADA.nats_login(bus)
 
@@ -90,7 +90,7 @@ async def stock_client(daemon: Daemon, bus: str, trust: ssl.SSLContext) -> Async
 
 @asynccontextmanager
 async def talking(room: Room) -> AsyncIterator[list[str]]:
-    """Sends without a pause; the list grows by what was acknowledged."""
+    """Send in the background, and yield the growing list of acknowledged messages."""
     sent: list[str] = []
 
     async def talk() -> None:
@@ -108,7 +108,6 @@ async def talking(room: Room) -> AsyncIterator[list[str]]:
 
 
 async def renewals(daemon: Daemon, event: str, count: int) -> None:
-    """Return once the log has `count` entries called `event`."""
     async with asyncio.timeout(WAIT):
         while sum(entry["event"] == event for entry in daemon.log) < count:  # noqa: ASYNC110 - another process's log
             await asyncio.sleep(0.02)
@@ -127,7 +126,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
                 first = await context_of(ada).link.connection()
                 after = before
                 for count in (1, 2, 3):
-                    # Over the same files. The second key is of another kind than the others.
+                    # Overwrite the same files. The second renewal also changes the key type.
                     authority.server(key=generate_private_key(65537, 2048) if count == 2 else None)
                     daemon.process.send_signal(signal.SIGHUP)
                     await renewals(daemon, "certificate renewed", count)
@@ -139,7 +138,7 @@ async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
                 assert not ended.is_set()
                 await client.flush(5)
             await reading.until(len(sent))
-        assert reading.texts[: len(sent)] == sent  # and perhaps one whose sending was cut off
+        assert reading.texts[: len(sent)] == sent  # the cancelled send may have been stored too
         assert reading.refused == []
     assert (await fetch_health(at(daemon), 5, trust)).broker.restarts == 0
 

@@ -1,4 +1,4 @@
-"""A daemon that uses a nats-server of somebody else's, as people see it: from the printed block to the last message."""
+"""A daemon that uses an external nats-server, configured with `unibus nats-config`."""
 
 import asyncio
 import json
@@ -12,29 +12,28 @@ import aiohttp
 import pytest
 
 from tests.integration.cli.commands import Person
-from tests.integration.e2e.restoring import restored
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork, refused
 from tests.support.internals import context_of
 from tests.support.nats_server import NatsServer, nats_server
 from tests.support.people import WAIT, Place, tail
 from tests.support.pki import Authority
+from tests.support.restore import restored
 from unibus import connect
 from unibus.client._admin.backup import fetch_backup
 from unibus.client._http.tls import make_context
 from unibus.client.identities.bootstrap import create_bus
 from unibus.errors import LogRolledBackError
 
-NO_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # as if nothing was said
+NO_BIND = {"UNIBUS_NATS_BIND": "0.0.0.0:4250"}  # the default; overrides the helper's free port
 
 
 async def run(person: Person, *arguments: str) -> str:
-    """What a command prints that has to succeed."""
+    """Run a command that must succeed and return its output."""
     return await asyncio.to_thread(person.does, *arguments)
 
 
 async def printed(tmp_path: Path, data_dir: Path) -> str:
-    """What the operator is given for their server."""
     return await run(Person(tmp_path / "operator's home"), "nats-config", "--data-dir", str(data_dir))
 
 
@@ -44,7 +43,7 @@ def configuration(home: Path, block: str, more: str = "") -> str:
 
 @asynccontextmanager
 async def daemon_on(data_dir: Path, url: str, *flags: str) -> AsyncIterator[Daemon]:
-    """A daemon process that uses the server at `url`, ended with SIGTERM."""
+    """Run a daemon that uses the server at `url`, and stop it with SIGTERM on exit."""
     daemon = Daemon(await fork(data_dir, "--nats-url", url, *flags, **NO_BIND), data_dir)
     try:
         await daemon.ready()
@@ -58,7 +57,7 @@ async def daemon_on(data_dir: Path, url: str, *flags: str) -> AsyncIterator[Daem
 
 @pytest.fixture
 async def external(tmp_path: Path, data_dir: Path) -> AsyncIterator[NatsServer]:
-    """A server with the printed block."""
+    """An external server with the generated configuration."""
     home = tmp_path / "operator"
     async with nats_server(home, configuration(home, await printed(tmp_path, data_dir))) as server:
         yield server
@@ -71,9 +70,8 @@ async def health(daemon: Daemon) -> dict[str, object]:
 
 
 async def until(daemon: Daemon, holds: Callable[[dict[str, object]], bool]) -> dict[str, object]:
-    """The health, once that holds."""
     async with asyncio.timeout(WAIT):
-        while not holds(found := await health(daemon)):  # noqa: ASYNC110 - /healthz is asked, it does not call
+        while not holds(found := await health(daemon)):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.05)
     return found
 
@@ -186,7 +184,7 @@ async def test_tls_all_the_way(tmp_path: Path, data_dir: Path) -> None:
 async def test_after_a_restore_the_server_must_not_have_what_came_after_the_backup(
     tmp_path: Path, data_dir: Path, external: NatsServer, *, emptied: bool
 ) -> None:
-    """It names records that are gone. To clients that is a server that hides them, and they send nothing more."""
+    """Newer frames refer to records that the restore lost. Clients treat that as a rollback and stop sending."""
     async with daemon_on(data_dir, external.url) as daemon:
         place = Place(daemon.url, data_dir)
         await place.found()
@@ -206,6 +204,6 @@ async def test_after_a_restore_the_server_must_not_have_what_came_after_the_back
         place, state = Place(daemon.url, again), tmp_path / "state"
         async with place.enter("ada", state) as ada:
             assert [message async for message in (await ada.room("ops")).messages("start", follow=False)] == []
-        async with place.enter("ada", state) as ada:  # another process, that only sends
+        async with place.enter("ada", state) as ada:  # a new client that only sends
             with nullcontext() if emptied else pytest.raises(LogRolledBackError, match="names records"):
                 assert await (await ada.room("ops")).send("we go on") > lost

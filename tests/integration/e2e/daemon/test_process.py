@@ -1,4 +1,4 @@
-"""The daemon as a process: how it starts, what it refuses in one line, and how it ends."""
+"""Daemon startup, startup errors and shutdown."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ ADA, EVE = identity("ada"), identity("eve")
 
 
 def last_line(said: str) -> str:
-    """What a person is told: after the log, one line of the program's, and never a traceback."""
+    """Assert that standard error is JSON log lines followed by one error line, and return that line."""
     assert "Traceback" not in said
     *log, last = said.splitlines()
     assert all(line.startswith("{") for line in log), said
@@ -39,12 +39,10 @@ def last_line(said: str) -> str:
 
 
 def mode(path: Path) -> int:
-    """The permission bits of a file."""
     return stat.S_IMODE(path.stat().st_mode)
 
 
 def files(directory: Path) -> list[Path]:
-    """What stands in a directory."""
     return list(directory.iterdir())
 
 
@@ -81,7 +79,7 @@ async def test_of_two_founders_with_the_token_one_is_first(start_daemon: StartDa
 async def test_a_signal_ends_it_well_and_leaves_no_child(
     start_daemon: StartDaemon, data_dir: Path, number: signal.Signals
 ) -> None:
-    daemon = await start_daemon(begin=spawn)
+    daemon = await start_daemon(launcher=spawn)
     await Place(daemon.url, data_dir).found("bob")
     async with asyncio.timeout(WAIT), Place(daemon.url, data_dir).enter("ada") as ada:
         await (await ada.create_room("ops")).send("a live connection")
@@ -190,7 +188,7 @@ async def test_who_cannot_say_where_it_listens_serves_all_the_same(data_dir: Pat
                     assert (await fetch_health(f"http://127.0.0.1:{http}", WAIT)).status == "ok"
                     break
                 await asyncio.sleep(0.05)
-            await asyncio.sleep(0.5)  # it says where it listens once it does
+            await asyncio.sleep(0.5)  # the banner is printed after the listeners start
             process.terminate()
             _, said = await process.communicate()
     finally:
@@ -224,7 +222,6 @@ async def test_a_port_that_is_taken_is_named(data_dir: Path, flag: str) -> None:
 
 @pytest.fixture
 def spoiled(data_dir: Path) -> Path:
-    """A data directory whose store is none."""
     data_dir.mkdir()
     (data_dir / "unibus.sqlite3").write_bytes(b"this is no database " * 500)
     return data_dir
@@ -237,11 +234,12 @@ async def test_a_store_that_is_none_is_named(spoiled: Path) -> None:
     assert nats_servers(spoiled) == []
 
 
+@pytest.mark.system
 def test_a_store_of_another_user_is_named(data_dir: Path) -> None:
     store = data_dir / "unibus.sqlite3"
     make_private(store)
     store.chmod(0)
-    # Root reads whatever it likes, unless it has given that up.
+    # Root ignores file modes unless it drops its capabilities.
     as_anybody = () if os.geteuid() else ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
     command = (*as_anybody, sys.executable, "-m", "unibus.server.daemon", "--data-dir", data_dir)
     ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=WAIT)

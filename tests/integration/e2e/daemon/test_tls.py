@@ -1,4 +1,4 @@
-"""TLS on both planes and over WebSockets: who is let in, what is refused and by which name, with real certificates."""
+"""TLS for HTTP, NATS and WebSocket connections, with real certificates."""
 
 import asyncio
 import json
@@ -34,7 +34,7 @@ from unibus.model.subjects import inbox_prefix
 
 @dataclass(frozen=True)
 class Safe:
-    """A daemon with certificates of `authority`, as people with `tls` see it."""
+    """A daemon with a certificate from `authority`, and the client context for it."""
 
     daemon: Daemon
     authority: Authority
@@ -63,7 +63,6 @@ class Safe:
 
 
 def flags(pair: tuple[Path, Path], *more: str | Path) -> list[str]:
-    """The daemon's flags for a certificate and its key."""
     return ["--tls-cert", str(pair[0]), "--tls-key", str(pair[1]), *map(str, more)]
 
 
@@ -74,7 +73,7 @@ def authority(tmp_path: Path) -> Authority:
 
 @pytest.fixture
 async def safe(start_daemon: StartDaemon, authority: Authority) -> Safe:
-    """A daemon with TLS and a WebSocket listener, and a bus that ada founded."""
+    """An initialized bus with TLS and a WebSocket listener."""
     daemon = await start_daemon(*flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"))
     safe = Safe(daemon, authority, make_context(authority.ca))
     await safe.found()
@@ -89,7 +88,7 @@ async def nats_connection(
     first: bool = False,
     complaints: asyncio.Queue[str] | None = None,
 ) -> Nats:
-    """A stock connection as ada, over whatever `url` says; what the server holds against it goes to `complaints`."""
+    """Connect to NATS directly as ada. Server errors are put on `errors`."""
     client, login = nats_compat.Client(), identity("ada").nats_login(bus)
 
     async def complain(error: Exception) -> None:
@@ -110,7 +109,7 @@ async def nats_connection(
             error_cb=complain,
         )
     except ssl.SSLError:
-        raise  # the socket is closed by then, and nats-py's close would wait for that without end
+        raise  # the socket is already closed, and nats-py's close() would hang
     except BaseException:
         await client.close()
         raise
@@ -260,7 +259,6 @@ async def test_client_certificates_are_required_once_an_authority_is_named(
 
 
 def amiss(kind: str, authority: Authority) -> list[str]:
-    """Flags for files with one fault, called `kind`."""
     day = timedelta(days=1)
     chain, key = authority.server()
     if kind == "readable":
@@ -307,7 +305,7 @@ async def test_what_no_client_should_take_is_refused_at_the_start(
 
 
 def what_is_open(daemon: Daemon) -> bytes:
-    """All that others on the machine, or whoever copies the data directory, can read."""
+    """Return the data directory's contents and both processes' arguments and environments."""
     files = contents(daemon.data_dir).values()
     pids = daemon.process.pid, *nats_servers(daemon.data_dir)
     assert len(pids) == 2
@@ -319,6 +317,6 @@ def what_is_open(daemon: Daemon) -> bytes:
 async def test_the_key_is_in_no_argument_no_environment_and_no_file_of_ours(
     start_daemon: StartDaemon, authority: Authority
 ) -> None:
-    daemon = await start_daemon(*flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"), begin=spawn)
+    daemon = await start_daemon(*flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]
     assert secret not in what_is_open(daemon)

@@ -1,6 +1,6 @@
-"""What can befall nats-server and what it stands on: each is noticed, named in `/healthz` and in the log, and mended.
+"""The daemon detects nats-server faults and reports them in `/healthz` and its log.
 
-Tried again where that can help. Where it cannot, the daemon ends with a sentence that says what to do.
+It retries where that can help, and otherwise exits with an actionable error.
 """
 
 import asyncio
@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.health_checks import begin, down, health, health_where, serves, well
 from tests.support.daemon import Daemon
+from tests.support.health_checks import begin, down, health, health_where, serves, well
 from tests.support.nats_server import real_server, script
 from tests.support.node_options import StartDaemon
 from tests.support.people import Place
@@ -96,7 +96,7 @@ async def test_a_wrong_program_in_its_place_is_given_up_with_what_to_do(
     assert last.endswith("--nats-server")
     assert "Traceback" not in daemon.said
     refused = [entry for entry in daemon.log if entry["event"] == "nats-server does not come back"]
-    assert len(refused) > 2, "it was tried again first"
+    assert len(refused) > 2, "the daemon should retry before it exits"
 
 
 async def test_a_program_that_is_replaced_is_waited_for(start_daemon: StartDaemon, tmp_path: Path) -> None:
@@ -128,7 +128,7 @@ async def test_its_port_taken(start_daemon: StartDaemon) -> None:
 
 
 async def taken(daemon: Daemon, squatter: socket.socket, kills: int) -> bool:
-    """Kill the server, for the time of that number, and take its port, unless the next one was faster."""
+    """Kill nats-server and bind its port. Return False if the restarted server bound it first."""
     kill_nats_server(daemon.data_dir)
     await daemon.heard("nats-server is down", kills)
     try:
@@ -140,7 +140,6 @@ async def taken(daemon: Daemon, squatter: socket.socket, kills: int) -> bool:
 
 
 def block(data_dir: Path) -> Path:
-    """The file with the messages."""
     (found,) = (data_dir / "nats").rglob("*.blk")
     return found
 
@@ -180,16 +179,16 @@ def remove_all(data_dir: Path) -> None:
 async def test_a_damaged_store_is_named_until_an_operator_has_dealt_with_it(
     start_daemon: StartDaemon, damage: Callable[[Path], None]
 ) -> None:
-    """nats-server itself goes on as if nothing had been lost, and says so."""
+    """nats-server itself reports healthy after such a loss."""
     first: Daemon = await start_daemon()
     await begin(first)
     assert await first.stop() == 0
     damage(first.data_dir)
-    for _ in range(2):  # a restart does not make it forgotten
+    for _ in range(2):  # the report survives a restart
         daemon: Daemon = await start_daemon()
         (reason,) = (await health(daemon))["reasons"]
         assert reason.startswith("acknowledged messages are lost: the store ")
-        assert str(daemon.data_dir) not in reason, "anybody may ask"
+        assert str(daemon.data_dir) not in reason, "/healthz is public"
         assert (await daemon.heard("messages are lost"))["level"] == "error"
         async with asyncio.timeout(WAIT), Place(daemon.url, daemon.data_dir).enter("ada") as ada:
             await (await ada.room("ops")).send("after the loss")

@@ -1,4 +1,4 @@
-"""`kill -9` of either process: who sends and reads goes on, nothing acknowledged is lost, and a removal holds."""
+"""Acknowledged messages and removals survive SIGKILL of the daemon or nats-server."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from tests.support.load import each_once_and_in_order, post
 from tests.support.node_options import StartDaemon
 from tests.support.people import Place, tail
 from tests.support.processes import kill_nats_server, no_nats_server
-from unibus.server.daemon.node import Node
+from unibus.errors import NotFoundError
 
 TOTAL = 6000
 LONG = 45.0  # seconds
@@ -34,8 +34,7 @@ async def test_the_daemon_is_killed_under_load_and_started_again(start_daemon: S
         assert [user.handle for user in await ada.users()] == ["ada", "bob"]
 
 
-async def test_a_removal_while_the_bus_is_down_holds_when_it_is_back(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_a_removal_while_the_bus_is_down_holds_when_it_is_back(place: Place) -> None:
     await place.found("bob", "cyd")
     async with asyncio.timeout(LONG), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
         room = await ada.create_room("ops")
@@ -49,5 +48,5 @@ async def test_a_removal_while_the_bus_is_down_holds_when_it_is_back(node: tuple
             await room.send("after")
             assert await at_bob.until(2) == ["before", "after"]
             ended = await at_cyd.end()
-        assert type(ended).__name__ == "NotFound"
+        assert isinstance(ended, NotFoundError)
         assert at_cyd.texts == ["before"]

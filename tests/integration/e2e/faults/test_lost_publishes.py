@@ -7,8 +7,8 @@ from itertools import pairwise
 
 import pytest
 
+from tests.integration.e2e.faults.frame_proxy import Fate, meddled
 from tests.support.internals import context_of, new_sealer
-from tests.support.meddling import Fate, meddled
 from tests.support.people import WAIT, Place, tail
 from unibus import Room
 from unibus.client._sending.outbox import REMEMBERED, Outbox
@@ -36,12 +36,12 @@ async def post_all(room: Room) -> list[Position]:
 @pytest.mark.parametrize(
     ("kind", "which"),
     [
-        ("refuse", {0}),
-        ("refuse", {FRAMES - 1}),
-        ("refuse", {2, 3, 7}),
-        ("refuse", set(range(4))),
-        ("lose", {2}),
-        ("silence", {2}),
+        ("reject", {0}),
+        ("reject", {FRAMES - 1}),
+        ("reject", {2, 3, 7}),
+        ("reject", set(range(4))),
+        ("drop", {2}),
+        ("drop-ack", {2}),
     ],
     ids=str,
 )
@@ -136,7 +136,7 @@ async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> 
     losing = True
     async with (
         asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, lambda _: "lose" if losing else "pass") as (url, _),
+        meddled(running.http_port, running.bus.client_port, lambda _: "drop" if losing else "pass") as (url, _),
         Place(url, place.data_dir).enter("ada") as ada,
         place.enter("bob") as bob,
     ):
@@ -161,15 +161,15 @@ async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> 
 
 
 async def test_what_the_bus_may_have_forgotten_is_not_sent_again(node: tuple[Node, Place]) -> None:
-    """A laptop that slept: its acknowledgement never came, and the bus no longer knows the frame's id."""
+    """A laptop suspends before the acknowledgement arrives. A retry after it resumes could store a duplicate."""
     running, place = node
     await place.found()
     now = unix_ms()
-    fates: list[Fate] = ["silence"]
+    fates: list[Fate] = ["drop-ack"]
 
     def fate(_number: int) -> Fate:
         nonlocal now
-        now += REMEMBERED + 1  # it sleeps as soon as the frame is on its way
+        now += REMEMBERED + 1  # suspend as soon as the frame is sent
         return fates.pop() if fates else "pass"
 
     async with (

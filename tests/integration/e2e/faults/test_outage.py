@@ -1,4 +1,4 @@
-"""A daemon that is away for longer than any single call waits: sending and reading go on when it is back."""
+"""Clients recover from a daemon outage that is longer than the request timeout."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ async def test_what_is_sent_while_the_daemon_is_away_arrives(start_daemon: Start
             assert await reading.until(1) == ["before"]
             await daemon.kill()
             posted = [room.send_nowait(f"meanwhile {number}") for number in range(3)]
-            await asyncio.sleep(1.5 * PATIENCE)  # what is tested is that time passes
+            await asyncio.sleep(1.5 * PATIENCE)  # outlast the request timeout
             posted.append(room.send_nowait("and then"))
             await start_daemon(*binds)
             for sent in posted:

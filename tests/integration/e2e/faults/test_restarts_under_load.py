@@ -1,7 +1,4 @@
-"""nats-server killed again and again while several people write and read: each message once, in order, none lost.
-
-And who joins in the middle of all that: nothing is lost and nothing comes twice, whatever the room's history policy.
-"""
+"""Messages are delivered once and in order under load, across nats-server crashes and membership changes."""
 
 import asyncio
 from collections.abc import Sequence
@@ -27,7 +24,7 @@ Written = list[tuple[Position, str]]
 
 
 async def write(room: Room, name: str, enough: asyncio.Event) -> Written:
-    """Numbered messages of one writer until there are enough; the place of each, as it was acknowledged."""
+    """Send numbered messages until `stop` is set, and return their positions and texts."""
     posted: list[tuple[PublishFuture, str]] = []
     written: Written = []
     while not enough.is_set():
@@ -50,7 +47,6 @@ async def all_of(reading: Tail, count: int) -> Written:
 
 
 async def killed_again_and_again(daemon: Daemon, kills: int) -> None:
-    """Kill the server, wait until it serves again, let it work for a while, and so on."""
     for times in range(1, kills + 1):
         kill_nats_server(daemon.data_dir)
         await daemon.heard("nats-server is back", times)
@@ -78,7 +74,7 @@ async def every_message_survives(daemon: Daemon, kills: int) -> None:
             assert await all_of(reading, len(expected)) == expected
             assert reading.refused == []
         for own in written:
-            assert own == sorted(own), "each writer's messages stand in the order in which they were written"
+            assert own == sorted(own), "each writer's messages must stay in order"
     assert len(expected) > 100 * kills
     down = [entry for entry in daemon.log if entry["event"] == "nats-server is down"]
     assert [entry["reason"] for entry in down] == ["nats-server was ended by signal 9"] * kills
@@ -98,7 +94,6 @@ async def test_messages_survive_ten_kills(start_daemon: StartDaemon) -> None:
 async def test_who_is_added_under_load_misses_nothing_and_gets_nothing_twice(
     start_daemon: StartDaemon, history: History
 ) -> None:
-    """Added, removed and added again, while two others write as fast as they may."""
     daemon = await start_daemon()
     place, enough = Place(daemon.url, daemon.data_dir), asyncio.Event()
     await place.found("bob", "cyd")
@@ -121,13 +116,13 @@ async def test_who_is_added_under_load_misses_nothing_and_gets_nothing_twice(
         assert read == sorted(read)
         for own in written:
             part = [one for one in read if one in own]
-            # Each writer changes to the new key when they hear of it: what they sealed before is for those before.
+            # Each writer switches keys when it learns of the new epoch. The new member cannot read earlier frames.
             assert part == (own if history == "shared" else own[-len(part) :])
         assert history == "shared" or 0 < sum(map(len, written)) - len(read) <= added + AHEAD * 2
 
 
 async def read_to_the_end(reading: Tail, written: Sequence[Written]) -> Written:
-    """All that a reader gets, up to the last message of each writer."""
+    """Read until the last message of every writer has arrived."""
     while not {own[-1] for own in written} <= set(read := as_read(reading.got)):
         await reading.until(len(read) + 1)
     return read

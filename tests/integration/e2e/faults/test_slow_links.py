@@ -1,7 +1,4 @@
-"""A way to the bus that carries little: all that is posted is stored, all that is read comes, and each about once.
-
-The way is a real proxy that passes on so many bytes a second and no more.
-"""
+"""A throttled link causes no reconnects and almost no retransmission."""
 
 import asyncio
 
@@ -12,10 +9,10 @@ from unibus.client._sending.outbox import Outbox
 from unibus.server.daemon.node import Node
 
 LONG = 60.0  # seconds
-RATE = 125_000  # bytes a second: 1 Mbit/s
+RATE = 125_000  # bytes per second: 1 Mbit/s
 BODY = bytes(4096)
-POSTED = 160  # messages: five seconds over this way
-DEADLINE = 3.0  # seconds without anything stored
+POSTED = 160  # five seconds at this rate
+DEADLINE = 3.0  # seconds without an acknowledgement
 
 
 async def test_what_is_posted_over_a_slow_link_is_sent_once_over_one_connection(node: tuple[Node, Place]) -> None:
@@ -45,7 +42,8 @@ async def test_what_is_posted_over_a_slow_link_is_sent_once_over_one_connection(
 async def test_what_is_read_over_a_slow_link_comes_over_one_connection(node: tuple[Node, Place]) -> None:
     running, place = node
     await place.found("bob")
-    texts = ["a" * 900_000, "b" * 400_000, "c"]  # one takes longer than a delivery may be silent, both than a PING
+    # The first message outlasts the consumer's idle timeout; both large ones outlast the PING timeout.
+    texts = ["a" * 900_000, "b" * 400_000, "c"]
     async with (
         asyncio.timeout(LONG),
         proxied(running.http_port, running.bus.client_port, 1, down=RATE) as (slow,),

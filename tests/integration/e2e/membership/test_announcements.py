@@ -1,4 +1,4 @@
-"""Changes reach who is connected without a request of theirs."""
+"""Log changes are pushed to connected clients over NATS."""
 
 import asyncio
 
@@ -37,7 +37,7 @@ async def test_who_is_connected_follows_changes_without_the_control_plane(place:
 
 
 async def append_padded(bus: Client) -> None:
-    """Rename oneself, with 1,000 blanks."""
+    """Append a rename record padded with 1,000 spaces."""
     change = context_of(bus).writer.signer().in_directory(bus.directory, UserRename(user=bus.user, handle="wide"))
     payload = jws.verify_compact(change.record, TYP).payload + b" " * 1000
     await context_of(bus).api.append(DIRECTORY, jws.sign(bus.identity.signing, TYP, payload), {})

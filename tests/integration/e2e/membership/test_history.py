@@ -1,4 +1,4 @@
-"""What a late joiner sees under either policy, and what a revocation from the bus ends."""
+"""History policies, user revocation, and reading without following."""
 
 import asyncio
 from pathlib import Path
@@ -37,8 +37,7 @@ async def test_a_late_joiner_sees_what_the_policy_says(place: Place, history: Hi
         assert at_bob.refused == []
 
 
-async def test_who_comes_back_into_a_shared_room_reads_what_was_said_meanwhile(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_who_comes_back_into_a_shared_room_reads_what_was_said_meanwhile(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
@@ -50,8 +49,7 @@ async def test_who_comes_back_into_a_shared_room_reads_what_was_said_meanwhile(n
             assert await at_bob.until(1) == ["meanwhile"]
 
 
-async def test_who_comes_back_into_a_since_join_room_does_not(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_who_comes_back_into_a_since_join_room_does_not(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops", "since-join")
@@ -88,7 +86,7 @@ async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first
                 await context_of(cyd).link.connection()
             with pytest.raises(UnknownUserError):
                 await cyd.users()
-            # Whoever speaks first changes the key, also where nobody who may remove is there.
+            # The first sender rotates the key, even if they are not an owner.
             await rooms[0].send("two of us")
             await at_bob[1].send("here too")
             assert await bobs.until(2) == ["all three", "two of us"]
@@ -99,11 +97,10 @@ async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first
         assert bobs.refused == []
     with pytest.raises(UnknownUserError):
         async with place.enter("cyd"):
-            pytest.fail("a revoked user came in")
+            pytest.fail("a revoked user connected")
 
 
-async def test_an_identity_that_was_revoked_stays_so_and_its_handle_is_free(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_an_identity_that_was_revoked_stays_so_and_its_handle_is_free(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         await ada.revoke_user("bob")
@@ -114,8 +111,7 @@ async def test_an_identity_that_was_revoked_stays_so_and_its_handle_is_free(node
         ]
 
 
-async def test_reading_what_is_stored_ends_though_others_write_on(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_reading_what_is_stored_ends_though_others_write_on(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
@@ -140,8 +136,7 @@ async def test_reading_what_is_stored_ends_though_others_write_on(node: tuple[ob
         assert [message async for message in theirs.messages(rest[-1].position, follow=False)] == []
 
 
-async def test_reading_what_is_stored_ends_in_an_empty_room(node: tuple[object, Place]) -> None:
-    _, place = node
+async def test_reading_what_is_stored_ends_in_an_empty_room(place: Place) -> None:
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
@@ -159,7 +154,7 @@ async def test_reading_what_is_stored_goes_on_over_a_new_connection_and_then_end
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
-        texts = [f"{number} {'x' * 200_000}" for number in range(60)]  # more than is on its way at once
+        texts = [f"{number} {'x' * 200_000}" for number in range(60)]  # more than the flow control window
         for text in texts:
             await room.send(text)
         got: list[str] = []

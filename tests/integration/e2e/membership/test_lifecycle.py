@@ -1,4 +1,4 @@
-"""The main job, from an empty node on: people, an encrypted room, a removal, and a server that could read nothing."""
+"""The core flow: create a bus, exchange encrypted messages and remove a member, with no secrets on the server."""
 
 import asyncio
 from pathlib import Path
@@ -51,7 +51,7 @@ async def test_the_story(start_daemon: StartDaemon, data_dir: Path) -> None:
     on_disk = place.bytes_on_disk()
     for secret in ("hello from ada", "hi from bob", "without cyd", identity("ada").seed, identity("cyd").seed):
         assert secret.encode() not in on_disk
-    assert room.id.encode() in on_disk  # what is not secret is found, so the search does search
+    assert room.id.encode() in on_disk  # control: the search finds non-secret values
 
 
 async def test_no_room_key_is_on_the_servers_disk_and_none_of_a_later_epoch_is_sealed_to_who_was_removed(
@@ -77,7 +77,7 @@ async def test_no_room_key_is_on_the_servers_disk_and_none_of_a_later_epoch_is_s
 
 
 async def test_a_removed_member_who_leaves_our_client_aside_gets_no_further(node: tuple[Node, Place]) -> None:
-    """Straight on NATS and HTTP with the identity's own seed, as the real attacker would."""
+    """The attacker uses NATS and HTTP directly, with their own credentials."""
     running, place = node
     await place.found("bob", "cyd")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("cyd") as cyd:
@@ -124,7 +124,7 @@ async def test_who_was_never_admitted_gets_nowhere(node: tuple[Node, Place]) -> 
     login = identity("stranger").nats_login(await place.found())
     with pytest.raises(UnknownUserError):
         async with place.enter("stranger"):
-            pytest.fail("a stranger came in")
+            pytest.fail("an unknown user connected")
     client = Client()
     with pytest.raises(nats.errors.Error, match=r"(?i)authorization"):
         await client.connect(

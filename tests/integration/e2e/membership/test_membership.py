@@ -1,4 +1,4 @@
-"""Everything that changes who may do what, on a real node: invites, roles, handles, leaving, archiving, the trail."""
+"""Invites, roles, handles, leaving, archiving and the audit log on a real node."""
 
 import asyncio
 import re
@@ -229,7 +229,7 @@ async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node:
 
 
 async def _settled(node: Node) -> int:
-    """The number of the last entry once all refusals are written."""
+    """Write pending audit entries and return the number of the last one."""
     await node.state.audit.close()
     return len(await node.state.audit.read(0, 1000))
 
@@ -251,7 +251,7 @@ async def test_no_secret_and_no_message_is_in_any_log(start_daemon: StartDaemon,
         trail = "\n".join(entry.model_dump_json() for entry in (await context_of(ada).api.audit(0, 0)).entries)
     await daemon.stop()
     logged = trail + "\n".join(map(str, daemon.log))
-    assert room.id in logged  # what is not secret is found, so the search does search
+    assert room.id in logged  # control: the search finds non-secret values
     secrets = [bootstrap, invite.text, b64u(invite.key.seed), "quick brown", *(b64u(key) for key in keys)]
     secrets += [identity(name).seed for name in ("ada", "bob", "zoe")]
     assert [secret for secret in secrets if secret in logged] == []
@@ -299,9 +299,7 @@ async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[
     }
 
 
-async def test_only_who_proved_who_they_are_counts_as_such(node: tuple[Node, Place]) -> None:
-    """Whoever knocked with made-up signatures was shown to the operator as so many signed requests that were well."""
-    _, place = node
+async def test_only_who_proved_who_they_are_counts_as_such(place: Place) -> None:
     await place.found()
     async with aiohttp.ClientSession(headers={"Signature": "made up"}) as session:
         for path, status in (("/livez", 200), ("/v1/nothing", 404), ("/v1/rooms", 401)):
@@ -311,4 +309,4 @@ async def test_only_who_proved_who_they_are_counts_as_such(node: tuple[Node, Pla
             shown = re.findall(
                 r'^unibus_http_auth_total{outcome="([^"]+)"} ([0-9.]+)', await answer.text(), re.MULTILINE
             )
-    assert dict(shown) == {"ok": "0.0", "signature-missing": "1.0"}
+    assert dict(shown) == {"signature-missing": "1.0"}

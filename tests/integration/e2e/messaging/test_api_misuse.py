@@ -1,4 +1,4 @@
-"""What programs do that were not written with care: with old news, many things at once, or what cannot be sent."""
+"""The client API under stale state, heavy concurrency, invalid arguments and missing cleanup."""
 
 import asyncio
 import io
@@ -82,7 +82,7 @@ async def test_a_question_finds_who_came_while_the_bus_was_away_and_keeps_its_de
         await connection.close()
         await (await other.room(room.id)).add("cyd")
         await context_of(bob).link.connection(room.id)
-        with pytest.raises(NoRespondersError):  # and not: no such member
+        with pytest.raises(NoRespondersError):  # rather than NotFoundError
             await asking.request("cyd", "are you there?")
         with pytest.raises(ReplyTimeoutError):
             await asking.request("cyd", "at once", timeout=0.0)
@@ -97,7 +97,7 @@ async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> No
         room = await ada.create_room("all")
         await asyncio.gather(*(room.add(name) for name in names))
         assert set(room.members) == {"ada", *names}
-        # None was tried in vain: each is a record, and each refused one would have used up what ada may append.
+        # No append was rejected, which would have counted against ada's rate limit.
         assert ada.directory.head.sequence == 1 + len(names)
         trail = await running.state.audit.read(0, 500)
         assert [entry for entry in trail if entry.outcome == "refused"] == []
@@ -106,24 +106,24 @@ async def test_many_changes_at_once_are_all_made(node: tuple[Node, Place]) -> No
 async def test_what_cannot_be_sent_is_refused_at_once_and_alone(place: Place) -> None:
     await place.found("bob")
     async with place.enter("ada") as ada:
-        await ada.add_user("cyd", identity("cyd").card() + "\n")  # as it is in a file
+        await ada.add_user("cyd", identity("cyd").card() + "\n")  # as read from a file
         room = await ada.create_room("ops")
-        wrong = room.send({"a": 1})  # type: ignore[arg-type]  # as programs do that are not checked
+        wrong = room.send({"a": 1})  # type: ignore[arg-type]  # deliberate
         sent = await asyncio.gather(room.send("one"), wrong, room.send("two"), return_exceptions=True)
         assert [type(each) for each in sent] == [Position, InvalidInputError, Position]
         with pytest.raises(InvalidInputError, match="utf-8"):
-            await room.send(json.loads('"\\ud800"'))  # half a character, which others can have a program say
+            await room.send(json.loads('"\\ud800"'))  # a lone surrogate, which untrusted JSON can contain
         assert repr(room) == f"<Room 'ops', {room.id}>"
         with pytest.raises(InvalidInputError, match="load_identity"):
-            await connect(place.url, "ada.nk").__aenter__()  # type: ignore[arg-type]  # the same
+            await connect(place.url, "ada.nk").__aenter__()  # type: ignore[arg-type]  # deliberate
         with pytest.raises(InvalidInputError, match="looks like http://host:8470, not None"):
-            await connect(os.environ.get("NO_SUCH"), identity("ada")).__aenter__()  # type: ignore[arg-type]  # the same
+            await connect(os.environ.get("NO_SUCH"), identity("ada")).__aenter__()  # type: ignore[arg-type]  # deliberate
         with pytest.raises(InvalidInputError, match="role"):
-            await room.add("bob", "boss")  # type: ignore[arg-type]  # the same
+            await room.add("bob", "boss")  # type: ignore[arg-type]  # deliberate
         assert [message.text async for message in room.messages(f"{sent[0]}\n", follow=False)] == ["two"]
         for no_position in (json.loads(json.dumps(sent[0])), None, 17):
             with pytest.raises(InvalidInputError, match="looks like"):
-                await anext(room.messages(no_position))  # type: ignore[arg-type]  # the same
+                await anext(room.messages(no_position))  # type: ignore[arg-type]  # deliberate
 
 
 async def test_what_is_no_answer_is_refused_where_it_is_given(place: Place) -> None:
@@ -136,11 +136,11 @@ async def test_what_is_no_answer_is_refused_where_it_is_given(place: Place) -> N
         async def answer() -> None:
             async for question in heard.requests():
                 with pytest.raises(InvalidInputError, match="not float"):
-                    await question.respond(21.5)  # type: ignore[arg-type]  # as programs do that are not checked
+                    await question.respond(21.5)  # type: ignore[arg-type]  # deliberate
                 await question.respond("21.5")
 
         answering = asyncio.create_task(answer())
-        await heard.listen()  # as docs/library.md says of a test
+        await heard.listen()  # wait for the subscription
         assert await room.request("bob", "how warm is it?", timeout=20.0) == b"21.5"
         answering.cancel()
 
@@ -172,13 +172,13 @@ async def test_who_posts_without_end_is_told_of_what_was_not_stored(place: Place
         made = await ada.create_room("ops")
         await made.add("bob", "reader")
         room = await bob.room("ops")
-        with pytest.raises(ForbiddenError):  # noqa: PT012 - whichever round it is
+        with pytest.raises(ForbiddenError):  # noqa: PT012 - any iteration may raise
             while True:
                 await room.wait_writable()
                 room.send_nowait("a reading")
                 await asyncio.sleep(0.01)
         await made.set_role("bob", "member")
-        await room.send("a reading")  # hears of itself alone
+        await room.send("a reading")  # unaffected by the earlier failures
 
 
 async def test_what_the_library_gave_it_takes_again_and_paths_may_be_text(place: Place, tmp_path: Path) -> None:
@@ -188,7 +188,7 @@ async def test_what_the_library_gave_it_takes_again_and_paths_may_be_text(place:
         await ada.withdraw_invite(withdrawn)
         with pytest.raises(InviteUnknownError) as unknown:
             await ada.withdraw_invite(invite.text)
-        assert invite.text not in str(unknown.value), "a secret"
+        assert invite.text not in str(unknown.value), "the token is secret"
         dan = new_identity(str(tmp_path / "dan.nk"))
         assert await join_bus(invite, dan, "dan", state=str(tmp_path / "dan.state")) == "dan"
 
@@ -207,7 +207,7 @@ async def test_what_is_no_file_is_refused_where_it_is_given(place: Place, tmp_pa
         room = await ada.create_room("ops")
         for source in (b"as bytes", io.StringIO("as text"), None):
             with pytest.raises(InvalidInputError, match="BytesIO"):
-                await room.put_blob(source, "x")  # type: ignore[arg-type]  # as programs do that are not checked
+                await room.put_blob(source, "x")  # type: ignore[arg-type]  # deliberate
     with pytest.raises(KeyStoreError, match="is a directory"):
         load_identity(tmp_path)
 
@@ -226,7 +226,7 @@ async def test_a_cancelled_send_is_stored_all_the_same_once_and_drain_waits_for_
     async with place.enter("ada") as ada:
         room = await ada.create_room("ops")
         sending = asyncio.create_task(room.send("given up"))
-        await asyncio.sleep(0)  # it is queued, and no connection is there yet
+        await asyncio.sleep(0)  # the message is queued, but there is no connection yet
         sending.cancel()
         await asyncio.wait([sending])
         assert sending.cancelled()
@@ -269,7 +269,7 @@ async def test_what_is_read_no_more_and_was_not_closed_ends_without_a_word(
         async with connect(place.url, identity("ada")) as ada:
             room = await ada.create_room("ops")
             await room.send("one")
-            kept.extend(room.messages("start") for _ in range(40))  # the loop ends them in the order of their addresses
+            kept.extend(room.messages("start") for _ in range(40))  # the loop finalizes them in arbitrary order
             assert {message.text for message in await asyncio.gather(*map(anext, kept))} == {"one"}
 
     await asyncio.to_thread(asyncio.run, program())
@@ -287,5 +287,5 @@ async def test_a_connection_that_breaks_under_many_rooms_is_remarked_on_by_nobod
         sent = [room.send_nowait("after") for room in rooms]
         connection.nats.abort()
         await asyncio.gather(*sent)
-    # What asyncio says of writing into it anyway would be on every program's standard error.
+    # asyncio warns on standard error about writes to a closed transport.
     assert [record.getMessage() for record in caplog.records if record.name == "asyncio"] == []

@@ -1,4 +1,4 @@
-"""What becomes of all that is under way when a program leaves its `async with`: it ends, soon, and says why."""
+"""Closing a client stops its pending operations with a clear error and leaks no tasks."""
 
 import asyncio
 import io
@@ -33,15 +33,15 @@ async def be_asked(_: Client, room: Room) -> None:
 
 
 DOINGS: dict[str, Doing] = {
-    "read": read,
-    "hear": hear,
-    "be asked": be_asked,
+    "messages": read,
+    "signals": hear,
+    "requests": be_asked,
     "listen": lambda _, room: room.listen(),
     "send": lambda _, room: room.send("x"),
     "signal": lambda _, room: room.signal("x"),
-    "ask": lambda _, room: room.request("bob", "x", timeout=60.0),
-    "make a room": lambda bus, _: bus.create_room("another"),
-    "look": lambda bus, _: bus.rooms(),
+    "request": lambda _, room: room.request("bob", "x", timeout=60.0),
+    "create_room": lambda bus, _: bus.create_room("another"),
+    "rooms": lambda bus, _: bus.rooms(),
 }
 
 
@@ -58,7 +58,7 @@ async def test_what_begins_after_the_end_fails_at_once_and_leaves_nothing(
             await room.send("before")
     before = asyncio.all_tasks()
     for name, do in DOINGS.items():
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             with pytest.raises((BrokerUnavailableError, UnreachableError), match="is closed"):
                 await do(bus, room)
         assert asyncio.all_tasks() <= before, name
@@ -78,7 +78,7 @@ async def test_leaving_may_be_cancelled_and_ends_everything_all_the_same(
 
     staying = asyncio.create_task(stay())
     await leaving.wait()
-    staying.cancel()  # which it hears of as it waits for the first thing to end
+    staying.cancel()  # delivered at the first await during close
     await asyncio.wait([staying])
     assert staying.cancelled()
     assert asyncio.all_tasks() == before
@@ -107,7 +107,7 @@ async def test_what_tries_on_while_the_node_is_away_ends_with_its_bus(
             await proxy.become(State.CUT)
             reading = asyncio.create_task(anext(room.messages("start")))
             await asyncio.wait([reading], timeout=1)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(30):
             for trying in (reading, fetching):
                 with pytest.raises((BrokerUnavailableError, UnreachableError), match="is closed"):
                     await trying

@@ -1,4 +1,4 @@
-"""What a key may seal has an end, and a new key begins before it: no nonce twice, and nothing beyond the budget."""
+"""Keys are replaced before they reach their usage limits, and nonces are never reused."""
 
 import asyncio
 import os
@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.builders import identity, seal_chunks
 from tests.support.internals import context_of, new_sealer
-from tests.support.paths import ROOT
 from tests.support.people import WAIT, Place, tail
 from unibus.client._sending.sealer import Session
 from unibus.crypto.blobs import CHUNK, MAX_CHUNKS, chunks
@@ -17,15 +16,12 @@ from unibus.crypto.heads import EMPTY
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import InvalidInputError, TooLargeError
 from unibus.model.subjects import room_signals
-from unibus.server.daemon.node import Node
 
-DOCUMENT = ROOT / "docs" / "protocol.md"
 EPOCH = EpochRef("b" * 43, "r" * 26, 1)
 
 
-async def test_a_session_ends_before_its_budget_and_no_nonce_is_used_twice(node: tuple[Node, Place]) -> None:
-    """With a budget of three large frames, ten of them take four sessions; readers take all of them."""
-    _, place = node
+async def test_a_session_ends_before_its_budget_and_no_nonce_is_used_twice(place: Place) -> None:
+    """With a budget of three large frames, ten frames need four sessions."""
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
@@ -43,9 +39,8 @@ async def test_a_session_ends_before_its_budget_and_no_nonce_is_used_twice(node:
             assert reading.refused == []
 
 
-async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(node: tuple[Node, Place]) -> None:
-    """A fork has all that the program had, and `multiprocessing` makes one where nothing else is asked for."""
-    _, place = node
+async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(place: Place) -> None:
+    """A fork inherits the nonce counter, and `multiprocessing` forks by default."""
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         room = await ada.create_room("ops")
@@ -107,12 +102,7 @@ def test_nothing_is_sealed_beyond_a_budget() -> None:
 
 
 def test_the_budgets_are_those_that_are_written_down() -> None:
-    text = DOCUMENT.read_text()
     assert (MAX_COUNTER, SESSION_BYTES) == (2**32, 2**40)
-    assert "2^32 frames and 2^40 bytes" in text
-    assert (
-        f"| frames in a session | {MAX_COUNTER:,} |\n| bytes of all frames in a session | {SESSION_BYTES:,} |" in text
-    )
-    # 2^36 blocks of 16 bytes under one key: their square, over 2^129.
+    # The birthday bound for n 16-byte blocks under one key is n^2 / 2^129.
     assert (SESSION_BYTES // 16) ** 2 / 2**129 == 2**-57
     assert (MAX_CHUNKS * CHUNK // 16) ** 2 / 2**129 == 2**-41

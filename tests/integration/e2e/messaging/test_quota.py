@@ -1,4 +1,4 @@
-"""A member who fills the room for messages hears why nothing more is stored, reads on, and can make room."""
+"""A member over their message quota gets a clear error, can still read, and can send again once space is freed."""
 
 import asyncio
 import os
@@ -18,7 +18,6 @@ STORE, MESSAGE = 64 << 20, 500_000
 
 
 async def send_on(room: Room) -> None:
-    """Send without end."""
     while True:
         await room.send("more")
 

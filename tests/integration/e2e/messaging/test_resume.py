@@ -1,4 +1,4 @@
-"""Reading on from where one was: between frames, inside one, in another process's place; each message once."""
+"""Resume reading from a saved position, between frames or inside one."""
 
 import asyncio
 from pathlib import Path
@@ -11,9 +11,8 @@ from unibus.client.messages import Position, parse_position
 
 
 @pytest.fixture
-async def talk(node: tuple[object, Place]) -> tuple[Place, list[Position]]:
-    """A room of ada and bob with six messages, three of them in one frame; and where those are."""
-    _, place = node
+async def talk(place: Place) -> tuple[Place, list[Position]]:
+    """A room with six messages, three of them in one frame, and their positions."""
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.create_room("ops")
@@ -51,7 +50,7 @@ async def test_now_begins_after_all_that_was_said(talk: tuple[Place, list[Positi
         room, hers = await ada.room("ops"), await bob.room("ops")
         async with tail(hers, "now") as reading, tail(hers) as all_of_it:
             await all_of_it.until(6)
-            while not reading.got:  # when a delivery has begun only its first message tells
+            while not reading.got:  # only a received message proves that the consumer exists
                 await room.send("6")
                 await asyncio.sleep(0)
             assert set(reading.texts) == {"6"}
@@ -84,7 +83,7 @@ async def test_a_reader_that_stops_leaves_no_delivery_behind_on_its_connection(
         for _ in range(20):
             async with tail(room) as reading:
                 await reading.until(6)
-        assert len(connection.nats._subs) <= 3  # noqa: SLF001 - only the client itself knows what it is subscribed to
+        assert len(connection.nats._subs) <= 3  # noqa: SLF001 - nats-py has no public subscription count
 
 
 async def test_a_client_with_a_state_file_comes_back_to_the_same_bus(

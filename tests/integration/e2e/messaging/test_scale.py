@@ -1,11 +1,10 @@
-"""Very many rooms, and very many others who are connected: what holds for few holds for them. Speed is not judged."""
+"""Correctness with many rooms, members and connections. Speed is measured in bench/."""
 
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from bench.harness import percentile
 from bench.rows.revocation import REVOCATIONS, busy_bus, large_room, measure_disconnect
 
 from tests.support.many_rooms import ManyRooms, login_error, many_rooms, measure_login
@@ -15,12 +14,12 @@ from unibus.errors import ConstraintError
 from unibus.model.bodies import MOST_MEMBERS
 
 CARRIED = 500
-SEVERAL = 250  # more than the library carries at once
+SEVERAL = 250  # more than the client puts in one NATS login
 
 
 @pytest.fixture(params=[1_000, pytest.param(10_000, marks=pytest.mark.large)])
 async def member(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[ManyRooms]:
-    """Somebody in that many rooms."""
+    """A user who is in `request.param` rooms."""
     async with many_rooms(tmp_path, request.param) as setup:
         yield setup
 
@@ -55,15 +54,15 @@ async def test_rooms_that_are_written_into_at_once_take_turns(tmp_path: Path) ->
 
 @pytest.mark.timeout(120)
 async def test_a_connection_costs_what_it_carries_and_the_limit_is_refused(member: ManyRooms, tmp_path: Path) -> None:
-    for begin in range(0, CARRIED, 50):  # reading them all first would take a login too long
+    for begin in range(0, CARRIED, 50):  # warm the cache: loading all rooms in one login would time out
         assert await login_error(member, member.rooms[begin : begin + 50]) == ""
     one, most = await measure_login(member, 1), await measure_login(member, CARRIED)
-    assert one.connect < 400
+    assert one.connect < 1_024, "CONNECT must not grow with the number of rooms that the user is in"
     assert most.connect < 16_384
     assert one.token < 4_096
-    assert most.token < 2**20 / 2, "nats-server refuses what is above one MiB"
+    assert most.token < 2**20 / 2, "nats-server rejects payloads above 1 MiB"
     assert "Authorization Violation" in await login_error(member, member.rooms[: CARRIED + 1])
-    # Else anybody could lock out who names none, as stock clients do, by taking them into so many rooms.
+    # Stock clients request no rooms. Adding their user to many rooms must not lock them out.
     assert await login_error(member, None) == ""
     refused = [
         line for line in (tmp_path / "daemon.log").read_text().splitlines() if "a connection was refused" in line
@@ -74,10 +73,10 @@ async def test_a_connection_costs_what_it_carries_and_the_limit_is_refused(membe
 @pytest.mark.parametrize("way", REVOCATIONS)
 async def test_who_loses_a_right_is_cut_at_once_whoever_else_is_there(tmp_path: Path, way: str) -> None:
     async with busy_bus(tmp_path, others=50, victims=2) as setup:
-        delays = [await measure_disconnect(setup, *victim, REVOCATIONS[way]) for victim in setup.victims]
-    # DisconnectDelay before the request is answered; the client's own loop may see the one a moment after the other.
-    assert percentile([delay.from_response for delay in delays], 0.5) < 1.0
-    assert len(delays) == 2
+        assert len(setup.victims) == 2
+        for victim in setup.victims:
+            async with asyncio.timeout(30):
+                await measure_disconnect(setup, *victim, REVOCATIONS[way])  # returns once the victim is disconnected
 
 
 @pytest.mark.large

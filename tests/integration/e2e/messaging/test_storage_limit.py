@@ -1,4 +1,4 @@
-"""A node whose room for messages is taken: by name for who sends, in /healthz for who runs it."""
+"""A full message store is reported to senders and in `/healthz`."""
 
 import asyncio
 import os
@@ -17,7 +17,7 @@ ROOM_FOR, MESSAGE = 4 << 20, 500_000
 
 
 async def test_a_message_that_finds_no_room_fails_by_name_and_the_node_says_so(data_dir: Path) -> None:
-    # Where nobody's share is looked at: else whoever fills it alone may be stopped before.
+    # With authorization off there is no per-user quota, which could stop the sender first.
     full = replace(options(data_dir, "off"), nats_limits=NatsLimits(store=ROOM_FOR))
     async with open_node(full) as node, asyncio.timeout(WAIT):
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
@@ -28,5 +28,5 @@ async def test_a_message_that_finds_no_room_fails_by_name_and_the_node_says_so(d
                 await room.send(os.urandom(MESSAGE))
             with pytest.raises(StorageUnavailableError, match="no room for more messages"):
                 await asyncio.gather(*(room.send(os.urandom(MESSAGE)) for _ in range(4)))
-        while not any("nearly full" in reason for reason in (await node.health.report()).reasons):  # noqa: ASYNC110 - the node looks every few seconds
+        while not any("nearly full" in reason for reason in (await node.health.report()).reasons):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.2)

@@ -12,12 +12,12 @@ from unibus.client.messages import RejectedFrame
 
 
 class Ear:
-    """Hears a room's signals in the background. `refused` is what was not believed."""
+    """Collects a room's signals and rejected frames in the background."""
 
     def __init__(self, room: Room) -> None:
         self.refused: asyncio.Queue[RejectedFrame] = asyncio.Queue()
         self._heard: asyncio.Queue[EphemeralMessage] = asyncio.Queue()
-        self.task = asyncio.create_task(self._hear(room), name="ear")
+        self.task = asyncio.create_task(self._hear(room), name="signal-listener")
 
     async def _hear(self, room: Room) -> None:
         async for signal in room.signals(on_rejected=self.refused.put_nowait):
@@ -32,7 +32,7 @@ class Ear:
             return await self.refused.get()
 
     async def end(self) -> BaseException | None:
-        """What ended the hearing by itself, once it has."""
+        """Wait until listening stops and return the exception that stopped it."""
         async with asyncio.timeout(WAIT):
             await asyncio.wait([self.task])
         return self.task.exception()
@@ -44,7 +44,7 @@ class Ear:
 
 @asynccontextmanager
 async def hearing(room: Room) -> AsyncIterator[Ear]:
-    """An `Ear` that hears from the beginning of the block to its end."""
+    """Listen to `room` for the duration of the block."""
     ear = Ear(room)
     try:
         async with asyncio.timeout(WAIT):
@@ -58,7 +58,7 @@ async def hearing(room: Room) -> AsyncIterator[Ear]:
 
 @asynccontextmanager
 async def answering(room: Room, *, silent: bool = False, decline: bool = False) -> AsyncIterator[list[Request]]:
-    """Answers what is asked with itself in capitals, in the background; yields what was asked."""
+    """Reply to each request with its text in upper case, and yield the list of received requests."""
     asked: list[Request] = []
 
     async def answer() -> None:
@@ -69,7 +69,7 @@ async def answering(room: Room, *, silent: bool = False, decline: bool = False) 
             elif not silent:
                 await question.respond(question.text.upper())
 
-    task = asyncio.create_task(answer(), name="answers")
+    task = asyncio.create_task(answer(), name="responder")
     try:
         async with asyncio.timeout(WAIT):
             await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""Signals that do not hold, put on the bus by a server that lets anybody publish anything: each is refused, by name."""
+"""Clients reject invalid signals even if the server lets anyone publish anything."""
 
 import asyncio
 import secrets
@@ -28,7 +28,7 @@ from unibus.model.subjects import ALL, room_messages, room_signals
 
 @dataclass
 class Scene:
-    """Ada, Bob and Cyd in a room; `wire` is the lying server's hand: it may publish and hear everything."""
+    """A room with ada, bob and cyd. `attacker` can publish and subscribe to any subject."""
 
     place: Place
     ada: Client
@@ -46,7 +46,7 @@ class Scene:
         session: bytes | None = None,
         room: Room | None = None,
     ) -> bytes:
-        """A frame as the member `by` would seal it, but for what is given. It knows what Ada knows."""
+        """Seal a frame as `by`, with ada's current heads. The defaults give a valid signal."""
         room, purpose = room or self.plans, purpose or signal_purpose(ALL)
         state = room.state
         key = await context_of(self.ada).keyring.key(state, state.epoch.number)
@@ -62,7 +62,6 @@ class Scene:
         await self.wire.client.publish(room_signals(self.plans.id, user(by), to), frame)
 
     async def overhear(self, subject: str) -> "asyncio.Queue[Msg]":
-        """What goes over `subject` from now on."""
         heard: asyncio.Queue[Msg] = asyncio.Queue()
 
         async def take(message: Msg) -> None:
@@ -76,7 +75,7 @@ class Scene:
 
 @pytest.fixture
 async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
-    """A room on a bus whose server checks nothing."""
+    """A room on a bus with authorization off."""
     node = await start_node("off")
     place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
     await place.found("bob", "cyd")
@@ -95,7 +94,7 @@ async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
 
 @asynccontextmanager
 async def heard_by_bob(scene: Scene) -> AsyncIterator[Ear]:
-    """Bob's ear; whatever happened to it, an honest signal is heard at the end, and nothing else before it."""
+    """Listen as bob. On exit, assert that no unexpected signal arrived and that a valid one still does."""
     async with hearing(scene.bobs) as ear:
         yield ear
         await scene.plans.signal("honest")
@@ -144,7 +143,7 @@ async def test_a_message_does_not_pass_for_a_signal_nor_a_signal_for_a_message(s
         ((b"x", b"y"), "cyd", signal_purpose(ALL)),
         ((b"x",), "eve", signal_purpose(ALL)),
     ],
-    ids=["on another's subject", "for bob", "for ada", "two parts", "of a stranger"],
+    ids=["on another's subject", "for bob", "for ada", "two parts", "from a non-member"],
 )
 async def test_a_signal_is_its_senders_and_its_addressees(
     scene: Scene, parts: tuple[bytes, ...], by: str, purpose: Purpose

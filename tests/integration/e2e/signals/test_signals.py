@@ -1,4 +1,4 @@
-"""What is not stored, between members on a real bus: heard at once, by who is in the room now, and by nobody later."""
+"""Signals and request/reply reach current room members and are never stored."""
 
 import asyncio
 
@@ -22,7 +22,6 @@ from unibus.errors import (
     TooLargeError,
     UnknownUserError,
 )
-from unibus.server.daemon.node import Node
 
 
 async def test_signals_reach_who_listens_and_leave_nothing_behind(place: Place) -> None:
@@ -55,8 +54,7 @@ async def test_signals_reach_who_listens_and_leave_nothing_behind(place: Place) 
     assert b".sig." not in place.bytes_on_disk()
 
 
-async def test_a_question_is_heard_and_answered_by_one_member(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_a_question_is_heard_and_answered_by_one_member(place: Place) -> None:
     await place.found("bob", "cyd", "rex")
     async with (
         asyncio.timeout(WAIT),
@@ -80,7 +78,7 @@ async def test_a_question_is_heard_and_answered_by_one_member(node: tuple[Node, 
             with pytest.raises(ReplyTimeoutError, match=r"cyd did not answer within 0\.2 s"):
                 await plans.request("cyd", "and you?", timeout=0.2)
             assert await cyds.request("bob", "hi", timeout=WAIT) == b"HI"
-            assert [question.text for question in to_cyd] == ["and you?"]  # it came before the answer
+            assert [question.text for question in to_cyd] == ["and you?"]  # it arrived before bob's reply
         with pytest.raises(ForbiddenError, match="rex is not in this room, or only reads it"):
             await plans.request("rex", "hello?")
         with pytest.raises(InvalidInputError):
@@ -91,8 +89,7 @@ async def test_a_question_is_heard_and_answered_by_one_member(node: tuple[Node, 
             await (await rex.room("plans")).request("bob", "hello?")
 
 
-async def test_who_is_not_there_or_will_not_answer_is_told_apart(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_who_is_not_there_or_will_not_answer_is_told_apart(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")
@@ -108,8 +105,7 @@ async def test_who_is_not_there_or_will_not_answer_is_told_apart(node: tuple[Nod
                 await plans.request("bob", "hello?", timeout=WAIT)
 
 
-async def test_a_room_that_was_asked_in_takes_no_place_from_others(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_a_room_that_was_asked_in_takes_no_place_from_others(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")
@@ -125,8 +121,7 @@ async def test_a_room_that_was_asked_in_takes_no_place_from_others(node: tuple[N
                 await plans.request("bob", "three")
 
 
-async def test_being_added_needs_no_more_than_asking_for_the_room(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_being_added_needs_no_more_than_asking_for_the_room(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans, party = await ada.create_room("plans"), await ada.create_room("party")
@@ -149,8 +144,7 @@ async def test_being_added_needs_no_more_than_asking_for_the_room(node: tuple[No
             assert (await before.next()).text == "four"
 
 
-async def test_removal_ends_hearing_and_asking_at_once(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_removal_ends_hearing_and_asking_at_once(place: Place) -> None:
     await place.found("bob", "cyd")
     async with (
         asyncio.timeout(WAIT),
@@ -168,7 +162,7 @@ async def test_removal_ends_hearing_and_asking_at_once(node: tuple[Node, Place])
             asking = asyncio.create_task(cyds.request("ada", "may I stay?", timeout=WAIT))
             live = await context_of(bob).link.connection()
             await plans.remove("bob")
-            # The removal is answered once the connection is cut, which is seen here a moment later.
+            # The server has already disconnected bob, but his client notices slightly later.
             await live.gone.wait()
             assert isinstance(await at_bob.end(), NotFoundError)
             await plans.signal("without bob")
@@ -186,8 +180,7 @@ async def test_removal_ends_hearing_and_asking_at_once(node: tuple[Node, Place])
             assert (await again.next()).text == "welcome back"
 
 
-async def test_who_becomes_a_reader_hears_on_and_says_nothing(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_who_becomes_a_reader_hears_on_and_says_nothing(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")
@@ -202,7 +195,7 @@ async def test_who_becomes_a_reader_hears_on_and_says_nothing(node: tuple[Node, 
                 await bobs.signal("am I?")
             with pytest.raises(ForbiddenError):
                 await plans.request("bob", "here?")
-            # How long the library takes to come back is its own affair: until then a signal is not for Bob.
+            # Signals are lost until bob's client has reconnected.
             while at_bob.silent:
                 await plans.signal("listen")
                 await asyncio.sleep(0.02)
@@ -214,8 +207,7 @@ async def test_who_becomes_a_reader_hears_on_and_says_nothing(node: tuple[Node, 
                 assert (await at_ada.next()).text == "back"
 
 
-async def test_an_archived_room_carries_no_signals(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_an_archived_room_carries_no_signals(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")
@@ -227,8 +219,7 @@ async def test_an_archived_room_carries_no_signals(node: tuple[Node, Place]) -> 
             await plans.signal("anybody?")
 
 
-async def test_revocation_ends_hearing_and_asking(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_revocation_ends_hearing_and_asking(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")
@@ -246,8 +237,7 @@ async def test_revocation_ends_hearing_and_asking(node: tuple[Node, Place]) -> N
                 await asking
 
 
-async def test_hearing_goes_on_after_the_bus_was_killed(node: tuple[Node, Place]) -> None:
-    _, place = node
+async def test_hearing_goes_on_after_the_bus_was_killed(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
         plans = await ada.create_room("plans")

@@ -1,18 +1,18 @@
 /**
- * Blobs: bytes sealed in chunks and stored under the hash of what is sealed, with a manifest that is sealed like a frame.
- * This client holds a blob in memory; a stranger's name for one is text to compare, and never a path.
+ * Blobs are encrypted in chunks and identified by the hash of their ciphertext. The manifest is sealed like a frame.
+ * This client keeps blobs in memory and never uses their untrusted names as paths.
  * (docs/protocol-blobs.md)
  */
 
 import { createCipheriv, createDecipheriv, createHmac, randomBytes } from "node:crypto";
-import { b64u, bigEndian, Refused, sha256, strictJson, transcript, unb64u } from "./encoding.js";
-import { Judge } from "./judge.js";
-import { bytes, integer, object, optional, text } from "./shapes.js";
+import { b64u, bigEndian, ProtocolError, sha256, strictJson, transcript, unb64u } from "./encoding.js";
+import { FrameValidator } from "./validator.js";
+import { bytes, integer, object, optional, text } from "./schemas.js";
 
-const COMMITMENT = 32;
-const CHUNK = 65_536;
-const TAG = 16;
-const PART = 8 * 1024 * 1024;
+const COMMITMENT_SIZE = 32;
+const CHUNK_SIZE = 65_536;
+const TAG_SIZE = 16;
+const PART_SIZE = 8 * 1024 * 1024;
 const MANIFEST = object({
   name: text(/^/),
   size: integer(0, 2 ** 48),
@@ -20,50 +20,50 @@ const MANIFEST = object({
   media_type: optional(text(/^/)),
 });
 
-/** A manifest is a frame of this purpose, about the blob of this id. */
-export const purpose = (id) => ({ label: "unibus blob manifest", about: [id] });
+/** Return the frame purpose that binds a manifest to its blob. */
+export const purpose = (id) => ({ label: "unibus blob manifest", context: [id] });
 const nonce = (number, last) => Buffer.concat([bigEndian(number, 11), Buffer.from([last ? 1 : 0])]);
 
-/** How many chunks a blob of that many bytes has; an empty one has one. */
-const chunks = (size) => Math.max(1, Math.ceil(size / CHUNK));
+/** An empty blob has one chunk. */
+const chunkCount = (size) => Math.max(1, Math.ceil(size / CHUNK_SIZE));
 
-/** What fixes the key: sealed chunks alone can be made to open under two. */
+/** Commit to the key, because an AES-GCM ciphertext can be crafted to decrypt under two keys. */
 const commitment = (key) => createHmac("sha256", key).update(transcript("unibus blob commitment v1")).digest();
 
-/** The sealed bytes. A key seals one content only. */
+/** Encrypt a blob. The key must not be reused. */
 export function sealBlob(key, data) {
-  const count = chunks(data.length);
+  const count = chunkCount(data.length);
   return Buffer.concat([
     commitment(key),
     ...Array.from({ length: count }, (_, number) => {
       const cipher = createCipheriv("aes-256-gcm", key, nonce(number, number === count - 1));
-      const chunk = data.subarray(number * CHUNK, (number + 1) * CHUNK);
+      const chunk = data.subarray(number * CHUNK_SIZE, (number + 1) * CHUNK_SIZE);
       return Buffer.concat([cipher.update(chunk), cipher.final(), cipher.getAuthTag()]);
     }),
   ]);
 }
 
-/** The bytes that were sealed; `blob-invalid` where the key is another, a chunk not in its place, or none the last. */
+/** Decrypt a blob. Throws `blob-invalid` for a wrong key, reordered chunks or truncation. */
 export function openBlob(key, blob) {
-  const sealed = blob.subarray(COMMITMENT);
-  const count = Math.ceil(sealed.length / (CHUNK + TAG));
+  const sealed = blob.subarray(COMMITMENT_SIZE);
+  const count = Math.ceil(sealed.length / (CHUNK_SIZE + TAG_SIZE));
   try {
-    if (!commitment(key).equals(blob.subarray(0, COMMITMENT))) throw new Error("the key is another");
-    if (count !== chunks(sealed.length - count * TAG)) throw new Error("no blob has this size");
+    if (!commitment(key).equals(blob.subarray(0, COMMITMENT_SIZE))) throw new Error("wrong key");
+    if (count !== chunkCount(sealed.length - count * TAG_SIZE)) throw new Error("invalid size");
     return Buffer.concat(
       Array.from({ length: count }, (_, number) => {
-        const chunk = sealed.subarray(number * (CHUNK + TAG), (number + 1) * (CHUNK + TAG));
+        const chunk = sealed.subarray(number * (CHUNK_SIZE + TAG_SIZE), (number + 1) * (CHUNK_SIZE + TAG_SIZE));
         const cipher = createDecipheriv("aes-256-gcm", key, nonce(number, number === count - 1));
-        cipher.setAuthTag(chunk.subarray(-TAG));
-        return Buffer.concat([cipher.update(chunk.subarray(0, -TAG)), cipher.final()]);
+        cipher.setAuthTag(chunk.subarray(-TAG_SIZE));
+        return Buffer.concat([cipher.update(chunk.subarray(0, -TAG_SIZE)), cipher.final()]);
       }),
     );
   } catch (error) {
-    throw new Refused("blob-invalid", `what came is not what was stored: ${error.message}`);
+    throw new ProtocolError("blob-invalid", `cannot decrypt the blob: ${error.message}`);
   }
 }
 
-/** Store bytes in a room under a name; the blob's id. */
+/** Upload a blob and return its ID. */
 export async function putBlob(member, room, name, data) {
   const key = randomBytes(32);
   const sealed = sealBlob(key, data);
@@ -71,7 +71,7 @@ export async function putBlob(member, room, name, data) {
   const path = `/v1/rooms/${room.id}/blobs/${id}/upload`;
   let { offset, stored } = await member.requests.put(path, { size: sealed.length });
   while (!stored && offset < sealed.length) {
-    const part = sealed.subarray(offset, offset + PART);
+    const part = sealed.subarray(offset, offset + PART_SIZE);
     ({ offset } = await (await member.requests.send("PATCH", `${path}?offset=${offset}`, part)).json());
   }
   const manifest = Buffer.from(JSON.stringify({ key: b64u(key), name, size: data.length }));
@@ -80,36 +80,40 @@ export async function putBlob(member, room, name, data) {
   return id;
 }
 
-/** `{handle, data}` of the first blob of that name: who stored it, and the bytes. */
+/** Download the first blob called `name`, and return its uploader and contents as `{handle, data}`. */
 export async function getBlob(member, room, name) {
   for await (const view of member.requests.list(`/v1/rooms/${room.id}/blobs`, "blobs")) {
-    const told = await readManifest(member, room, view).catch((error) => {
-      if (!(error instanceof Refused)) throw error;
-      return null; // one that lies hides no other
+    const fields = await readManifest(member, room, view).catch((error) => {
+      if (!(error instanceof ProtocolError)) throw error;
+      return null; // an invalid manifest must not hide other blobs
     });
-    if (told?.name === name) return { handle: told.handle, data: await fetchBlob(member, room, view.id, told.key) };
+    if (fields?.name === name)
+      return { handle: fields.handle, data: await fetchBlob(member, room, view.id, fields.key) };
   }
-  throw new Refused("not-found", `there is no blob ${name} here`);
+  throw new ProtocolError("not-found", `blob not found: ${name}`);
 }
 
-/** What the manifest says and who sealed it; null if it is from before this member joined. */
+/** Verify a manifest. Returns null if it predates this member's access. */
 async function readManifest(member, room, { id, size, uploader, manifest }) {
-  const believed = await new Judge(member.logs, member.identity, room).believe(unb64u(manifest), purpose(id));
-  if (believed === null) return null;
-  const { messages, sender } = believed;
+  const content = await new FrameValidator(member.logs, member.identity, room).verify(unb64u(manifest), purpose(id));
+  if (content === null) return null;
+  const { messages, sender } = content;
   try {
-    const told = strictJson(messages[0]);
-    const fits = messages.length === 1 && MANIFEST(told) && size === COMMITMENT + told.size + chunks(told.size) * TAG;
-    if (!fits || sender !== uploader) throw new Error("another size, form or uploader");
-    return { ...told, handle: member.logs.directory.users.get(sender).handle };
+    const fields = strictJson(messages[0]);
+    const valid =
+      messages.length === 1 &&
+      MANIFEST(fields) &&
+      size === COMMITMENT_SIZE + fields.size + chunkCount(fields.size) * TAG_SIZE;
+    if (!valid || sender !== uploader) throw new Error("wrong size, format or uploader");
+    return { ...fields, handle: member.logs.directory.users.get(sender).handle };
   } catch (error) {
-    throw new Refused("blob-invalid", `the manifest is not of this blob: ${error.message}`);
+    throw new ProtocolError("blob-invalid", `invalid manifest: ${error.message}`);
   }
 }
 
 async function fetchBlob(member, room, id, key) {
-  const answer = await member.requests.send("GET", `/v1/rooms/${room.id}/blobs/${id}`);
-  const sealed = Buffer.from(await answer.arrayBuffer());
-  if (b64u(sha256(sealed)) !== id) throw new Refused("blob-invalid", "what came has another hash");
+  const response = await member.requests.send("GET", `/v1/rooms/${room.id}/blobs/${id}`);
+  const sealed = Buffer.from(await response.arrayBuffer());
+  if (b64u(sha256(sealed)) !== id) throw new ProtocolError("blob-invalid", "hash does not match the blob ID");
   return openBlob(unb64u(key, 32), sealed);
 }

@@ -1,15 +1,15 @@
 /**
- * A connection to the bus with the stock NATS client, and publishing frames over it.
- * The server chooses what is signed at connecting: only the login key signs it. (docs/protocol.md, "The bus")
+ * Connect to NATS and publish frames. The server chooses the nonce to sign, so only the login key may sign it.
+ * (docs/protocol.md, "The bus")
  */
 
 import { connect, nkeyAuthenticator } from "@nats-io/transport-node";
-import { Refused } from "./encoding.js";
+import { ProtocolError } from "./encoding.js";
 import { natsLogin } from "./identity.js";
 
-const TRIES = 5;
+const MAX_ATTEMPTS = 5;
 
-/** A connection as `identity` that opens these rooms for writing. */
+/** Connect as `identity`, with permission to publish to `rooms`. */
 export async function connectTo(server, identity, bus, rooms) {
   const login = natsLogin(identity, bus);
   return connect({
@@ -20,18 +20,18 @@ export async function connectTo(server, identity, bus, rooms) {
   });
 }
 
-/** Store a frame; its number in the stream. Sent again as it is until it is acknowledged. */
+/** Publish a frame, retrying with the same bytes, and return its frame number. */
 export async function publish(connection, identity, room, frame) {
   const subject = `room.${room}.msg.${identity.user}`;
-  for (let tries = 1; ; tries++) {
-    const answer = await connection.request(subject, frame, { timeout: 5000 }).then(
+  for (let attempts = 1; ; attempts++) {
+    const response = await connection.request(subject, frame, { timeout: 5000 }).then(
       (message) => message.json(),
       (error) => ({ error: { code: 503, description: error.message } }),
     );
-    if (!answer.error) return answer.seq;
-    if (![429, 503].includes(answer.error.code) || tries === TRIES) {
-      throw new Refused("broker-unavailable", `the bus refused the frame: ${answer.error.description}`);
+    if (!response.error) return response.seq;
+    if (![429, 503].includes(response.error.code) || attempts === MAX_ATTEMPTS) {
+      throw new ProtocolError("broker-unavailable", `frame rejected: ${response.error.description}`);
     }
-    await new Promise((resolve) => setTimeout(resolve, 1000 * (answer.error.retry_after ?? 0)));
+    await new Promise((resolve) => setTimeout(resolve, 1000 * (response.error.retry_after ?? 0)));
   }
 }

@@ -1,26 +1,36 @@
 /**
- * One reader's frames of one room, in order and without gaps, from any number on.
- * Who else may write to the subject is nobody's promise: only what has the form of a frame is handed on, and nothing
- * is ever published to a frame's reply. (docs/protocol.md, "Deliveries")
+ * Read a room's frames in order and without gaps. Messages on the delivery subject are untrusted: only those that
+ * look like frames are yielded, and nothing is ever published to a frame's reply subject.
+ * (docs/protocol.md, "Deliveries")
  */
 
 import { randomBytes } from "node:crypto";
-import { Refused } from "./encoding.js";
+import { ProtocolError } from "./encoding.js";
 
-const SILENCE = 5_000; // milliseconds
-const FRAME = /^\$JS\.ACK\.[^.]+\.[^.]+\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
+const IDLE_TIMEOUT = 5_000; // milliseconds
+const ACK_SUBJECT = /^\$JS\.ACK\.[^.]+\.[^.]+\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
 
-/** `{seq, subject, data}` of each frame after number `after`, for as long as the caller wants more. */
-export async function* deliver(connection, identity, room, after) {
+/**
+ * Yield `{number, subject, data}` for each frame after number `after`. When resuming, call `onLoss` once for each
+ * restore or data loss that may have removed unread frames.
+ */
+export async function* deliver(connection, identity, room, after, onLoss) {
+  let lastJump = 0;
   for (;;) {
     const token = randomBytes(18).toString("base64url");
     const subscription = connection.subscribe(`dlv.${identity.user}.${token}`);
     try {
-      after = await open(connection, identity, { after, room, token });
-      for await (const frame of oneDelivery(connection, subscription)) {
-        if (frame.seq <= after) continue;
-        yield frame;
-        after = frame.seq; // handled: whoever asked for the next has done with this one
+      const { after: start, jumps = [] } = await open(connection, identity, { after, room, token });
+      for (const [, number] of jumps) {
+        if (after > 0 && number > Math.max(after, lastJump)) onLoss();
+        lastJump = Math.max(lastJump, number);
+      }
+      after = start;
+      for await (const { seq, subject, data } of readDelivery(connection, subscription)) {
+        const number = frameNumber(seq, jumps);
+        if (number <= after) continue;
+        yield { number, subject, data };
+        after = number; // the caller has finished with this frame
       }
     } finally {
       subscription.unsubscribe();
@@ -28,20 +38,28 @@ export async function* deliver(connection, identity, room, after) {
   }
 }
 
-async function open(connection, identity, request) {
-  const answer = await connection.request(`ctl.${identity.user}.deliver`, JSON.stringify(request), { timeout: 10_000 });
-  const { after, error } = answer.json();
-  if (error) throw new Refused(error.code, error.message);
-  return after;
+/** Convert a JetStream sequence to a frame number. They differ after a restore or data loss. */
+function frameNumber(seq, jumps) {
+  const [baseSequence, baseNumber] = jumps.findLast(([sequence]) => sequence < seq) ?? [0, 0];
+  return baseNumber + (seq - baseSequence);
 }
 
-/** The frames of one delivery, until it has to be opened again. */
-async function* oneDelivery(connection, subscription) {
-  const waiting = subscription[Symbol.asyncIterator]();
+async function open(connection, identity, request) {
+  const response = await connection.request(`ctl.${identity.user}.deliver`, JSON.stringify(request), {
+    timeout: 10_000,
+  });
+  const { after, jumps, error } = response.json();
+  if (error) throw new ProtocolError(error.code, error.message);
+  return { after, jumps };
+}
+
+/** Yield frames until the delivery has to be reopened. */
+async function* readDelivery(connection, subscription) {
+  const messages = subscription[Symbol.asyncIterator]();
   for (let last = 0; ;) {
-    const message = await within(SILENCE, waiting.next());
+    const message = await nextWithTimeout(IDLE_TIMEOUT, messages.next());
     if (message === null) return;
-    const frame = FRAME.exec(message.reply ?? "");
+    const frame = ACK_SUBJECT.exec(message.reply ?? "");
     const status = message.headers?.code || Number(message.headers?.get("Status")) || 0;
     if (frame && !status) {
       if (Number(frame[2]) !== last + 1) return;
@@ -56,11 +74,11 @@ async function* oneDelivery(connection, subscription) {
   }
 }
 
-/** The next message; null after that many milliseconds, or when there is none any more. */
-async function within(milliseconds, next) {
+/** Return the next message, or null on timeout or when the subscription is closed. */
+async function nextWithTimeout(milliseconds, next) {
   let timer;
-  const silence = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds, { done: true })));
-  const { done, value } = await Promise.race([next, silence]);
+  const timeout = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds, { done: true })));
+  const { done, value } = await Promise.race([next, timeout]);
   clearTimeout(timer);
   return done ? null : value;
 }

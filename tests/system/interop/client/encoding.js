@@ -1,14 +1,14 @@
 /**
- * The small encodings that all else is made of: base64url, the transcript, strict JSON, hashes.
- * A reader here never takes a second text for the same value. (docs/protocol.md, "Encodings")
+ * Basic encodings: base64url, transcripts, strict JSON and hashes. Decoders reject ambiguous input.
+ * (docs/protocol.md, "Encodings")
  */
 
 import { createHash, createHmac, hkdfSync } from "node:crypto";
 
-/** What is refused, with the protocol's code of the error. */
-export class Refused extends Error {
-  constructor(code, why) {
-    super(why);
+/** An error with one of the protocol's error codes. */
+export class ProtocolError extends Error {
+  constructor(code, message) {
+    super(message);
     this.code = code;
   }
 }
@@ -19,12 +19,12 @@ export const hkdf = (input, salt, info) => Buffer.from(hkdfSync("sha256", input,
 
 export const b64u = (bytes) => Buffer.from(bytes).toString("base64url");
 
-/** The bytes of a base64url text; of exactly `size` bytes if given. */
+/** Decode base64url, requiring exactly `size` bytes if given. */
 export function unb64u(text, size, code = "invalid-input") {
   const bytes = typeof text === "string" ? Buffer.from(text, "base64url") : Buffer.alloc(0);
-  // Buffer reads leniently: only a text that it would write itself is the one text for these bytes.
+  // Buffer decodes leniently, so re-encode to check that the text is canonical.
   if (b64u(bytes) !== text || (size !== undefined && bytes.length !== size)) {
-    throw new Refused(code, "not base64url of the right size");
+    throw new ProtocolError(code, "not base64url of the right size");
   }
   return bytes;
 }
@@ -34,7 +34,7 @@ export function transcript(...parts) {
   return Buffer.concat(parts.flatMap((part) => [bigEndian(asBytes(part).length, 4), asBytes(part)]));
 }
 
-/** A number as `size` bytes. */
+/** Encode a number as `size` big-endian bytes. */
 export function bigEndian(number, size) {
   return Buffer.from(
     BigInt(number)
@@ -52,22 +52,22 @@ function asBytes(part) {
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 /**
- * What is signed, read strictly: UTF-8 without a byte order mark, no member twice. Nothing that is signed has
- * fractions, so that a number not written as an integer is refused right here, while its text can still be seen.
+ * Parse signed JSON strictly: UTF-8 without a byte order mark, and no duplicate keys. Signed data has only integers,
+ * and 1.0 can be told from 1 only in the text, so that is checked here too.
  */
 export function strictJson(bytes) {
   const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
   const value = JSON.parse(text);
-  const open = []; // the names seen in each object around this place; null for a list
+  const stack = []; // the keys of each enclosing object, or null for an array
   const tokens = text.match(TOKEN);
-  tokens.forEach((token, place) => {
-    if (token === "{") open.push(new Set());
-    else if (token === "[") open.push(null);
-    else if (token === "}" || token === "]") open.pop();
-    else if (tokens[place + 1] === ":") {
+  tokens.forEach((token, index) => {
+    if (token === "{") stack.push(new Set());
+    else if (token === "[") stack.push(null);
+    else if (token === "}" || token === "]") stack.pop();
+    else if (tokens[index + 1] === ":") {
       const name = JSON.parse(token);
-      if (open.at(-1).has(name)) throw new SyntaxError("a member twice");
-      open.at(-1).add(name);
+      if (stack.at(-1).has(name)) throw new SyntaxError("duplicate key");
+      stack.at(-1).add(name);
     } else if (/^[-\d]/.test(token) && !/^-?\d+$/.test(token)) throw new SyntaxError("not an integer");
   });
   return value;

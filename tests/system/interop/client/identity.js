@@ -1,6 +1,6 @@
 /**
- * Identities: 32 secret bytes, from which a signing key and a sealing key follow; and their cards.
- * Nothing here writes a secret anywhere. (docs/protocol.md, "Identities")
+ * Derive signing and sealing keys from a 32-byte secret, and create and verify cards.
+ * (docs/protocol.md, "Identities")
  */
 
 import { createHash } from "node:crypto";
@@ -8,22 +8,22 @@ import { ed25519 } from "@noble/curves/ed25519.js";
 import { XWing } from "@noble/post-quantum/hybrid.js";
 import { KEM_MLKEM768_X25519 } from "@panva/hpke-noble";
 import { AEAD_AES_256_GCM, CipherSuite, KDF_HKDF_SHA256 } from "hpke";
-import { b64u, hkdf, Refused, transcript, unb64u } from "./encoding.js";
+import { b64u, hkdf, ProtocolError, transcript, unb64u } from "./encoding.js";
 import { seedOf, userOf } from "./nkeys.js";
-import { any, exactly, object, user } from "./shapes.js";
+import { any, exactly, object, user } from "./schemas.js";
 import { readJws, sign, signingKey, signJws } from "./signing.js";
 
 const SUITE = "MLKEM768-X25519/HKDF-SHA256/AES-256-GCM";
-const SEED = "unibus-identity-v1.";
-const CARD = "unibus-card+jws";
-const FORM = object({ sealing: object({ key: any, suite: exactly(SUITE) }), user, v: exactly(1) });
+const SEED_PREFIX = "unibus-identity-v1.";
+const CARD_TYPE = "unibus-card+jws";
+const SCHEMA = object({ sealing: object({ key: any, suite: exactly(SUITE) }), user, v: exactly(1) });
 
-/** HPKE in the one suite of unibus. Its private keys are X-Wing's: the 32 bytes that SHAKE-256 expands. */
+/** The HPKE suite. A private key is a 32-byte X-Wing seed, which SHAKE-256 expands. */
 export const hpke = new CipherSuite(KEM_MLKEM768_X25519, KDF_HKDF_SHA256, AEAD_AES_256_GCM);
 
 /**
- * The keys of an identity's secret: `{user, seed, signing, sealing, sealingKey, agreeing}`, of which `sealingKey` are the public
- * bytes, and `agreeing` the private X25519 half of `sealing`.
+ * Derive `{user, seed, signing, sealing, sealingKey, agreementKey}`. `sealingKey` is the public key of `sealing`, and
+ * `agreementKey` its private X25519 half.
  */
 export async function identityOf(seed) {
   const raw = secretOf(seed);
@@ -34,18 +34,18 @@ export async function identityOf(seed) {
     signing: signingKey(raw),
     sealing: await hpke.DeserializePrivateKey(sealingSeed),
     sealingKey: XWing.keygen(sealingSeed).publicKey,
-    agreeing: createHash("shake256", { outputLength: 96 }).update(sealingSeed).digest().subarray(64),
+    agreementKey: createHash("shake256", { outputLength: 96 }).update(sealingSeed).digest().subarray(64),
   };
 }
 
 /** Encode an identity's 32 secret bytes as text. */
 export function identitySeed(secret) {
-  return SEED + b64u(Buffer.concat([secret, createHash("sha256").update(secret).digest().subarray(0, 4)]));
+  return SEED_PREFIX + b64u(Buffer.concat([secret, createHash("sha256").update(secret).digest().subarray(0, 4)]));
 }
 
 function secretOf(seed) {
-  const secret = unb64u(seed.slice(SEED.length), 36).subarray(0, 32);
-  if (identitySeed(secret) !== seed) throw new Refused("invalid-input", "not a unibus identity");
+  const secret = unb64u(seed.slice(SEED_PREFIX.length), 36).subarray(0, 32);
+  if (identitySeed(secret) !== seed) throw new ProtocolError("invalid-input", "not a unibus identity");
   return secret;
 }
 
@@ -57,29 +57,29 @@ export function natsLogin(identity, bus) {
   return { seed: seedOf(secret), nkey, certificate: `${identity.user}.${b64u(signature)}` };
 }
 
-/** The card of an identity: its two public keys, signed by itself. */
+/** Return an identity's card: its two public keys, self-signed. */
 export function cardOf(identity) {
   const sealing = { key: b64u(identity.sealingKey), suite: SUITE };
-  return signJws(identity, CARD, { sealing, user: identity.user, v: 1 });
+  return signJws(identity, CARD_TYPE, { sealing, user: identity.user, v: 1 });
 }
 
-/** `{user, sealingKey}` of a card; `invalid-input` if it is none. */
+/** Verify a card and return `{user, sealingKey}`. Throws `invalid-input`. */
 export async function readCard(card) {
   try {
-    const { signer, payload } = await readJws(card, CARD);
-    if (!FORM(payload)) throw new Error("another form");
-    if (payload.user !== signer) throw new Error("signed by somebody else");
+    const { signer, payload } = await readJws(card, CARD_TYPE);
+    if (!SCHEMA(payload)) throw new Error("invalid fields");
+    if (payload.user !== signer) throw new Error("not self-signed");
     const sealingKey = unb64u(payload.sealing.key, 1216);
-    if (!reduced(sealingKey.subarray(0, 1152))) throw new Error("coefficients out of range");
-    // Sealing to it refuses an X25519 half of small order, which gives a shared secret of zeros.
+    if (!isReduced(sealingKey.subarray(0, 1152))) throw new Error("coefficients out of range");
+    // A trial encryption rejects a small-order X25519 key, whose shared secret would be zero.
     await hpke.Seal(await hpke.DeserializePublicKey(sealingKey), Buffer.alloc(0));
     return { user: signer, sealingKey };
   } catch (error) {
-    throw new Refused("invalid-input", `not a card: ${error.message}`);
+    throw new ProtocolError("invalid-input", `not a card: ${error.message}`);
   }
 }
 
-/** What two people compare: twelve numbers of five digits. */
+/** Return the fingerprint that users compare: twelve groups of five digits. */
 export function fingerprint({ user, sealingKey }) {
   const bytes = createHash("sha512")
     .update(transcript("unibus fingerprint v1", user, SUITE, sealingKey))
@@ -88,10 +88,10 @@ export function fingerprint({ user, sealingKey }) {
   return numbers.map((number) => String(number).padStart(5, "0")).join(" ");
 }
 
-// FIPS 203 section 7.2: twelve bits each, and each below q. The stock library says that it checks this, and does not.
-function reduced(coefficients) {
-  for (let place = 0; place < coefficients.length; place += 3) {
-    const pair = coefficients.readUIntLE(place, 3);
+// FIPS 203 section 7.2: each 12-bit coefficient must be below q. The library documents this check but omits it.
+function isReduced(coefficients) {
+  for (let offset = 0; offset < coefficients.length; offset += 3) {
+    const pair = coefficients.readUIntLE(offset, 3);
     if ((pair & 0xfff) >= 3329 || pair >> 12 >= 3329) return false;
   }
   return true;

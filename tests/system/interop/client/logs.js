@@ -1,20 +1,20 @@
 /**
- * The directory and rooms as this client verified them. What the server shows is fetched, never believed: each record
- * is judged by the rules, and the newest heads are remembered on disk before anything follows from them.
+ * Fetch and verify the directory and room logs. The server is untrusted: every record is validated, and the newest
+ * heads are saved to disk before they are used.
  * (docs/protocol.md, "Trust rules of a client")
  */
 
-import { Refused, unb64u } from "./encoding.js";
+import { ProtocolError, unb64u } from "./encoding.js";
 import { Directory } from "./directory.js";
 import { Room } from "./room.js";
 import { roomKeys } from "./roomkeys.js";
 
-const FORKED = ["head-conflict", "log-forked"]; // of a record: it is not the one that follows
+const FORK_CODES = ["head-conflict", "log-forked"]; // the record does not extend the verified log
 
 export class Logs {
-  /** `memory` keeps `heads`, log → `{seq, hash}`, and has `save`. */
-  constructor(requests, memory) {
-    Object.assign(this, { requests, memory, directory: new Directory(requests.bus), rooms: new Map() });
+  /** `stateFile.heads` maps each log to its pinned `{seq, hash}`. */
+  constructor(requests, stateFile) {
+    Object.assign(this, { requests, stateFile, directory: new Directory(requests.bus), rooms: new Map() });
   }
 
   /** Fetch and verify what is new in the directory. */
@@ -23,7 +23,7 @@ export class Logs {
     return this.directory;
   }
 
-  /** Fetch and verify a room, and the directory first, whose heads the room's records name. */
+  /** Fetch and verify a room. The directory comes first, because room records refer to its heads. */
   async refreshRoom(id) {
     await this.refreshDirectory();
     if (!this.rooms.has(id)) this.rooms.set(id, new Room(this.requests.bus, id));
@@ -31,56 +31,60 @@ export class Logs {
     await this.#refresh(`room/${id}`, `/v1/rooms/${id}`, room, async (text) => {
       await room.append(text, this.directory).catch(async (error) => {
         if (error.code !== "log-forked") throw error;
-        await this.refreshDirectory(); // the record may be newer than what was fetched of the directory
+        await this.refreshDirectory(); // the record may refer to a newer directory head
         await room.append(text, this.directory);
       });
     });
     return room;
   }
 
-  /** The keys of a room's epochs that this client can have: see `roomKeys`. */
+  /** Fetch and open this identity's room keys. See `roomKeys`. */
   async keys(identity, room) {
     const sealed = [];
     for (let after = 0; ; after = sealed.at(-1).sequence) {
       const { keys } = await this.#page(`/v1/rooms/${room.id}/keys`, after);
       if (keys.length === 0) break;
-      if (keys[0].sequence <= after) throw new Refused("verification-failed", "the list of keys goes round");
+      if (keys[0].sequence <= after) throw new ProtocolError("verification-failed", "key pagination does not advance");
       sealed.push(...keys);
     }
-    const opened = sealed.map(({ sequence, sealed }) => ({
+    const decoded = sealed.map(({ sequence, sealed }) => ({
       epoch: room.states[sequence - 1]?.epoch,
       sealed: unb64u(sealed, undefined, "verification-failed"),
     }));
-    return roomKeys(identity, room, opened);
+    return roomKeys(identity, room, decoded);
   }
 
-  /** A frame's heads must be in the logs, fetched anew if they are newer. */
-  async mustKnow(room, { roomHead, directoryHead }) {
+  /** Check that a frame's heads are in the logs, fetching newer records if necessary. */
+  async verifyHeads(room, { roomHead, directoryHead }) {
     if (roomHead.seq > room.head.seq) await this.refreshRoom(room.id);
     else if (directoryHead.seq > this.directory.head.seq) await this.refreshDirectory();
     for (const [log, head] of [
       [room, roomHead],
       [this.directory, directoryHead],
     ]) {
-      if (head.seq > log.head.seq) throw new Refused("log-rolled-back", "a member knows of records that are not shown");
-      if (!log.knows(head)) throw new Refused("log-forked", "a member was shown another log");
+      if (head.seq > log.head.seq)
+        throw new ProtocolError("log-rolled-back", "the server omits records that a member saw");
+      if (!log.hasHead(head)) throw new ProtocolError("log-forked", "a member saw a different log");
     }
   }
 
   async #refresh(name, path, log, append) {
     for (;;) {
       const { records, head } = await this.#page(`${path}/records`, log.head.seq);
-      if (head.sequence < log.head.seq) throw new Refused("log-rolled-back", `${name} is shorter than it was`);
-      for (const text of records) await append(text).catch((error) => blame(name, error));
-      if (head.sequence <= log.head.seq && log.knows({ seq: head.sequence, hash: head.hash })) break;
-      if (head.sequence <= log.head.seq) throw new Refused("log-forked", `${name} has another head than its records`);
-      if (records.length === 0) throw new Refused("log-invalid", `${name} has fewer records than its head says`);
+      if (head.sequence < log.head.seq) throw new ProtocolError("log-rolled-back", `${name} is shorter than it was`);
+      for (const text of records) await append(text).catch((error) => throwLogError(name, error));
+      if (head.sequence <= log.head.seq && log.hasHead({ seq: head.sequence, hash: head.hash })) break;
+      if (head.sequence <= log.head.seq)
+        throw new ProtocolError("log-forked", `${name}: head does not match the records`);
+      if (records.length === 0) throw new ProtocolError("log-invalid", `${name} has fewer records than its head says`);
     }
-    const known = this.memory.heads[name];
-    if (known && known.seq > log.head.seq) throw new Refused("log-rolled-back", `${name} is shorter than it was`);
-    if (known && !log.knows(known)) throw new Refused("log-forked", `${name} is not the log of the last time`);
-    this.memory.heads[name] = log.head;
-    await this.memory.save();
+    const pinned = this.stateFile.heads[name];
+    if (pinned && pinned.seq > log.head.seq)
+      throw new ProtocolError("log-rolled-back", `${name} is shorter than it was`);
+    if (pinned && !log.hasHead(pinned))
+      throw new ProtocolError("log-forked", `${name} does not contain the pinned head`);
+    this.stateFile.heads[name] = log.head;
+    await this.stateFile.save();
   }
 
   #page(path, after) {
@@ -88,7 +92,7 @@ export class Logs {
   }
 }
 
-function blame(log, error) {
-  if (error.problem) throw error; // the server's refusal, not a record of it
-  throw new Refused(FORKED.includes(error.code) ? "log-forked" : "log-invalid", `${log}: ${error.message}`);
+function throwLogError(log, error) {
+  if (error.problem) throw error; // an HTTP error, not an invalid record
+  throw new ProtocolError(FORK_CODES.includes(error.code) ? "log-forked" : "log-invalid", `${log}: ${error.message}`);
 }

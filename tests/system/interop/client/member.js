@@ -1,66 +1,67 @@
 /**
- * A user of a bus: joining by an invite, reading rooms, sending into them. Everything shown was verified.
- * The identity, the bus's id and the newest heads are kept in one file that only its owner can read.
+ * A bus user who can join by invite, read and send. The identity, bus ID and pinned heads are stored in one private
+ * file.
  */
 
 import { randomBytes } from "node:crypto";
 import { readFile, rename, writeFile } from "node:fs/promises";
 import { connectTo, publish } from "./connection.js";
 import { deliver } from "./delivery.js";
-import { b64u, Refused, transcript, unb64u } from "./encoding.js";
+import { b64u, ProtocolError, transcript, unb64u } from "./encoding.js";
 import { sealFrame } from "./frames.js";
 import { cardOf, identityOf, identitySeed } from "./identity.js";
-import { Judge } from "./judge.js";
+import { FrameValidator } from "./validator.js";
 import { Logs } from "./logs.js";
 import { writeRecord } from "./records.js";
-import { Requests } from "./requests.js";
-import { rotate } from "./rotating.js";
+import { HttpClient } from "./requests.js";
+import { rotate } from "./rotation.js";
 import { sign } from "./signing.js";
 
-/** What an invite's token says: `{bus, seed, url}`. */
+/** Parse an invite token into `{bus, seed, url}`. */
 export function readToken(token) {
-  const [version, keys, url, ...more] = token.split(".");
-  if (version !== "unibus1" || more.length) throw new Refused("invalid-input", "this is no invite");
-  const both = unb64u(keys, 64);
+  const [version, keys, url, ...rest] = token.split(".");
+  if (version !== "unibus1" || rest.length) throw new ProtocolError("invalid-input", "invalid invite token");
+  const keyBytes = unb64u(keys, 64);
   const address = unb64u(url).toString("utf-8").replace(/\/$/, "");
-  return { bus: b64u(both.subarray(0, 32)), seed: identitySeed(both.subarray(32)), url: address };
+  return { bus: b64u(keyBytes.subarray(0, 32)), seed: identitySeed(keyBytes.subarray(32)), url: address };
 }
 
-/** What shows that the invite's holder lets this user join. */
-export function prove(bus, invite, user) {
+/** Sign the proof that the invite's holder authorizes `user` to join. */
+export function inviteProof(bus, invite, user) {
   return b64u(sign(invite.signing, transcript("unibus invite proof v1", bus, invite.user, user)));
 }
 
-/** Become a user with a new identity, kept in `file`; the member. The bus is the one that the token names. */
+/** Create an identity, save it in `file`, and join the token's bus. */
 export async function join(file, token, handle) {
   const { bus, seed, url } = readToken(token);
   const invite = await identityOf(seed);
   const identity = await identityOf(identitySeed(randomBytes(32)));
-  const memory = new Memory(file, { bus, url, seed: identity.seed, heads: {} });
-  await memory.save(); // before anybody knows of the identity, so that it cannot be lost once it is on the bus
-  const requests = new Requests(url, invite, bus);
-  const { head, handle: fixed } = await requests.get("/v1/join");
-  const proof = prove(bus, invite, identity.user);
-  const body = { invite: invite.user, handle: fixed ?? handle, card: await cardOf(identity), proof };
+  const stateFile = new StateFile(file, { bus, url, seed: identity.seed, heads: {} });
+  await stateFile.save(); // save first, so that a registered identity cannot be lost
+  const requests = new HttpClient(url, invite, bus);
+  const { head, handle: assignedHandle } = await requests.get("/v1/join");
+  const proof = inviteProof(bus, invite, identity.user);
+  const body = { invite: invite.user, handle: assignedHandle ?? handle, card: await cardOf(identity), proof };
   const last = { seq: head.sequence, hash: head.hash };
   const at = Math.floor(Date.now() / 1000);
   const record = { bus, log: "directory", last, at, dir: null, type: "user.join", body };
   await requests.post("/v1/join", { record: await writeRecord(identity, record) });
-  const member = new Member(identity, memory);
+  const member = new Member(identity, stateFile);
   await member.logs.refreshDirectory();
-  if (!member.logs.directory.had(identity.user)) throw new Refused("verification-failed", "the directory does not say so");
+  if (!member.logs.directory.isActive(identity.user))
+    throw new ProtocolError("verification-failed", "the join is not in the directory");
   return member;
 }
 
-/** The member whose file this is. */
-export async function enter(file) {
-  const kept = JSON.parse(await readFile(file, "utf-8"));
-  return new Member(await identityOf(kept.seed), new Memory(file, kept));
+/** Load a member from their state file. */
+export async function loadMember(file) {
+  const state = JSON.parse(await readFile(file, "utf-8"));
+  return new Member(await identityOf(state.seed), new StateFile(file, state));
 }
 
-class Memory {
-  constructor(file, kept) {
-    Object.assign(this, { file, ...kept });
+class StateFile {
+  constructor(file, state) {
+    Object.assign(this, { file, ...state });
   }
 
   async save() {
@@ -71,60 +72,61 @@ class Memory {
 }
 
 class Member {
-  constructor(identity, memory) {
+  constructor(identity, stateFile) {
     this.identity = identity;
-    this.bus = memory.bus;
-    this.requests = new Requests(memory.url, identity, memory.bus);
-    this.logs = new Logs(this.requests, memory);
+    this.bus = stateFile.bus;
+    this.requests = new HttpClient(stateFile.url, identity, stateFile.bus);
+    this.logs = new Logs(this.requests, stateFile);
   }
 
-  /** The verified room of that name. */
+  /** Find and verify a room by name. */
   async room(name) {
     for await (const id of this.requests.list("/v1/rooms", "rooms")) {
       const room = await this.logs.refreshRoom(id);
       if (room.name === name) return room;
     }
-    throw new Refused("not-found", `there is no room ${name} for you`);
+    throw new ProtocolError("not-found", `room not found: ${name}`);
   }
 
-  /** Run `use` with a connection to the bus that may write into these rooms. */
-  async connected(rooms, use) {
+  /** Run `callback` with a NATS connection that may publish to `rooms`. */
+  async withConnection(rooms, callback) {
     const { nats_host, nats_port } = await (await fetch(`${this.requests.base}/v1/bus`)).json();
     const host = nats_host ?? new URL(this.requests.base).hostname;
     const connection = await connectTo(`${host}:${nats_port}`, this.identity, this.bus, rooms);
     try {
-      return await use(connection);
+      return await callback(connection);
     } finally {
       await connection.close();
     }
   }
 
-  /** The first `count` messages and refused frames of a room's history: `{messages: [{handle, text, seq}], refused}`. */
-  async read(room, count) {
-    const judge = new Judge(this.logs, this.identity, room);
-    const read = { messages: [], refused: [] };
-    await this.connected([], async (connection) => {
-      for await (const { seq, subject, data } of deliver(connection, this.identity, room.id, 0)) {
-        const frame = await judge.accept(data, subject).catch((error) => {
-          if (!(error instanceof Refused)) throw error;
-          read.refused.push(error.code);
+  /** Read `count` messages or errors after frame `after`: `{messages: [{handle, text, number}], rejected}`. */
+  async read(room, count, after = 0) {
+    const validator = new FrameValidator(this.logs, this.identity, room);
+    const result = { messages: [], rejected: [] };
+    const onLoss = () => result.rejected.push("frame-missing");
+    await this.withConnection([], async (connection) => {
+      for await (const { number, subject, data } of deliver(connection, this.identity, room.id, after, onLoss)) {
+        const frame = await validator.accept(data, subject).catch((error) => {
+          if (!(error instanceof ProtocolError)) throw error;
+          result.rejected.push(error.code);
           return null;
         });
-        read.refused.push(...judge.missing.map(() => "frame-missing"));
+        result.rejected.push(...validator.missing.map(() => "frame-missing"));
         for (const message of frame?.messages ?? []) {
           const { handle } = this.logs.directory.users.get(frame.sender);
-          read.messages.push({ handle, text: message.toString("utf-8"), seq });
+          result.messages.push({ handle, text: message.toString("utf-8"), number });
         }
-        if (read.messages.length + read.refused.length >= count) return;
+        if (result.messages.length + result.rejected.length >= count) return;
       }
     });
-    return read;
+    return result;
   }
 
-  /** Send each text as a frame of a new session; the numbers in the stream. A key that is due is changed first. */
+  /** Send each text as one frame and return the frame numbers. */
   async send(room, texts) {
     const seal = await this.sealer(room);
-    return this.connected([room.id], async (connection) => {
+    return this.withConnection([room.id], async (connection) => {
       const numbers = [];
       for (const text of texts) {
         numbers.push(await publish(connection, this.identity, room.id, seal(Buffer.from(text, "utf-8"))));
@@ -133,7 +135,7 @@ class Member {
     });
   }
 
-  /** What seals one message after another as the frames of a new session, under a key that is good for it. */
+  /** Start a session and return a function that seals one message per frame. */
   async sealer(room, purpose) {
     const key = await this.#writingKey(room);
     const session = randomBytes(16);
@@ -146,17 +148,17 @@ class Member {
     };
   }
 
-  // The key of the current epoch, which is begun anew if one of its holders has gone.
+  // Return the current key, rotating it first if a former member has it.
   async #writingKey(room) {
     const { directory } = this.logs;
-    if (room.hadLostHolder(room.head.seq, directory, directory.head.seq)) await rotate(this, room);
-    const { keys, lost } = await this.logs.keys(this.identity, room);
+    if (room.needsRotation(room.head.seq, directory, directory.head.seq)) await rotate(this, room);
+    const { keys, errors } = await this.logs.keys(this.identity, room);
     const number = room.epochs.length;
-    if (!keys.has(number)) throw lost.get(number) ?? new Refused("sealed-key-missing", "no key to write with");
+    if (!keys.has(number)) throw errors.get(number) ?? new ProtocolError("sealed-key-missing", "no key to write with");
     return keys.get(number);
   }
 
-  /** All that this member verified: `{users, rooms}` by handle and by name. */
+  /** Return the verified state as `{users, rooms}`. */
   async show() {
     await this.logs.refreshDirectory();
     for await (const id of this.requests.list("/v1/rooms", "rooms")) await this.logs.refreshRoom(id);
@@ -164,12 +166,12 @@ class Member {
       user,
       { handle, role, active: until === null },
     ]);
-    const shown = [...this.logs.rooms.values()].map((room) => {
+    const rooms = [...this.logs.rooms.values()].map((room) => {
       const { roles, archived, holders } = room.state;
       const { history, epochs } = room;
-      const told = { history, archived, roles: Object.fromEntries(roles), epoch: epochs.length };
-      return [room.name, { ...told, holders: [...holders].sort() }];
+      const summary = { history, archived, roles: Object.fromEntries(roles), epoch: epochs.length };
+      return [room.name, { ...summary, holders: [...holders].sort() }];
     });
-    return { users: Object.fromEntries(users), rooms: Object.fromEntries(shown) };
+    return { users: Object.fromEntries(users), rooms: Object.fromEntries(rooms) };
   }
 }

@@ -1,15 +1,16 @@
 /**
- * Records as they come: compact JWS of one form. Whether one may stand is for directory.js and room.js to say.
- * A record is never serialized again: its text is its identity. (docs/protocol.md, "Records")
+ * Parse and sign records, which are compact JWS. The log rules are in directory.js and room.js. A record is
+ * identified by its exact text, so it is never re-serialized.
+ * (docs/protocol.md, "Records")
  */
 
-import { b64u, Refused, sha256 } from "./encoding.js";
-import { any, bytes, card, exactly, handle, head, integer, nullOr, object, oneOf, optional } from "./shapes.js";
-import { nameText, user } from "./shapes.js";
+import { b64u, ProtocolError, sha256 } from "./encoding.js";
+import { any, bytes, card, exactly, handle, head, integer, nullOr, object, oneOf, optional } from "./schemas.js";
+import { nameText, user } from "./schemas.js";
 import { readJws, signJws } from "./signing.js";
 
-const RECORD = "unibus-record+jws";
-const MOST = 65_536;
+const RECORD_TYPE = "unibus-record+jws";
+const MAX_RECORD_SIZE = 65_536;
 
 const role = oneOf("admin", "member");
 const roomRole = oneOf("owner", "member", "reader");
@@ -42,7 +43,7 @@ const ROOM = {
   "room.archive": object({}),
 };
 
-const FORM = {
+const SCHEMA = {
   v: exactly(1),
   bus: nullOr(bytes(32)),
   log: any,
@@ -54,37 +55,38 @@ const FORM = {
   body: any,
 };
 
-/** A record of that log, with its `text`, `hash` and `signer`; `malformed-record` if it is none. */
+/** Verify a record of `log` and return its payload with `text`, `hash` and `signer`. Throws `malformed-record`. */
 export async function readRecord(text, log) {
   try {
-    if (text.length > MOST) throw new Error("too large");
-    const { signer, payload } = await readJws(text, RECORD);
+    if (text.length > MAX_RECORD_SIZE) throw new Error("too large");
+    const { signer, payload } = await readJws(text, RECORD_TYPE);
     const [dir, bodies] = log === "directory" ? [exactly(null), DIRECTORY] : [head, ROOM];
     const body = Object.hasOwn(bodies, payload.type) ? bodies[payload.type] : () => false;
-    if (!object({ ...FORM, log: exactly(log), dir, body })(payload)) throw new Error("another form");
-    if ((payload.seq === 1) !== (payload.prev === null)) throw new Error("only the first record has nothing before it");
+    if (!object({ ...SCHEMA, log: exactly(log), dir, body })(payload)) throw new Error("invalid fields");
+    if ((payload.seq === 1) !== (payload.prev === null)) throw new Error("prev must be null exactly when seq is 1");
     return { ...payload, text, hash: b64u(sha256(Buffer.from(text, "utf-8"))), signer };
   } catch (error) {
-    throw new Refused("malformed-record", error.message);
+    throw new ProtocolError("malformed-record", error.message);
   }
 }
 
-/** The text of the next record of a log, whose last is `last` (`{seq, hash}`). */
+/** Sign the record that follows the head `last`. */
 export function writeRecord(identity, { bus, log, last, at, dir, type, body }) {
   const payload = { v: 1, bus, log, seq: last.seq + 1, prev: last.hash, at, dir, type, body };
-  return signJws(identity, RECORD, payload);
+  return signJws(identity, RECORD_TYPE, payload);
 }
 
-/** Refuse a record that is not the next of its log. `first` is the one type that begins a log. */
-export function mustFollow(record, bus, last, first) {
-  const founding = record.type === "bus.create";
-  if (record.bus !== (founding ? null : bus)) throw new Refused("wrong-bus", "a record of another bus");
+/** Check that a record extends the head `last`. Only `firstType` may start a log. */
+export function checkFollows(record, bus, last, firstType) {
+  const createsBus = record.type === "bus.create";
+  if (record.bus !== (createsBus ? null : bus)) throw new ProtocolError("wrong-bus", "a record of another bus");
   if (record.seq !== last.seq + 1 || record.prev !== last.hash)
-    throw new Refused("head-conflict", "not the next record");
-  if ((record.seq === 1) !== (record.type === first)) throw new Refused("constraint-violated", `a log begins with ${first}`);
+    throw new ProtocolError("head-conflict", "not the next record");
+  if ((record.seq === 1) !== (record.type === firstType))
+    throw new ProtocolError("constraint-violated", `a log begins with ${firstType}`);
 }
 
-/** Refuse with the code of a rule unless `holds`. */
-export function must(holds, why, code = "constraint-violated") {
-  if (!holds) throw new Refused(code, why);
+/** Throw a protocol error unless `condition` is true. */
+export function check(condition, message, code = "constraint-violated") {
+  if (!condition) throw new ProtocolError(code, message);
 }

@@ -1,26 +1,29 @@
 /**
- * Signed requests to a node, and its refusals by name. A nonce is new for every attempt, and an answer is only ever
- * believed as far as what follows verifies. (docs/protocol.md, "HTTP")
+ * Signed HTTP requests, each with a fresh nonce. Callers must verify the responses.
+ * (docs/protocol.md, "HTTP")
  */
 
 import { randomBytes } from "node:crypto";
-import { b64u, Refused, sha256 } from "./encoding.js";
+import { b64u, ProtocolError, sha256 } from "./encoding.js";
 import { sign } from "./signing.js";
 
 const JSON_TYPE = { "Content-Type": "application/json" };
-const PROBLEM = "urn:unibus:problem:";
-const OURS = ["log-rolled-back", "log-forked", "log-invalid", "sealed-key-missing", "sealed-key-invalid"].concat(
-  ["frame-invalid", "frame-replayed", "old-epoch", "blob-invalid", "verification-failed"], // only a client finds these
+const PROBLEM_PREFIX = "urn:unibus:problem:";
+const CLIENT_ONLY_CODES = [
+  "log-rolled-back",
+  "log-forked",
+  "log-invalid",
+  "sealed-key-missing",
+  "sealed-key-invalid",
+].concat(
+  ["frame-invalid", "frame-replayed", "old-epoch", "blob-invalid", "verification-failed"], // a server must not send these
 );
 
-/**
- * The headers that sign a request: RFC 9421 in the one form of unibus. `created` is Unix seconds, `given` the nonce that
- * the node gave out, if one is used.
- */
-export function signedHeaders(identity, bus, method, uri, body, created, nonce, given) {
+/** Return the RFC 9421 signature headers. `created` is in Unix seconds; `serverNonce` is optional. */
+export function signedHeaders(identity, bus, method, uri, body, created, nonce, serverNonce) {
   const digest = body && `sha-256=:${sha256(body).toString("base64")}:`;
   const covered = ['"@method"', '"@target-uri"', ...(body ? ['"content-digest"'] : [])].join(" ");
-  const nonces = given ? `${b64u(nonce)}.${given}` : b64u(nonce);
+  const nonces = serverNonce ? `${b64u(nonce)}.${serverNonce}` : b64u(nonce);
   const params = `(${covered});created=${created};nonce="${nonces}";alg="ed25519";keyid="${identity.user}";tag="unibus:${bus}"`;
   const digestLine = body ? [`"content-digest": ${digest}`] : [];
   const base = [`"@method": ${method}`, `"@target-uri": ${uri}`, ...digestLine, `"@signature-params": ${params}`];
@@ -29,51 +32,55 @@ export function signedHeaders(identity, bus, method, uri, body, created, nonce, 
   return body ? { "Content-Digest": digest, ...headers } : headers;
 }
 
-/** One identity's way to one node. `base` is the node's address without a slash at the end. */
-export class Requests {
+/** Sends requests to one node as one identity. `base` is the node's URL without a trailing slash. */
+export class HttpClient {
   constructor(base, identity, bus) {
     Object.assign(this, { base, identity, bus });
   }
 
-  /** The answer's JSON to a request without a body. */
+  /** GET JSON. */
   async get(path) {
     return (await this.send("GET", path)).json();
   }
 
-  /** All items of a list, which comes in pages of that member. */
-  async *list(path, items) {
+  /** Yield the items in `field` of every page. */
+  async *list(path, field) {
     for (let after = ""; after !== null;) {
       const page = await this.get(`${path}${after && `?after=${after}`}`);
-      yield* page[items];
-      if (page.next !== null && page.next <= after) throw new Refused("verification-failed", "the list goes round");
+      yield* page[field];
+      if (page.next !== null && page.next <= after)
+        throw new ProtocolError("verification-failed", "pagination does not advance");
       after = page.next;
     }
   }
 
-  /** The answer's JSON to a body of JSON. */
+  /** POST JSON and return the JSON response. */
   async post(path, value) {
     return (await this.send("POST", path, Buffer.from(JSON.stringify(value)), JSON_TYPE)).json();
   }
 
-  /** The same with PUT. */
+  /** PUT JSON and return the JSON response. */
   async put(path, value) {
     return (await this.send("PUT", path, Buffer.from(JSON.stringify(value)), JSON_TYPE)).json();
   }
 
-  /** The answer to a signed request, whose body is still to be read; a refusal is thrown under its name. */
+  /** Send a signed request and return the unread response. Throws a protocol error for an error status. */
   async send(method, path, body, headers = {}) {
-    const uri = new URL(this.base + path).href; // as it goes over the wire, which is what is signed
+    const uri = new URL(this.base + path).href; // sign the normalized URL that is actually sent
     const now = Math.floor(Date.now() / 1000);
     const signed = signedHeaders(this.identity, this.bus, method, uri, body, now, randomBytes(16));
-    const answer = await fetch(uri, { method, body, headers: { ...headers, ...signed }, redirect: "error" });
-    if (answer.ok) return answer;
-    throw await refusal(answer);
+    const response = await fetch(uri, { method, body, headers: { ...headers, ...signed }, redirect: "error" });
+    if (response.ok) return response;
+    throw await errorFrom(response);
   }
 }
 
-async function refusal(answer) {
-  const said = await answer.json().catch(() => ({}));
-  const code = String(said.type ?? "").startsWith(PROBLEM) ? said.type.slice(PROBLEM.length) : "verification-failed";
-  const shown = String(said.detail ?? answer.status).replaceAll(/\p{Cc}/gu, "");
-  return Object.assign(new Refused(OURS.includes(code) ? "verification-failed" : code, shown), { problem: said });
+async function errorFrom(response) {
+  const problem = await response.json().catch(() => ({}));
+  const code = String(problem.type ?? "").startsWith(PROBLEM_PREFIX)
+    ? problem.type.slice(PROBLEM_PREFIX.length)
+    : "verification-failed";
+  const detail = String(problem.detail ?? response.status).replaceAll(/\p{Cc}/gu, "");
+  const error = new ProtocolError(CLIENT_ONLY_CODES.includes(code) ? "verification-failed" : code, detail);
+  return Object.assign(error, { problem });
 }

@@ -1,15 +1,14 @@
 /**
- * Who is in a room, and whose key is current: a room's records, judged against a directory.
- * What stood at an earlier record stays to be asked for, because frames name the head they were sent at.
+ * A room's state and rules. The state after every record is kept, because frames refer to the head they were sent at.
  * (docs/protocol.md, "Rooms")
  */
 
 import { sha256, transcript } from "./encoding.js";
 import { base32 } from "./nkeys.js";
-import { must, mustFollow, readRecord } from "./records.js";
-import { roomName } from "./shapes.js";
+import { check, checkFollows, readRecord } from "./records.js";
+import { roomName } from "./schemas.js";
 
-/** The id of the room that this creator makes with this salt. */
+/** Derive a room's ID from its creator and salt. */
 export function roomIdOf(bus, creator, salt) {
   return base32(sha256(transcript("unibus room id v1", bus, creator, salt)))
     .toLowerCase()
@@ -24,7 +23,7 @@ export class Room {
     this.times = []; // of the records, by their signers' clocks
     this.states = []; // after each record: {roles, archived, epoch, holders, dir}; roles: user → role
     this.epochs = []; // {number, commitment, previous, holders}, number 1 first
-    this.retentions = []; // all that there ever were: {seconds, bytes}
+    this.retentions = []; // every policy so far: {seconds, bytes}
     this.name = this.history = null;
   }
 
@@ -36,123 +35,124 @@ export class Room {
     return this.states.at(-1);
   }
 
-  knows({ seq, hash }) {
+  hasHead({ seq, hash }) {
     return this.hashes[seq - 1] === hash;
   }
 
-  /** The epoch that was current after the record of that number. */
+  /** Return the epoch that was current after record `seq`. */
   epochAt(seq) {
     return this.states[seq - 1].epoch;
   }
 
-  /** Whether somebody who had the current key at the one head had left by then, or was revoked by the other. */
-  hadLostHolder(seq, directory, directorySeq) {
+  /** Return whether a holder of the current key had left or been revoked at these heads. */
+  needsRotation(seq, directory, directorySeq) {
     const { holders, roles } = this.states[seq - 1];
-    return [...holders].some((user) => !roles.has(user) || directory.lost(user, directorySeq));
+    return [...holders].some((user) => !roles.has(user) || directory.isRevoked(user, directorySeq));
   }
 
-  /** Whether the user might write after the record of that number. */
+  /** Return whether the user could write after record `seq`. */
   couldWrite(user, seq) {
     const { roles, archived } = this.states[seq - 1];
     return !archived && ["owner", "member"].includes(roles.get(user));
   }
 
-  /** The time of the record after which the user could no longer write; null for who can, or never could. */
-  silentSince(user) {
+  /** Return when the user lost write access, or null if they still have it or never did. */
+  writeRevokedAt(user) {
     const last = this.states.findLastIndex((_, index) => this.couldWrite(user, index + 1));
     return last < 0 ? null : (this.times[last + 1] ?? null);
   }
 
-  /** Take the text as the next record; refuse it by name. */
+  /** Validate and apply the next record. */
   async append(text, directory) {
     const record = await readRecord(text, `room/${this.id}`);
-    const { roles, archived, holders } = this.judged(record, directory);
-    this.#take(record, holders);
-    const held = new Set(this.epochs.at(-1).holders);
-    this.states.push({ roles, archived, epoch: this.epochs.length, holders: held, dir: record.dir.seq });
+    const { roles, archived, holders } = this.validate(record, directory);
+    this.#apply(record, holders);
+    const keyHolders = new Set(this.epochs.at(-1).holders);
+    this.states.push({ roles, archived, epoch: this.epochs.length, holders: keyHolders, dir: record.dir.seq });
     this.hashes.push(record.hash);
     this.times.push(record.at);
   }
 
-  /** What stands after the record, once all rules held: `{roles, archived, holders}`. */
-  judged(record, directory) {
-    mustFollow(record, this.bus, this.head, "room.create");
-    must(directory.knows(record.dir), "the record names a directory head that is not there", "log-forked");
-    must(record.dir.seq >= (this.state?.dir ?? 0), "the record names an older directory head than the one before");
-    const onBus = (user) => directory.had(user, record.dir.seq);
+  /** Validate a record and return the resulting `{roles, archived, holders}`. */
+  validate(record, directory) {
+    checkFollows(record, this.bus, this.head, "room.create");
+    check(directory.hasHead(record.dir), "unknown directory head", "log-forked");
+    check(record.dir.seq >= (this.state?.dir ?? 0), "the directory head is older than the previous record's");
+    const onBus = (user) => directory.isActive(user, record.dir.seq);
     const { body, signer, type } = record;
-    must(onBus(signer), "the signer is not on the bus", "unknown-user");
+    check(onBus(signer), "the signer is not on the bus", "unknown-user");
     if (type === "room.create") {
-      must(this.id === roomIdOf(this.bus, signer, body.salt), "the id is not that of this creator and salt");
-      must(roomName(body.name), "this cannot be shown as a room's name");
-      this.#mustBegin(body.epoch, body.history);
+      check(this.id === roomIdOf(this.bus, signer, body.salt), "the room ID does not match creator and salt");
+      check(roomName(body.name), "invalid room name");
+      this.#checkNewEpoch(body.epoch, body.history);
       return { roles: new Map([[signer, "owner"]]), archived: false, holders: [signer] };
     }
     const { archived } = this.state;
-    must(!archived, "the room is archived");
+    check(!archived, "the room is archived");
     const roles = new Map(this.state.roles);
     const allowed = { "room.rotate": ["owner", "member"], "room.leave": ["owner", "member", "reader"] }[type];
-    const otherOwner = (user) => [...roles].some(([one, role]) => one !== user && role === "owner" && onBus(one));
-    // Where the bus has lost every owner, a member may become one, and nothing else.
-    const orphaned = !otherOwner(null) && roles.get(signer) === "member";
-    const stepsIn = orphaned && type === "room.role" && body.user === signer && body.role === "owner";
-    must(
-      stepsIn || (allowed ?? ["owner"]).includes(roles.get(signer)),
+    const hasOtherOwner = (user) =>
+      [...roles].some(([other, role]) => other !== user && role === "owner" && onBus(other));
+    // If all owners were revoked, a member may promote themselves.
+    const orphaned = !hasOtherOwner(null) && roles.get(signer) === "member";
+    const takesOver = orphaned && type === "room.role" && body.user === signer && body.role === "owner";
+    check(
+      takesOver || (allowed ?? ["owner"]).includes(roles.get(signer)),
       "the signer's role does not allow this",
       "forbidden",
     );
-    const begun = () => {
-      this.#mustBegin(body.epoch, this.history);
+    const startEpoch = () => {
+      this.#checkNewEpoch(body.epoch, this.history);
       return [...roles.keys()].filter(onBus);
     };
     switch (type) {
       case "room.add":
-        must(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
-        must(roles.size < 10_000, "the room is full");
-        must(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
+        check(onBus(body.user) && !roles.has(body.user), "the user is not on the bus, or in the room already");
+        check(roles.size < 10_000, "the room is full");
+        check(body.epoch != null || this.history === "shared", "an addition must begin an epoch in this room");
         roles.set(body.user, body.role);
-        return { roles, archived, holders: body.epoch != null ? begun() : [body.user] };
+        return { roles, archived, holders: body.epoch != null ? startEpoch() : [body.user] };
       case "room.remove":
-        must(roles.has(body.user), "the user is not in the room");
-        must(body.user !== signer, "who goes leaves, and makes no key");
+        check(roles.has(body.user), "the user is not in the room");
+        check(body.user !== signer, "cannot remove yourself; leave instead");
         roles.delete(body.user);
-        return { roles, archived, holders: begun() };
+        return { roles, archived, holders: startEpoch() };
       case "room.rotate":
-        return { roles, archived, holders: begun() };
+        return { roles, archived, holders: startEpoch() };
       case "room.leave":
-        this.#hand(roles, signer, body.successor ?? null, onBus);
-        must(roles.get(signer) !== "owner" || otherOwner(signer), "the last owner stays, or names a successor");
+        this.#transferOwnership(roles, signer, body.successor ?? null, onBus);
+        check(roles.get(signer) !== "owner" || hasOtherOwner(signer), "the last owner must name a successor");
         roles.delete(signer);
         return { roles, archived, holders: [] };
       case "room.role":
-        must(roles.has(body.user) && roles.get(body.user) !== body.role, "not in the room, or in that role already");
-        must(body.role === "owner" || otherOwner(body.user), "the last owner stays one");
+        check(roles.has(body.user) && roles.get(body.user) !== body.role, "not in the room, or in that role already");
+        check(body.role === "owner" || hasOtherOwner(body.user), "cannot demote the last owner");
         roles.set(body.user, body.role);
         return { roles, archived, holders: [] };
       case "room.rename":
-        must(roomName(body.name), "this cannot be shown as a room's name");
+        check(roomName(body.name), "invalid room name");
         return { roles, archived, holders: [] };
       default: // room.retention, room.archive
         return { roles, archived: type === "room.archive", holders: [] };
     }
   }
 
-  #hand(roles, signer, successor, onBus) {
+  #transferOwnership(roles, signer, successor, onBus) {
     if (successor === null) return;
-    must(roles.get(signer) === "owner", "only an owner names a successor", "forbidden");
-    must(successor !== signer && roles.has(successor) && onBus(successor), "the successor is not another member");
+    check(roles.get(signer) === "owner", "only an owner names a successor", "forbidden");
+    check(successor !== signer && roles.has(successor) && onBus(successor), "the successor is not another member");
     roles.set(successor, "owner");
   }
 
-  #mustBegin({ number, previous }, history) {
-    must(number === this.epochs.length + 1, "not the number of the next epoch");
-    must(
+  #checkNewEpoch({ number, previous }, history) {
+    check(number === this.epochs.length + 1, "not the number of the next epoch");
+    check(
       (previous != null) === (history === "shared" && number > 1),
-      "a link to the key before where none belongs, or none",
+      "missing or unexpected link to the previous key",
     );
   }
 
-  #take({ type, body }, holders) {
+  #apply({ type, body }, holders) {
     if (body.epoch != null) this.epochs.push({ ...body.epoch, holders: new Set() });
     for (const user of holders) this.epochs.at(-1).holders.add(user);
     if (type === "room.create") this.history = body.history;

@@ -8,5 +8,5 @@ from unibus.server.backup.restore import Restored, restore
 
 
 async def restored(backup: Path, data_dir: Path, *, ago: float = httpsig.WINDOW - 1) -> Restored:
-    """Put a backup back, as if that had been done `ago` seconds before now: requests are taken again a second later."""
+    """Restore as if `ago` seconds in the past. By default, one second of cooldown remains."""
     return await restore(backup, data_dir, nats_server=None, clock=lambda: time.time() - ago, progress=lambda *_: None)

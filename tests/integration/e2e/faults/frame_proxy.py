@@ -1,4 +1,4 @@
-"""A proxy before nats-server that reads what a client publishes, and loses, refuses or hides some of its frames."""
+"""A NATS proxy that drops or rejects selected frames, or drops their acknowledgements."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -7,15 +7,15 @@ from typing import Literal
 
 from tests.support.proxies import Proxy, Side
 
-Fate = Literal["pass", "lose", "refuse", "silence"] | bytes
+Fate = Literal["pass", "drop", "reject", "drop-ack"] | bytes
 """Bytes are sent to the client as the reply, and the frame is dropped."""
 
 
 class Meddler(Proxy):
-    """Decides about each frame that a client publishes: `fate` is told how many came before it, and gives its fate.
+    """Calls `action` with the index of each published frame to decide what happens to it.
 
-    A frame that is refused is answered as nats-server does when no stream is there to take it. Of one in
-    silence the bus has the frame, and its acknowledgement goes where nobody listens.
+    "pass" forwards the frame and "drop" drops it. "reject" responds with "no responders", as nats-server would.
+    "drop-ack" forwards the frame but drops its acknowledgement.
     """
 
     def __init__(self, target: int, fate: Callable[[int], Fate]) -> None:
@@ -41,10 +41,10 @@ class Meddler(Proxy):
             if words[0] in {"PUB", "HPUB"} and ".msg." in words[1]:
                 fate = self._fate(self.frames)
                 self.frames += 1
-                if fate == "refuse" or isinstance(fate, bytes):
+                if fate == "reject" or isinstance(fate, bytes):
                     await asyncio.sleep(0)
                     client.write(_reply(words[2], inboxes, fate))
-                if fate == "silence":
+                if fate == "drop-ack":
                     line = line.replace(words[2].encode(), words[2].encode() + b".lost")
                 elif fate != "pass":
                     continue
@@ -61,6 +61,6 @@ def _reply(reply: str, inboxes: list[tuple[str, str]], fate: Fate) -> bytes:
 
 @asynccontextmanager
 async def meddled(http_port: int, nats_port: int, fate: Callable[[int], Fate]) -> AsyncIterator[tuple[str, Meddler]]:
-    """The URL of a node whose bus is a `Meddler` before the one on these ports."""
+    """Yield a node URL whose NATS traffic goes through a `FrameProxy`, and that proxy."""
     async with Meddler(nats_port, fate) as meddler, Proxy(http_port, b'"nats_port":%d' % meddler.port) as http:
         yield http.url, meddler

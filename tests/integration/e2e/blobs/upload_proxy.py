@@ -1,4 +1,4 @@
-"""A node before the node, that sees the parts of blobs as they pass: how many at once, and which are answered."""
+"""An HTTP proxy that observes blob uploads and can reject parallel parts."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -16,10 +16,11 @@ _OF_ONE_WAY = {"content-length", "transfer-encoding", "connection", "date", "ser
 
 
 class PartsSeen:
-    """Passes all on to `target`. `early` says whether a part that comes before the last is answered is passed on.
+    """Forwards requests to `target`. Without `allow_parallel`, it rejects a part while another is in flight.
 
-    `answered` is how far the parts reach that the node behind has acknowledged; `acknowledged` is awaited before the
-    client hears of one, with how many others are on their way.
+    Attributes:
+        acked_offset: The end of the last part that the node acknowledged.
+        on_ack: Awaited before an acknowledgement is forwarded, with the number of other parts in flight.
     """
 
     def __init__(self, target: str, *, early: bool = True) -> None:
@@ -30,7 +31,7 @@ class PartsSeen:
         self.url = ""
 
     async def serve(self, request: web.Request, session: aiohttp.ClientSession) -> web.StreamResponse:
-        """What the node behind answers, or a refusal; a cut where it is gone."""
+        """Forward or reject a request. Disconnect the client if the node is unreachable."""
         part = request.method == "PATCH"
         if part and self.passing and not self._early:
             self.refused += 1
@@ -64,7 +65,7 @@ class PartsSeen:
 
 @asynccontextmanager
 async def parts_seen(target: str, *, early: bool = True) -> AsyncIterator[PartsSeen]:
-    """A `PartsSeen` that listens on a free port."""
+    """Run an `UploadProxy` on a free port."""
     seen = PartsSeen(target, early=early)
     async with aiohttp.ClientSession() as session:
 
@@ -83,4 +84,4 @@ async def parts_seen(target: str, *, early: bool = True) -> AsyncIterator[PartsS
             yield seen
         finally:
             await runner.cleanup()
-            await asyncio.sleep(0)  # transports that were closed let go of their sockets in the loop's next turn
+            await asyncio.sleep(0)  # closed transports release their sockets in the next loop iteration

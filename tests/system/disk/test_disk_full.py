@@ -1,6 +1,6 @@
-"""No space left for messages: `/healthz` says so before any is lost, and all goes on once there is some.
+"""`/healthz` warns of a full disk before messages are lost, and the node recovers when space is freed.
 
-The messages lie on a small disk of their own, in a mount namespace that ends with the daemon.
+The disk is a small tmpfs in the daemon's own mount namespace, so these tests need root.
 """
 
 import asyncio
@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.health_checks import begin, health, health_where, serves, well
 from tests.support.daemon import Daemon
+from tests.support.health_checks import begin, health, health_where, serves, well
 from tests.support.moved import migrate
 from tests.support.node_options import options
 from tests.support.people import Place
@@ -27,8 +27,12 @@ SPARE = 2**20
 
 
 @pytest.fixture
+def data_dir(tmp_path: Path) -> Path:
+    return tmp_path / "data"
+
+
+@pytest.fixture
 def messages(data_dir: Path) -> Path:
-    """Where the messages go."""
     found = data_dir / "nats"
     found.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)
@@ -37,7 +41,7 @@ def messages(data_dir: Path) -> Path:
 
 @asynccontextmanager
 async def on_small_disk(data_dir: Path, place: Path, size: int, *flags: str) -> AsyncIterator[Daemon]:
-    """A daemon for which `place` is a disk of so many bytes."""
+    """Run a daemon with a tmpfs of `size` bytes at `mount_point`."""
     mount = f'mount -t tmpfs -o size={size},mode=700 tmpfs "{place}" && exec "$@"'
     own = {name: value for name, value in os.environ.items() if not name.startswith("UNIBUS_")}
     process = await asyncio.create_subprocess_exec(
@@ -61,13 +65,13 @@ async def on_small_disk(data_dir: Path, place: Path, size: int, *flags: str) -> 
 
 @pytest.fixture
 async def daemon(data_dir: Path, messages: Path) -> AsyncIterator[Daemon]:
-    """A daemon whose messages have 24 MiB."""
+    """A daemon with 24 MiB for messages."""
     async with on_small_disk(data_dir, messages, DISK) as daemon:
         yield daemon
 
 
 def fill(daemon: Daemon) -> Path:
-    """A file on the daemon's small disk that leaves little space, as it is seen from here."""
+    """Fill the disk except for `FREE_BYTES`, and return the filler's path outside the namespace."""
     disk = Path(f"/proc/{daemon.process.pid}/root{daemon.data_dir}/nats")
     facts = os.statvfs(disk)
     filler = disk / "filler"
@@ -76,16 +80,16 @@ def fill(daemon: Daemon) -> Path:
 
 
 async def send_until_refused(place: Place) -> int:
-    """How many large messages were stored before one was not."""
+    """Send large messages until one fails, and return how many were stored."""
     async with place.enter("ada") as ada:
         room = await ada.room("ops")
         for number in range(20):
             try:
-                async with asyncio.timeout(5):  # the client goes on trying for longer than that
+                async with asyncio.timeout(5):  # the client would keep retrying for longer
                     await room.send(bytes(500_000))
             except (BrokerUnavailableError, LimitReachedError, TimeoutError):
                 return number
-    pytest.fail("twenty half megabytes fit into one")
+    pytest.fail("10 MB of messages were stored in 1 MiB of free space")
 
 
 @pytest.mark.faults
@@ -128,7 +132,7 @@ async def test_a_bus_that_does_not_fit_onto_its_new_node_is_told_so(
 
 @pytest.fixture
 def run_dir(data_dir: Path) -> Path:
-    """Where nats-server's configuration goes."""
+    """The directory of nats-server's configuration."""
     found = data_dir / "run"
     found.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)

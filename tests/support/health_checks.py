@@ -16,7 +16,7 @@ TOTAL = 200
 
 
 async def health(daemon: Daemon) -> dict[str, Any]:
-    """What `/healthz` says, whose status goes with its words."""
+    """Fetch `/healthz` and check that the HTTP status matches the body."""
     async with aiohttp.ClientSession() as session, session.get(f"{daemon.url}/healthz") as response:
         found: dict[str, Any] = await response.json()
     assert response.status == (200 if found["status"] == "ok" else 503)
@@ -24,7 +24,7 @@ async def health(daemon: Daemon) -> dict[str, Any]:
 
 
 async def health_where(daemon: Daemon, holds: Callable[[dict[str, Any]], bool], within: float = WAIT) -> dict[str, Any]:
-    """What `/healthz` says once `holds` is true of it; fail if that takes too long, showing what it said last."""
+    """Poll `/healthz` until `predicate` is true, and return that report."""
     found: dict[str, Any] = {}
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within):
@@ -33,7 +33,7 @@ async def health_where(daemon: Daemon, holds: Callable[[dict[str, Any]], bool], 
                 if holds(found):
                     return found
                 await asyncio.sleep(0.02)
-    pytest.fail(f"/healthz still says {found.get('reasons')}")
+    pytest.fail(f"/healthz still reports {found.get('reasons')}")
 
 
 def down(found: dict[str, Any]) -> bool:
@@ -45,7 +45,7 @@ def well(found: dict[str, Any]) -> bool:
 
 
 async def serves(daemon: Daemon) -> None:
-    """Send a message and read all that were sent, which is the proof that all is well again."""
+    """Assert that sending works and that the messages from `populate_bus` are intact."""
     place = Place(daemon.url, daemon.data_dir)
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         room = await ada.room("ops")
@@ -57,7 +57,7 @@ async def serves(daemon: Daemon) -> None:
 
 
 async def begin(daemon: Daemon) -> None:
-    """A bus with a room that has some messages."""
+    """Create a bus with one room and `MESSAGE_COUNT` messages."""
     place = Place(daemon.url, daemon.data_dir)
     await place.found()
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:

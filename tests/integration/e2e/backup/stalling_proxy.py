@@ -1,4 +1,4 @@
-"""A TCP proxy before a node that holds one request, or its answer, and tells: the moment to end one of both sides."""
+"""A TCP proxy that stalls at a chosen request, so that a test can kill either side at that point."""
 
 import asyncio
 
@@ -6,9 +6,9 @@ from tests.support.proxies import Proxy, Side
 
 
 class Stopping(Proxy):
-    """Passes all on until a request begins with `line`; of that, `some` bytes pass, or for None all, but no answer.
+    """Stalls at the request that starts with `request_line`, and sets `reached`.
 
-    `reached` is set then, and nothing passes any more on that connection.
+    It forwards `max_bytes` of that request (all of it if None) and none of the response.
     """
 
     def __init__(self, target: int, line: str, some: int | None) -> None:
@@ -29,7 +29,7 @@ class Stopping(Proxy):
                     to.write(data[: self._some])
                     await to.drain()
                     self.reached.set()
-                    await reader.read()  # until its sender is gone
+                    await reader.read()  # until the client disconnects
                     break
             to.write(data)
             await to.drain()

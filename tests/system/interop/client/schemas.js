@@ -1,0 +1,56 @@
+/** Predicates that validate JSON values: closed objects, bounded integers, keys and names. */
+
+import { unb64u } from "./encoding.js";
+import { userKey } from "./nkeys.js";
+
+const parses = (parse) => (value) => {
+  try {
+    parse(value);
+    return true;
+  } catch {
+    return false;
+  }
+};
+
+export const exactly = (expected) => (value) => value === expected;
+export const oneOf =
+  (...expected) =>
+  (value) =>
+    expected.includes(value);
+export const integer = (min, max) => (value) => Number.isInteger(value) && value >= min && value <= max;
+export const bytes = (size) => parses((value) => unb64u(value, size));
+export const text = (pattern) => (value) => typeof value === "string" && pattern.test(value);
+export const nullOr = (schema) => (value) => value === null || schema(value);
+export const any = () => true;
+export const user = parses(userKey);
+
+/** A field that may be absent or null. */
+export const optional = (schema) => Object.assign(nullOr(schema), { optional: true });
+
+/** An object with exactly these fields. */
+export const object = (fields) => (value) =>
+  typeof value === "object" &&
+  value !== null &&
+  !Array.isArray(value) &&
+  Object.keys(value).every((name) => Object.hasOwn(fields, name)) &&
+  Object.entries(fields).every(([name, schema]) =>
+    Object.hasOwn(value, name) ? schema(value[name]) : schema.optional,
+  );
+
+export const handle = text(/^[a-z0-9][a-z0-9._-]{0,31}$/);
+export const card = (value) => typeof value === "string" && value.length <= 4096;
+export const head = object({ seq: integer(1, 2 ** 31), hash: bytes(32) });
+export const roomId = text(/^[a-z2-7]{26}$/);
+
+const INVISIBLE =
+  /[\u{0}-\u{1F}\u{7F}-\u{9F}\u{AD}\u{34F}\u{61C}\u{115F}\u{1160}\u{17B4}\u{17B5}\u{180B}-\u{180F}\u{200B}-\u{200F}\u{2028}-\u{202E}\u{2060}-\u{206F}\u{3164}\u{D800}-\u{DFFF}\u{FE00}-\u{FE0F}\u{FEFF}\u{FFA0}\u{FFF0}-\u{FFFF}\u{E0000}-\u{E0FFF}]/u;
+
+/** The syntactic check for a room name. The room's rules also apply `roomName`. */
+export const nameText = (value) => typeof value === "string" && [...value].length <= 64;
+
+/** A room name: 1 to 64 code points, no invisible or bidirectional controls, no leading or trailing space. */
+export function roomName(value) {
+  if (typeof value !== "string" || value.startsWith(" ") || value.endsWith(" ")) return false;
+  const length = [...value].length;
+  return length >= 1 && length <= 64 && !INVISIBLE.test(value);
+}

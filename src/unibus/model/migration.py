@@ -42,9 +42,9 @@ class MoveView(Strict):
     bus: Digest | None = None
     source: Digest | None = None
     messages: bool = False
-    doing: str = ""
+    activity: str = ""
     done: Number = 0
-    of: Number = 0
+    total: Number = 0
 
 
 def contents(lines: Iterable[Line]) -> str:

@@ -54,7 +54,7 @@ class Problem(BaseModel):
     log: str | None = None
     offset: int | None = None
     limit: int | None = None
-    left: int | None = None
+    remaining: int | None = None
     retry_after: float | None = None
     server_time: int | None = None
     incident: str | None = None

@@ -131,8 +131,8 @@ async def _with_progress(target: MoveTarget, work: Coroutine[Any, Any, object], 
         while not (await asyncio.wait([task], timeout=_LOOK))[0]:
             with contextlib.suppress(UnibusError):  # what is wrong, the work itself tells
                 view = await target.look()
-                if view.doing:
-                    progress(view.doing, view.done, view.of or None)
+                if view.activity:
+                    progress(view.activity, view.done, view.total or None)
         await task
     finally:
         await end_tasks(task)

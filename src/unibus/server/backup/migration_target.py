@@ -83,7 +83,7 @@ class Moving:
         self.check(token)
         _, move = await last_move(self._store)
         here = self._plan is not None and await self._messages.holds(self._plan.state)
-        told = MoveView(stage="none", messages=here, doing=self._doing, done=self._done, of=self._of)
+        told = MoveView(stage="none", messages=here, activity=self._doing, done=self._done, total=self._of)
         if move is None or move.stage == "dropped":
             return told
         return told.model_copy(update={"stage": move.stage, "bus": move.bus, "source": move.source})

@@ -1,1 +1,1 @@
-"""The nats-server child, the auth callout, permissions and deliveries. Never reads the store."""
+"""Runs nats-server and controls access to it: logins, permissions, ingest and consumers. Never reads the store."""

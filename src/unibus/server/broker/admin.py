@@ -23,25 +23,25 @@ class StreamAdmin:
         self._marker = marker
 
     async def drop(self, room: str) -> int:
-        """See `server.services.interfaces.MessageDrop`."""
+        """Purge a room's frames and return how many there were."""
         links = self._supervisor.writable().links
         async with self._marker.dropping():
             return await retention.drop(links, room)
 
     async def snapshot(self, path: Path) -> StreamState:
-        """See `server.services.interfaces.MessageCopies`."""
+        """Export the stream to the new file `path` and return its state."""
         return await snapshot.save(self._supervisor.running().links, path)
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
-        """See `server.services.interfaces.VerifiableMessages`."""
+        """Read every replica now and return those that are not confirmed intact."""
         return await self._supervisor.running().scrubber.verify()
 
     def verified_leaders(self, *, allow_message_loss: bool) -> contextlib.AbstractAsyncContextManager[None]:
-        """See `server.services.interfaces.VerifiableMessages`."""
+        """Return a context in which the stream leaders have verified replicas and must not change."""
         return self._supervisor.running().scrubber.verified_leaders(allow_message_loss=allow_message_loss)
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
-        """See `server.services.interfaces.VerifiableMessages`."""
+        """Trial-restore a snapshot and describe the message loss, if there is any."""
         links = self._supervisor.running().links
         current = await rooms_stream.state(links)
         await self._marker.note(links)
@@ -49,11 +49,11 @@ class StreamAdmin:
         return self._options.redact_paths(self._marker.loss) or describe_unreadable(state, current, restored)
 
     async def holds(self, state: StreamState) -> bool:
-        """See `server.services.interfaces.MessagesPlace`."""
+        """Return whether the stream matches `state` on a majority of its replicas."""
         return await stream_import.holds(self._supervisor.writable().links, state)
 
     async def take_in(self, path: Path, state: StreamState) -> None:
-        """See `server.services.interfaces.MessagesPlace`."""
+        """Replace the unused stream with the snapshot at `path`."""
         session = self._supervisor.writable()
         async with session.monitor.paused:  # a stream that is being replaced would be reported as lost
             await stream_import.take_in(session.links, self._options, path, state)
@@ -67,11 +67,11 @@ class ClusterAdmin:
         self._options = options
 
     async def keep_on(self, replicas: int) -> None:
-        """See `server.services.interfaces.ClusterPlace`."""
+        """Raise the replica count of all streams."""
         await scaling.keep_on(self._supervisor.running().links, self._options.node, replicas)
 
     async def give_up(self, node: str) -> None:
-        """See `server.services.interfaces.ClusterPlace`."""
+        """Remove a node from the cluster, unless it may hold the only intact replica."""
         for replica in self._supervisor.running().scrubber.replicas:
             if replica.damaged and replica.node != node:
                 raise ConstraintError(f"cannot remove {node}, which may hold the only intact copy, while {replica}")

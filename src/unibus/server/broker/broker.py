@@ -28,15 +28,29 @@ from unibus.server.broker.stream.reserve import TAKEN
 from unibus.server.broker.system_connections import dial_core
 from unibus.server.services.interfaces import BusPolicy, Decided, Scaled, Taken, Undelivered
 
-OTHER_CONFIGURATION = "nats-server runs with another configuration than the daemon made: restart the daemon"
+OTHER_CONFIGURATION = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 
 
 async def _unheard(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
-    """Ignores that an operator changes the number of replicas."""
+    """Ignore a change of the replica count."""
 
 
 class Broker:
-    """Implements `server.services.interfaces.BusEffects`.
+    """The daemon's interface to nats-server.
+
+    Args:
+        options: The node's settings.
+        policy: The source of users' current rights.
+        log: The daemon's logger.
+        clock: Returns the Unix time, in seconds.
+        random: Returns the given number of secret random bytes.
+        on_login: Called with the outcome of each login.
+        on_delivery_rejected: Called when a delivery cannot be opened.
+        on_scale: Called before an operator raises a replica count.
+        monotonic: A monotonic clock, in seconds.
+        stale_reason: Returns why this node's state may be stale, or None if it is current.
+        on_limit_exceeded: Called when a user is banned or exceeds the storage quota.
+        peers: Confirms removals with the other nodes; None for a single node.
 
     Attributes:
         supervisor: Starts, restarts and stops nats-server.
@@ -100,7 +114,11 @@ class Broker:
         self.cluster = ClusterAdmin(self.supervisor, options)
 
     async def start(self) -> None:
-        """Start nats-server and return when it accepts logins. Raises StartupError, naming what to change."""
+        """Start nats-server and wait until it accepts logins.
+
+        Raises:
+            StartupError: The server cannot start. The message says what to change.
+        """
         await self.supervisor.start()
 
     async def stop(self) -> None:
@@ -109,7 +127,7 @@ class Broker:
 
     @property
     def client_port(self) -> int:
-        """The port members connect to; the same through all restarts of the server."""
+        """The port that members connect to. It is stable across server restarts."""
         return self._server.port
 
     @property
@@ -123,12 +141,16 @@ class Broker:
         return self._server.ws_port if self._options.ws_host is not None else None
 
     async def renew_certificate(self) -> None:
-        """Take up a changed certificate file without dropping a connection. Raises BrokerUnavailableError if that failed."""
+        """Load the renewed certificate without dropping connections.
+
+        Raises:
+            BrokerUnavailableError: The reload failed.
+        """
         if (session := self.supervisor.session) is not None and self._options.descriptors:
             await session.renew_certificate()
 
     def status(self) -> BrokerStatus:
-        """The bus's part of `/healthz`: what is read back from the server, or why there is nothing to read."""
+        """Return the broker's part of `/healthz`, as last read from the server."""
         session, down_reason = self.supervisor.session, self.supervisor.down_reason
         posture = session.monitor.posture if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
@@ -171,20 +193,24 @@ class Broker:
 
     @property
     def closed(self) -> bool:
-        """Whether messages and blobs have taken all room but what is kept for records."""
+        """Whether messages and blobs have used all disk space except the reserve for records."""
         session = self.supervisor.session
         return session is not None and session.reserve is not None and session.reserve.closed
 
     async def core_dial(self) -> Client:
-        """A new connection to this node's server in the account of JetStream, for the caller to close.
+        """Open a connection to the JetStream account of this node's server.
 
-        It does not reconnect, and breaks when the server goes. Raises BrokerUnavailableError.
+        Returns:
+            A connection that does not reconnect. The caller closes it.
+
+        Raises:
+            BrokerUnavailableError: The server is down or rejects the login.
         """
         session = self.supervisor.running()
         return await dial_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
-        """Tell `users` that `record` was appended, with the keys that are `sealed` to them."""
+        """Notify `users` of a new record, each with their own sealed key."""
         session = self.supervisor.session
         if session is None or session.scope.failed.done():
             return
@@ -196,24 +222,24 @@ class Broker:
                 await session.links.core.publish(events(user), body)
 
     async def withdraw(self, user: str, room: str) -> None:
-        """Take `room` from `user`; nothing of it is delivered or taken when this returns."""
+        """Revoke a user's access to a room. Nothing is delivered or accepted for it after this returns."""
         if (session := self.supervisor.session) is not None:
             await session.members.cut(user, room)
 
     async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
-        """See `server.services.interfaces.BusEffects`. A node alone has nobody to ask."""
+        """Wait until the other nodes, if there are any, have applied a record."""
         if self._peers is not None:
             await self._peers.took_effect(log, position, taken)
 
     async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
-        """Drop what the room no longer keeps; what fails is logged, and comes round again."""
+        """Apply a room's retention limits. A failure is logged, and the next maintenance run retries."""
         try:
             session = self.supervisor.writable()
             await session.retention.retain(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
-            self._log.warning("a room's old messages were not dropped", room=room, reason=error.message)
+            self._log.warning("cannot apply room retention", room=room, reason=error.message)
 
     async def cut(self, user: str) -> None:
-        """Cut `user` off; none of its connections and deliveries is alive when this returns."""
+        """Close all connections and deliveries of a user before returning."""
         if (session := self.supervisor.session) is not None:
             await session.members.cut(user, None)

@@ -1,6 +1,6 @@
-"""The settings of a nats-server cluster: its routes, and the subjects of each node's own daemon. Pure.
+"""Settings of a nats-server cluster: its routes and the node-local subjects.
 
-The password of the routes must appear in the generated configuration only, never in a repr, an error or a log.
+The route password may appear only in the generated configuration, never in a repr, an error or a log.
 """
 
 from dataclasses import dataclass, field
@@ -12,21 +12,29 @@ from unibus.server.broker.tls import BusTls
 ROUTE_USER = "unibus"
 """The user name of servers on routes; only the password matters."""
 REPLICAS = (1, 3, 5)
-"""Possible numbers of replicas: an even number survives no more failures than the odd one below it."""
+"""An even count tolerates no more failures than the odd one below it."""
 TIMEOUT = 5
-"""Seconds for the TLS handshake of a route, and for its password: a machine that is just starting may be slow."""
+"""Seconds for a route's TLS handshake, and again for its login. A booting machine may be slow."""
 PING_EVERY, PINGS = "5s", 3
-"""A route that gives no answer for 15 to 20 s is closed. With nats-server's own 60 to 90 s, a dead one stands in the
-way of the new one long after a partition, and a node without power is taken for alive. A node that hangs for 10 s, or
-answers behind what queues up on a slow link, is not cut off."""
+"""Close a route after 15 to 20 s of silence.
+
+With the default of 60 to 90 s, a dead route blocks its replacement long after a partition, and a powered-off node
+appears alive. A node that hangs for 10 s or sits behind a congested link stays connected.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """`name` is the same on all nodes. `peers` are the known hosts and ports of other nodes' routes.
+    """How this node joins its cluster.
 
-    Port 0 means any free one. `replicas` is how many nodes store each message, for a new stream. `tls` has the
-    certificate for routes, its key, and the authorities; without it, routes must stay on loopback.
+    Attributes:
+        name: The cluster's name, the same on all nodes.
+        host: The address of the route listener.
+        port: Its port; 0 for any free one.
+        peers: The hosts and ports of other nodes' route listeners.
+        secret: The route password.
+        replicas: The replica count for new streams.
+        tls: The route certificate, key and CAs. Without it, routes must stay on loopback.
     """
 
     name: str
@@ -38,9 +46,9 @@ class Cluster:
     tls: BusTls | None = None
 
     def settings(self) -> dict[str, object]:
-        """nats-server's `cluster` block.
+        """Return nats-server's `cluster` block.
 
-        Clients are not told about the other servers (`no_advertise`): they learn about nodes from the control plane.
+        It sets `no_advertise`, because clients discover nodes through the control plane.
         """
         login = f"{ROUTE_USER}:{quote(self.secret, safe='')}"
         block: dict[str, object] = {
@@ -60,7 +68,7 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """A daemon's place in a cluster: the name of its node, and its server's id (`N…`), which changes with each run."""
+    """A node's name and its server's id (`N…`), which changes at each restart."""
 
     node: str
     server: str
@@ -76,7 +84,7 @@ def node_local(subject: str, node: str | None) -> str:
 
 
 def operators_subject(node: str | None) -> str:
-    """The subjects in CORE on which the daemon of `node` receives the JetStream requests of operators' tools.
+    """Return the subject in CORE on which the daemon of `node` receives operators' JetStream requests.
 
     Each server adds its name, as in `node_local`. `node` is None for a single node.
     """

@@ -1,7 +1,6 @@
-"""Stores the bus's keys for a nats-server that somebody else runs, which has to know them at every start.
+"""Persists the daemon's keys for an external nats-server, whose configuration lists their public halves.
 
-Only the owner can read the file, and it is written once. Must never use a file that others could read or change, nor
-put a secret into an error.
+The file is written once, and is rejected if other users can access it. Errors never contain secrets.
 """
 
 import contextlib
@@ -37,9 +36,10 @@ class _Seeds(BaseModel):
 
 
 def bus_keys(data_dir: Path, random: Callable[[int], bytes]) -> BusKeys:
-    """The keys in the data directory, made with `random` at the first call. Raises KeyStoreError.
+    """Load the keys from the data directory, creating them on first use. Concurrent callers get the same keys.
 
-    Two processes that make them at the same moment get the same.
+    Raises:
+        KeyStoreError: The file is inaccessible, unsafe or malformed.
     """
     path = data_dir / NAME
     try:
@@ -49,7 +49,7 @@ def bus_keys(data_dir: Path, random: Callable[[int], bytes]) -> BusKeys:
             _make(path, BusKeys.generate(random))
             content = _read(path)
     except OSError as error:
-        raise KeyStoreError(f"cannot keep the bus's keys in {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot read or create the key file {path}: {reason_of(error)}") from error
     try:
         seeds = _Seeds.model_validate_json(content)
         return BusKeys(
@@ -61,10 +61,10 @@ def bus_keys(data_dir: Path, random: Callable[[int], bytes]) -> BusKeys:
             curve=PrivateKey(decode_seed(seeds.curve, "X")),
         )
     except (ValidationError, InvalidInputError):
-        # Without its cause, which would show what stands in the file.
+        # Suppress the cause, which would reveal the file's content.
         raise KeyStoreError(
-            f"{path} does not hold a bus's keys: put back the right file, or move it away and give the server what "
-            "unibus nats-config prints then"
+            f"{path} is not a valid key file: restore it, or move it away and reconfigure the server "
+            "with the output of `unibus nats-config`"
         ) from None
 
 
@@ -73,7 +73,7 @@ def _read(path: Path) -> bytes:
     with os.fdopen(handle, "rb") as file:
         facts = os.fstat(handle)
         if not stat.S_ISREG(facts.st_mode) or facts.st_uid != os.geteuid():
-            raise KeyStoreError(f"{path} is not a file of yours: run as its owner, or make it yours with chown")
+            raise KeyStoreError(f"{path} is not a regular file owned by you: run as its owner, or chown it")
         if facts.st_mode & _OTHERS:
             raise KeyStoreError(f"{path} can be read by others: chmod 600 {shell_quote(path)}")
         return file.read(_LARGEST)
@@ -91,7 +91,7 @@ def _make(path: Path, keys: BusKeys) -> None:
     draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     try:
         write_new(draft, json.dumps(seeds, indent=1).encode(), synced=True)
-        with contextlib.suppress(FileExistsError):  # somebody was faster: theirs are the keys
+        with contextlib.suppress(FileExistsError):  # another process won the race; use its keys
             path.hardlink_to(draft)
     finally:
         draft.unlink(missing_ok=True)

@@ -1,6 +1,6 @@
-"""The keys between the daemon and its nats-server, which knows only their public halves.
+"""The keys with which the daemon authenticates to nats-server, which knows only their public halves.
 
-They are generated at each start and exist in memory only. Must never write one anywhere, nor show one in a log or a
+For an embedded server they are generated at each start and exist only in memory. They must never appear in a log or a
 repr.
 """
 
@@ -14,7 +14,7 @@ from unibus.crypto.nkeys import SigningKey, encode_public, encode_seed
 
 @dataclass(frozen=True, slots=True)
 class BusKeys:
-    """`issuer` signs the auth callout's answers, `curve` decrypts its requests; the others are the daemon's logins."""
+    """`issuer` signs callout responses and `curve` decrypts callout requests; the rest are the daemon's logins."""
 
     issuer: SigningKey = field(repr=False)
     auth: SigningKey = field(repr=False)
@@ -25,7 +25,7 @@ class BusKeys:
 
     @classmethod
     def generate(cls, random: Callable[[int], bytes]) -> "BusKeys":
-        """Fresh keys from `random`, which returns that many secret bytes."""
+        """Generate keys. `random` returns the given number of secret bytes."""
         return cls(
             issuer=SigningKey.from_seed(random(32), "A"),
             auth=SigningKey.from_seed(random(32)),
@@ -42,5 +42,5 @@ class BusKeys:
 
 
 def login_seed(key: SigningKey) -> str:
-    """The seed text of one of the daemon's logins, as nats-py wants it."""
+    """Encode a login key's seed for nats-py."""
     return encode_seed(key.kind, key.seed)

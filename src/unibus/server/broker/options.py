@@ -1,4 +1,4 @@
-"""The settings of the bus, as plain values. Flags and environment variables are read by the daemon."""
+"""The broker's options. The daemon builds them from flags and environment variables."""
 
 import re
 from dataclasses import dataclass
@@ -24,10 +24,13 @@ class BusAuth(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class External:
-    """A nats-server that somebody else runs, with the configuration that `external.config` made for `keys`.
+    """How to reach an external nats-server.
 
-    `secure` means TLS, with a certificate of the authorities in the file `ca`, or else of the system's. `lease` is how
-    many seconds a connection to it may last before it has to be authorized again.
+    Attributes:
+        keys: The keys for which `external.config` generated its configuration.
+        secure: Whether to use TLS.
+        ca: A file of CA certificates; None for the system's.
+        lease: Seconds after which a connection must be authorized again.
     """
 
     host: str
@@ -39,22 +42,28 @@ class External:
 
     @property
     def address(self) -> str:
-        """Its URL."""
+        """The server's URL."""
         return f"{'tls' if self.secure else 'nats'}://{host_port(self.host, self.port)}"
 
 
 @dataclass(frozen=True, slots=True)
 class BrokerOptions:
-    """Port 0 means any free one; `binary` None means the nats-server that was installed with unibus.
+    """The broker's settings. Port 0 means any free port.
 
-    `data_dir` must exist: messages are stored in `nats/` and the generated configuration in `run/` below it.
-    `max_payload` is the largest message in bytes. Without `tls` there is no TLS, without `ws_host` no WebSocket
-    listener, without `cluster` this is a single node; in a cluster, `node` must be unique. Members may have
-    `connections` at the same time. At most `max_store` bytes of messages are stored, None for all of the disk but a
-    tenth. `records` says that the cluster's records are stored there too and need room: then `reserve` enforces
-    `max_store`, instead of nats-server. `operators` are the public nkeys of those who may use NATS tools.
-
-    With `external`, the daemon runs no nats-server, and the options for one are ignored.
+    Attributes:
+        data_dir: An existing directory. Messages go in `nats/` and the generated configuration in `run/`.
+        binary: The nats-server executable; None for the one installed with unibus.
+        node: The server's name, unique within a cluster.
+        max_payload: The largest message, in bytes.
+        tls: None disables TLS.
+        ws_host: None disables the WebSocket listener.
+        cluster: None for a single node.
+        external: If set, no nats-server is started and the options for an embedded one are ignored.
+        connections: The maximum number of concurrent connections.
+        max_store: The storage limit in bytes; None to leave a tenth of the disk free.
+        operators: The public nkeys that may use stock NATS tools.
+        records: Whether JetStream stores the records too. If so, `stream.reserve` enforces `max_store`.
+        scrub_interval: Seconds between scrubs.
     """
 
     data_dir: Path
@@ -77,7 +86,7 @@ class BrokerOptions:
 
     @property
     def private(self) -> bool:
-        """Whether daemons alone can publish to a user's subjects, and that user alone can hear them."""
+        """Whether only daemons can publish to a user's subjects, and only that user can subscribe to them."""
         return self.mode is BusAuth.ENFORCE and self.external is None
 
     @property
@@ -93,10 +102,12 @@ class BrokerOptions:
 
     @property
     def run_dir(self) -> Path:
+        """The directory of the generated configuration."""
         return self.data_dir / "run"
 
     @property
     def store_dir(self) -> Path:
+        """JetStream's storage directory."""
         return self.data_dir / "nats"
 
     def redact_paths(self, text: str | None) -> str | None:

@@ -1,8 +1,7 @@
-"""The daemon's own connections to its nats-server, one for each account.
+"""The daemon's own connections to nats-server, one per account. Every request has a timeout.
 
-If one breaks, the run of the server is over (`lost`), because a server that the daemon cannot command could keep a
-removed member connected. Only the connection to AUTH is re-established: strangers cause its traffic, and could overload
-it; while it is gone, nobody can log in. Must never wait without a time-out.
+A broken connection ends the session, because a server that the daemon cannot control could keep a removed member
+connected. Only the AUTH connection reconnects: unknown clients can overload it, and nobody can log in while it is down.
 """
 
 import asyncio
@@ -30,15 +29,15 @@ from unibus.tasks import end_tasks
 
 JETSTREAM_TIMEOUT = 5.0
 SERVER_TIMEOUT = 2.0
-"""Seconds; what the server itself is asked needs no disk, and a revocation waits for it."""
+"""Short, because system requests need no disk access and revocations wait for them."""
 _PING_EVERY = 5
 _AGAIN = 0.01
 _MADE_AGAIN = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
 """Options that make nats-py reconnect, set after the first connect."""
 _KICKED_AT_ONCE = 32
 _COMPLAINTS, _LONGEST_COMPLAINT = 60, 300
-"""How many errors are logged, at once and then in an hour, and how much of each: members can cause them."""
-_SILENT = "nats-server does not answer its daemon"
+"""Members can provoke connection errors, so their logging is limited."""
+_SILENT = "nats-server is not responding"
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)
@@ -46,7 +45,7 @@ M = TypeVar("M", bound=BaseModel)
 
 @dataclass(frozen=True)
 class SessionJetStream(JetStream):
-    """A JetStream client whose requests raise BrokerUnavailableError for any failure, and at once when `lost` is done."""
+    """A JetStream client that turns every failure into BrokerUnavailableError, and fails fast once `lost` is set."""
 
     lost: asyncio.Future[str]
 
@@ -57,7 +56,7 @@ class SessionJetStream(JetStream):
 
 @dataclass(frozen=True, slots=True)
 class SystemConnections:
-    """Connections to the accounts CORE, AUTH and SYS. `lost` is done, with the reason, once one has broken for good."""
+    """Connections to the accounts CORE, AUTH and SYS. `lost` resolves to the reason when one closes permanently."""
 
     core: nats_compat.Client
     auth: nats_compat.Client
@@ -74,7 +73,11 @@ class SystemConnections:
         tls: ssl.SSLContext | None = None,
         advice: str = "",
     ) -> "SystemConnections":
-        """Connect to all three accounts, over TLS with `tls`. Raises BrokerUnavailableError, with `advice` in its message."""
+        """Connect to all three accounts.
+
+        Raises:
+            BrokerUnavailableError: A connection failed. `hint` is appended to the message.
+        """
         lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         made: list[tuple[nats_compat.Client, asyncio.Event]] = []
         try:
@@ -83,17 +86,17 @@ class SystemConnections:
         except (OSError, TimeoutError, nats.errors.Error) as error:
             for client, _ in made:
                 await nats_compat.close(client)
-            raise BrokerUnavailableError(f"nats-server does not let its daemon in ({error}){advice}") from error
+            raise BrokerUnavailableError(f"the daemon cannot log in to nats-server ({error}){advice}") from error
         (core, auth, system), closed = zip(*made, strict=True)
         auth.options |= _MADE_AGAIN
         return cls(core, auth, system, lost, closed)
 
     async def close(self) -> None:
-        """Close all three, also when the server is already gone."""
+        """Close all three connections, even if the server is gone."""
         if not self.lost.done():
             self.lost.cancel()
-        # One that was just breaking is being closed by nats-py itself, which close() does not wait for. And on one that
-        # breaks at this moment close() can wait for ever.
+        # close() does not wait for a connection that nats-py is already closing, and can hang on one that breaks during
+        # the call.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(nats_compat.CLOSE_WITHIN):
                 for client in (self.core, self.auth, self.system):
@@ -102,8 +105,8 @@ class SystemConnections:
                     await closed.wait()
 
     def expect(self, tls: ssl.SSLContext | None) -> None:
-        """The server has a new certificate, which `tls` accepts."""
-        self.auth.options["tls"] = tls  # the only one that is made again
+        """Use `tls` for reconnects, after the server's certificate was renewed."""
+        self.auth.options["tls"] = tls  # the only connection that reconnects
 
     @property
     def js(self) -> SessionJetStream:
@@ -116,41 +119,57 @@ class SystemConnections:
         return SessionJetStream(self.system, SERVER_TIMEOUT, self.lost)
 
     async def whoami(self, client: Client) -> dict[str, object]:
-        """What the server says about this connection: its account and server. Raises BrokerUnavailableError."""
+        """Return the server's USER.INFO for a connection: its account and server.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
         return await self._ask(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
 
     @property
     def curve(self) -> str:
-        """The curve key (`X…`) of the server that these links go to."""
+        """The server's curve key (`X…`)."""
         return str(self.auth.server_info.get("xkey", ""))
 
     async def unless_lost(self, asked: Awaitable[T]) -> T:
-        """The result of `asked`; TimeoutError as soon as a connection breaks, where nats-py would go on waiting."""
+        """Await a request, failing fast where nats-py would keep waiting.
+
+        Raises:
+            TimeoutError: A connection broke.
+        """
         return await _unless_lost(asked, self.lost)
 
     async def server(self, target: str, body: object = None) -> dict[str, object]:
-        """The server's answer to the system request `target`, such as `<id>.VARZ`. Raises BrokerUnavailableError."""
+        """Send a system request, such as `<id>.VARZ`, and return the response.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
         return await self._ask(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
 
-    async def described(self, what: str, model: type[M], target: str, body: object = None) -> M:
-        """How the server describes `what`, asked by the system request `target`. Raises BrokerUnavailableError."""
+    async def described(self, model: type[M], target: str, body: object = None) -> M:
+        """Send a system request and parse the response's data as `model`.
+
+        Raises:
+            BrokerUnavailableError: The request failed or the response is malformed.
+        """
         answer = await self.server(target, body)
         try:
             return model.model_validate(answer.get("data"))
         except ValidationError as error:
-            raise BrokerUnavailableError(f"nats-server's description of {what} is not understood") from error
+            raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error
 
     async def kick(self, server: str, cids: Sequence[int]) -> None:
-        """Disconnect these connections at the server with the id `server`; it closes them right after it has answered.
+        """Disconnect clients, ignoring unknown ids. The server closes them just after it responds.
 
-        One that is gone already is no error. Raises BrokerUnavailableError.
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
         """
         for start in range(0, len(cids), _KICKED_AT_ONCE):
             kicks = (self.server(f"{server}.KICK", {"cid": cid}) for cid in cids[start : start + _KICKED_AT_ONCE])
             await asyncio.gather(*kicks)
 
     async def _ask(self, client: Client, subject: str, body: object, within: float) -> dict[str, object]:
-        """The server's answer. Raises BrokerUnavailableError, at once if the server is gone: the next one owes no answer."""
         data = b"" if body is None else dump_json(body)
         reply = await _run_request(lambda: client.request(subject, data, timeout=within), self.lost, within)
         try:
@@ -160,11 +179,15 @@ class SystemConnections:
 
 
 async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
-    """Another connection to CORE, which the caller closes and which does not reconnect. Raises BrokerUnavailableError."""
+    """Open another connection to CORE. It does not reconnect, and the caller closes it.
+
+    Raises:
+        BrokerUnavailableError: The server cannot be reached or rejects the login.
+    """
     try:
         client, _ = await _connect(address, keys.core, asyncio.get_running_loop().create_future(), log, tls)
     except (OSError, TimeoutError, nats.errors.Error) as error:
-        raise BrokerUnavailableError(f"nats-server does not let its daemon in: {error}") from error
+        raise BrokerUnavailableError(f"the daemon cannot log in to nats-server: {error}") from error
     return client
 
 
@@ -187,23 +210,23 @@ async def dial_ingest(address: str, keys: BusKeys, log: FilteringBoundLogger, tl
 async def _connect(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
 ) -> tuple[nats_compat.Client, asyncio.Event]:
-    """The client, and an event that is set once nats-py has finished closing it."""
+    """Return the client, and an event that is set once nats-py has finished closing it."""
     closed, complaints = asyncio.Event(), Allowance(_COMPLAINTS)
 
     async def broken() -> None:
         if not lost.done():
             silent = isinstance(client.last_error, nats.errors.StaleConnectionError)
-            lost.set_result(_SILENT if silent else "the daemon's connection to nats-server broke")
+            lost.set_result(_SILENT if silent else "lost the connection to nats-server")
         closed.set()
 
     async def complain(error: Exception) -> None:
-        # Also what a handler of ours raised arrives here.
+        # Exceptions from our subscription handlers arrive here too.
         if isinstance(error, OSError) and not client.is_connected:
-            return  # that it broke was said, and a server that is gone is for others to tell
+            return  # a failed reconnect; the supervisor reports a server that is down
         left_out = complaints.note(asyncio.get_running_loop().time())
         if left_out is not None:
             said = repr(error)[:_LONGEST_COMPLAINT]
-            log.warning("the daemon's connection to nats-server reports", error=said, left_out=left_out)
+            log.warning("nats-server connection error", error=said, suppressed=left_out)
 
     client = nats_compat.Client()
     try:
@@ -213,7 +236,7 @@ async def _connect(
             allow_reconnect=False,
             max_reconnect_attempts=1,  # without this the first connect tries for two minutes
             connect_timeout=5,
-            flush_timeout=SERVER_TIMEOUT,  # or whoever publishes megabytes waits for ever if the connection breaks
+            flush_timeout=SERVER_TIMEOUT,  # otherwise a large publish hangs if the connection breaks
             ping_interval=_PING_EVERY,
             closed_cb=broken,
             error_cb=complain,

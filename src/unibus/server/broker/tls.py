@@ -1,7 +1,7 @@
-"""TLS for NATS: nats-server's settings, and how the daemon recognizes its own server.
+"""TLS settings for nats-server, and certificate pinning for the daemon's connections to it.
 
-The daemon connects to a loopback or bound address, which a certificate need not name. So it trusts exactly the
-certificate that it gave its server, which is stricter than checking a name. Must never disable verification.
+The daemon connects to a loopback or bind address that the certificate may not list. So it pins the certificate that it
+gave the server, which is stricter than a host name check. Verification is never disabled.
 """
 
 import asyncio
@@ -11,15 +11,19 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HANDSHAKE_FIRST = "500ms"
-"""How long the server waits for a client to begin with TLS, before it sends INFO in the clear for older clients."""
+"""How long the server waits for a TLS handshake before it sends INFO in plaintext for older clients."""
 _POLL = 0.05
 
 
 @dataclass(frozen=True, slots=True)
 class BusTls:
-    """Certificate files, which the server inherits as `descriptors`. `pair` has the certificate chain and its key.
+    """The certificate files of a listener.
 
-    With `authorities`, clients need a certificate that one of these signed; `own` is then the daemon's, with its key.
+    Attributes:
+        cert_and_key: The certificate chain and its key.
+        client_ca: If set, clients need a certificate signed by one of these CAs.
+        client_cert: The daemon's own client certificate and key.
+        descriptors: The file descriptors through which the server inherits the files.
     """
 
     pair: Path
@@ -28,16 +32,20 @@ class BusTls:
     descriptors: tuple[int, ...]
 
     def settings(self) -> Mapping[str, object]:
-        """nats-server's `tls` block, for either listener."""
+        """Return nats-server's `tls` block."""
         block: dict[str, object] = {"cert_file": str(self.pair), "key_file": str(self.pair), "min_version": "1.2"}
         if self.authorities is not None:
             block |= {"ca_file": str(self.authorities), "verify": True}
         return block
 
     def context(self) -> ssl.SSLContext:
-        """A client context that accepts only the certificate that is in `pair` now. Raises OSError."""
+        """Return a client context that accepts only the current server certificate.
+
+        Raises:
+            OSError: A file cannot be read.
+        """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False  # the certificate itself is what is known, whatever it names
+        context.check_hostname = False  # the certificate is pinned instead
         leaf, end, _ = self.pair.read_text("ascii").partition("-----END CERTIFICATE-----")
         context.load_verify_locations(cadata=leaf + end)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -47,7 +55,7 @@ class BusTls:
 
 
 async def comes_to_show(host: str, port: int, context: ssl.SSLContext) -> None:
-    """Wait until the server there completes a handshake that `context` accepts."""
+    """Wait until the server presents a certificate that `context` accepts."""
     while True:
         try:
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname="")

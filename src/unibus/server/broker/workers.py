@@ -1,4 +1,4 @@
-"""Runs a limited number of short jobs at the same time. Must never lose an exception, nor leave a job behind."""
+"""A bounded pool of short background tasks that logs their exceptions and cancels them on close."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -9,7 +9,7 @@ from unibus.tasks import end_tasks
 
 
 class Workers:
-    """Jobs of one kind, called `name` in logs. At most `most` run: whoever starts one looks at `full` first."""
+    """Runs jobs that are logged as `name`. Callers enforce `limit` by checking `full` before `run`."""
 
     def __init__(self, name: str, most: int, log: FilteringBoundLogger) -> None:
         self._name = name
@@ -19,6 +19,7 @@ class Workers:
 
     @property
     def full(self) -> bool:
+        """Whether the limit is reached."""
         return len(self._running) >= self._most
 
     def run(self, job: Coroutine[object, object, None]) -> None:
@@ -28,10 +29,10 @@ class Workers:
         task.add_done_callback(self._done)
 
     async def close(self) -> None:
-        """Cancel what runs and wait for it."""
+        """Cancel the running jobs and wait for them."""
         await end_tasks(*self._running)
 
     def _done(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._log.error("a bus job failed", job=self._name, exc_info=error)
+            self._log.error("broker job failed", job=self._name, exc_info=error)

@@ -1,1 +1,1 @@
-"""Who may connect, and what a connection may touch. Never asks the store: the policy is handed in."""
+"""Authentication and permissions of NATS connections. The policy is injected; the store is never read."""

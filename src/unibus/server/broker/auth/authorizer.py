@@ -66,7 +66,7 @@ class LoginAuthorizer:
         options: The node's settings.
         policy: The source of users' current rights.
         registry: The connections on this server.
-        pace: Holds the temporary bans.
+        traffic: Holds the temporary bans.
         log: Where outcomes are reported.
         revoking: Returns whether a revocation for a user is still in progress.
         prepare: Called with an admitted user before the login completes; raises to reject it.
@@ -125,7 +125,7 @@ class LoginAuthorizer:
         connection = self._register(attempt)
         if self._registry.held_by(user) > MAX_CONNECTIONS_PER_USER:
             self._registry.gone(attempt.cid)
-            raise LimitReachedError(f"one user may have {MAX_CONNECTIONS_PER_USER} connections: close some")
+            raise LimitReachedError(f"limit of {MAX_CONNECTIONS_PER_USER} connections per user reached: close some")
         try:
             grants = await self._policy.admit(user, rooms)
             await self._prepare(user)

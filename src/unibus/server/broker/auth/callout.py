@@ -15,7 +15,7 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 
 from unibus.errors import InvalidInputError, LimitReachedError, ServerTimeoutError, UnibusError
-from unibus.server.broker.auth import callout_protocol as core
+from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
 from unibus.server.broker.auth.login_log import LoginLog
 from unibus.server.broker.auth.login_queue import LoginQueue
@@ -51,27 +51,29 @@ class CalloutCodec:
     clock: Callable[[], float] = time.time
     random: Callable[[int], bytes] = os.urandom
 
-    def decode(self, message: Msg) -> core.Attempt:
+    def decode(self, message: Msg) -> callout_protocol.Attempt:
         """Decrypt and verify a request.
 
         Raises:
             InvalidInputError: The request is malformed, expired or not from this server.
         """
-        return core.read_request(message.data, _server_xkey(message), self.keys, self.server_id, int(self.clock()))
+        return callout_protocol.read_request(
+            message.data, _server_xkey(message), self.keys, self.server_id, int(self.clock())
+        )
 
-    def encode_approval(self, attempt: core.Attempt, granted: Permissions) -> bytes:
+    def encode_approval(self, attempt: callout_protocol.Attempt, granted: Permissions) -> bytes:
         """Build the encrypted response that admits a connection."""
         now, expires = int(self.clock()), None
         if self.lease:
             expires = now + self.lease + int.from_bytes(self.random(2)) % (self.lease // 2 + 1)
-        return self._encrypt(attempt, core.approval(attempt, granted, self.keys, now, expires))
+        return self._encrypt(attempt, callout_protocol.approval(attempt, granted, self.keys, now, expires))
 
-    def encode_rejection(self, attempt: core.Attempt, code: str) -> bytes:
+    def encode_rejection(self, attempt: callout_protocol.Attempt, code: str) -> bytes:
         """Build the encrypted response that rejects a connection."""
-        return self._encrypt(attempt, core.refusal(attempt, code, self.keys, int(self.clock())))
+        return self._encrypt(attempt, callout_protocol.refusal(attempt, code, self.keys, int(self.clock())))
 
-    def _encrypt(self, attempt: core.Attempt, response: str) -> bytes:
-        return core.seal(response, attempt.reply_to, self.keys.curve, self.random(24))
+    def _encrypt(self, attempt: callout_protocol.Attempt, response: str) -> bytes:
+        return callout_protocol.seal(response, attempt.reply_to, self.keys.curve, self.random(24))
 
 
 class Callout:
@@ -102,7 +104,7 @@ class Callout:
                 self._enqueue(message)
 
         self._reader = asyncio.create_task(self._read_queue(), name="auth callout queue")
-        await connection.subscribe(core.SUBJECT, cb=on_request)
+        await connection.subscribe(callout_protocol.SUBJECT, cb=on_request)
         await connection.flush()
 
     async def close(self) -> None:
@@ -112,7 +114,7 @@ class Callout:
 
     def _enqueue(self, message: Msg) -> None:
         if len(message.data) > _MAX_REQUEST_BYTES:
-            self._log.write("info", "a callout request was too long")
+            self._log.write("info", "callout request too large")
             return
         self._queue.join(message, self._monotonic())
         self._queued.set()
@@ -129,14 +131,14 @@ class Callout:
                 try:
                     await self._dispatch(message)
                 except Exception:
-                    self._log.logger.exception("a callout request could not be read")
+                    self._log.logger.exception("cannot dispatch callout request")
             await asyncio.sleep(0)
 
     async def _dispatch(self, message: Msg) -> None:
         try:
             attempt = self._codec.decode(message)
         except InvalidInputError as error:
-            self._log.write("warning", "a callout request was not understood", reason=error.message)
+            self._log.write("warning", "invalid callout request", reason=error.message)
             return
         attempt = self._authorizer.restore_login(attempt)
         if self._workers.full:
@@ -145,7 +147,7 @@ class Callout:
         else:
             self._workers.run(self._handle(message, attempt))
 
-    async def _handle(self, message: Msg, attempt: core.Attempt) -> None:
+    async def _handle(self, message: Msg, attempt: callout_protocol.Attempt) -> None:
         try:
             async with asyncio.timeout(_DECISION_TIMEOUT):
                 response = self._codec.encode_approval(attempt, await self._authorizer.decide(attempt))
@@ -154,20 +156,20 @@ class Callout:
         except TimeoutError:  # expected with a large room or a busy machine, so not logged as an error
             response = self._reject(attempt, ServerTimeoutError())
         except Exception:
-            self._log.logger.exception("a connection could not be decided")
+            self._log.logger.exception("login authorization failed")
             response = self._reject(attempt, UnibusError())
         await self._respond(message, attempt, response)
 
-    def _reject(self, attempt: core.Attempt, error: UnibusError) -> bytes:
+    def _reject(self, attempt: callout_protocol.Attempt, error: UnibusError) -> bytes:
         self._log.rejected(attempt, error)
         return self._codec.encode_rejection(attempt, error.code)
 
-    async def _respond(self, message: Msg, attempt: core.Attempt, response: bytes) -> None:
+    async def _respond(self, message: Msg, attempt: callout_protocol.Attempt, response: bytes) -> None:
         try:
             await message.respond(response)
         except nats.errors.Error as error:  # our connection is lost; the client's login will time out
-            self._log.write("warning", "a callout could not be answered", host=attempt.host, reason=str(error))
+            self._log.write("warning", "cannot send callout response", host=attempt.host, reason=str(error))
 
 
 def _server_xkey(message: Msg) -> str:
-    return (message.headers or {}).get(core.XKEY_HEADER, "")
+    return (message.headers or {}).get(callout_protocol.XKEY_HEADER, "")

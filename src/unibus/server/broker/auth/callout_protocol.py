@@ -1,7 +1,7 @@
-"""The auth callout's messages (NATS ADR-26): decrypts and checks requests, builds signed answers.
+"""Auth callout messages (NATS ADR-26): decrypts and verifies requests, and builds signed responses. No I/O.
 
-Pure: clock and randomness are arguments. Must never accept an identity before its signature over the server's nonce was
-verified, because nats-server leaves that to the callout.
+nats-server leaves it to the callout to verify the client's signature over the server nonce, so no identity may be
+trusted before `authenticate` has returned it.
 """
 
 import base64
@@ -30,7 +30,7 @@ XKEY_HEADER = "Nats-Server-Xkey"
 _SEALED = b"xkv1"
 _AUDIENCE = "nats-authorization-request"
 _ONE_TIME = re.compile(r"U[A-Z2-7]{55}")
-"""What a user's public nkey looks like. The server generates one for each request and never uses it again."""
+"""A user's public nkey. The server generates a new one for each request."""
 
 
 class _Client(BaseModel):
@@ -60,11 +60,17 @@ class _Request(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """A connection that wants to be admitted.
+    """A connection's request to log in.
 
-    `cid` is its number at the server, `nkey` its login key. Its auth token holds that key's `certificate`, and the
-    `wish` that names rooms. `one_time` is the key that the server generated for this request, `reply_to` the server's
-    curve key (`X…`). `recalled` says that it was admitted before.
+    Attributes:
+        server_id: The server's id (`N…`).
+        ephemeral_nkey: The key that the server generated for this request.
+        cid: The connection's id on the server.
+        nkey: The client's login key.
+        certificate: The login key's certificate, from the auth token.
+        room_filter: The rest of the auth token, which may list rooms.
+        server_xkey: The server's curve key (`X…`).
+        is_reauth: Whether this connection was admitted before.
     """
 
     server: str
@@ -87,25 +93,32 @@ class Attempt:
 
 
 def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: int) -> Attempt:
-    """The attempt in a request that our own server (`server`, `N…`) has signed and encrypted for us.
+    """Decrypt a callout request and verify that our own server signed it.
 
-    `reply_to` is the server's curve key, from the request's header; `now` is the Unix time in seconds. Raises
-    InvalidInputError.
+    Args:
+        body: The encrypted request.
+        server_xkey: The server's curve key, from the request header.
+        keys: The daemon's keys.
+        server_id: Our server's id (`N…`).
+        now: The Unix time, in seconds.
+
+    Raises:
+        InvalidInputError: The request is malformed, expired or not from this server.
     """
     claims = nats_jwt.read(_open(body, reply_to, keys.curve), server, kind="N")
     expires = claims.get("exp")
     if claims.get("aud") != _AUDIENCE or claims.get("sub") != keys.issuer.public:
-        raise InvalidInputError("the request is meant for another")
+        raise InvalidInputError("callout request has the wrong audience or subject")
     if not isinstance(expires, int) or expires < now:
-        raise InvalidInputError("the request has expired")
+        raise InvalidInputError("callout request has expired")
     try:
         request = _Request.model_validate(claims.get("nats"))
     except ValidationError as error:
-        raise InvalidInputError("the request lacks what a callout request has") from error
+        raise InvalidInputError("callout request has missing or invalid fields") from error
     if request.server_id.id != server:
-        raise InvalidInputError("the request names another server")
+        raise InvalidInputError("callout request is from another server")
     if not _ONE_TIME.fullmatch(request.user_nkey):
-        raise InvalidInputError("the request names no key for the connection")
+        raise InvalidInputError("callout request has an invalid user_nkey")
     client, connect = request.client_info, request.connect_opts
     certificate, _, wish = connect.auth_token.partition(";")
     return Attempt(
@@ -124,29 +137,38 @@ def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: in
 
 
 def prove(attempt: Attempt, bus: str) -> str:
-    """The authenticated user of the attempt on `bus`. Raises SignatureMissingError or SignatureInvalidError."""
+    """Verify the attempt's credentials for `bus` and return the user.
+
+    Raises:
+        SignatureMissingError: The credentials are incomplete.
+        SignatureInvalidError: The signature, certificate or transport is invalid.
+    """
     if attempt.transport not in {"Client/nats", "Client/websocket"}:
         raise SignatureInvalidError("only NATS clients may connect, over TCP or a WebSocket")
     if not attempt.nkey or not attempt.certificate or not attempt.signature or not attempt.nonce:
         raise SignatureMissingError("connect with the seed and the token from `unibus identity nats-seed`")
     if not verify(attempt.nkey, attempt.nonce.encode(), _signature(attempt.signature)):
-        raise SignatureInvalidError("the signature over the server's nonce does not hold")
+        raise SignatureInvalidError("invalid signature over the server nonce")
     return verify_certificate(attempt.certificate, attempt.nkey, bus)
 
 
 def recall(attempt: Attempt, known: Connection) -> Attempt:
-    """The attempt for a connection that is open already, and that nats-server asks about again.
+    """Restore the original login of an open connection that nats-server is reauthenticating.
 
-    By then nats-server has forgotten its nkey and token, but not its signature, which is verified again. `known` has
-    what it was admitted with. If the client itself has logged in again, what it says now must not count:
-    nats-server before 2.12.8 lets it keep its subscriptions, and a later removal finds connections by their rooms.
+    nats-server has discarded the nkey and token by then, but not the signature, which is verified again. If the client
+    sent a second CONNECT, its new values must be ignored: nats-server before 2.12.8 lets it keep its subscriptions, and
+    a later removal finds connections by their rooms.
     """
     wish = ROOMS_PREFIX + ",".join(sorted(known.rooms or ()))
     return replace(attempt, nkey=known.nkey, certificate=known.certificate, wish=wish, recalled=True)
 
 
 def wished_rooms(attempt: Attempt) -> tuple[str, ...] | None:
-    """The rooms that the connection asks for (`;rooms=<id>,<id>` in its token), None for all. Raises InvalidInputError."""
+    """Return the rooms listed in the auth token (`;rooms=<id>,<id>`), or None for all rooms.
+
+    Raises:
+        InvalidInputError: The list is malformed.
+    """
     if not attempt.wish:
         return None
     if not attempt.wish.startswith(ROOMS_PREFIX):
@@ -156,10 +178,7 @@ def wished_rooms(attempt: Attempt) -> tuple[str, ...] | None:
 
 
 def approval(attempt: Attempt, granted: Permissions, keys: BusKeys, now: int, until: int | None = None) -> str:
-    """The answer that admits the connection to the members' account, with the permissions `granted`.
-
-    nats-server closes the connection at the Unix time `until`, in seconds.
-    """
+    """Build the response that admits a connection to the members' account until `expires_at` (Unix seconds)."""
     user = {
         "iat": now,
         "sub": attempt.one_time,
@@ -172,12 +191,12 @@ def approval(attempt: Attempt, granted: Permissions, keys: BusKeys, now: int, un
 
 
 def refusal(attempt: Attempt, reason: str, keys: BusKeys, now: int) -> str:
-    """The answer that rejects the connection. `reason` appears in the server's log, and not at the client."""
+    """Build the response that rejects a connection. `reason` goes to the server's log, not to the client."""
     return _answer(attempt, {"error": reason}, keys, now)
 
 
 def seal(answer: str, reply_to: str, curve: PrivateKey, nonce: bytes) -> bytes:
-    """`answer`, encrypted for the server's curve key; `nonce` is 24 fresh random bytes."""
+    """Encrypt a response for the server's curve key. `nonce` is 24 fresh random bytes."""
     return _SEALED + _box(curve, reply_to).encrypt(answer.encode(), nonce)
 
 
@@ -189,21 +208,21 @@ def _answer(attempt: Attempt, verdict: Mapping[str, object], keys: BusKeys, now:
 
 def _open(body: bytes, reply_to: str, curve: PrivateKey) -> bytes:
     if not reply_to or not body.startswith(_SEALED):
-        raise InvalidInputError("the request is not encrypted")
+        raise InvalidInputError("callout request is not encrypted")
     try:
         return _box(curve, reply_to).decrypt(body.removeprefix(_SEALED))
     except (CryptoError, ValueError) as error:
-        raise InvalidInputError("the request was not encrypted for this daemon") from error
+        raise InvalidInputError("callout request is not encrypted for this daemon") from error
 
 
 @lru_cache(maxsize=4)
 def _box(curve: PrivateKey, reply_to: str) -> Box:
-    """The key agreement with the server's curve key, which stays the same while the server runs."""
+    """Derive the shared key, which is constant while the server runs."""
     return Box(curve, PublicKey(decode_public(reply_to, "X")))
 
 
 def _signature(text: str) -> bytes:
-    """The bytes of a signature. Clients use either base64 alphabet (RFC 4648), with padding or without."""
+    """Accept both base64 alphabets (RFC 4648), padded or not, because clients differ."""
     plain = text.rstrip("=").replace("-", "+").replace("_", "/")
     try:
         return base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)

@@ -30,18 +30,18 @@ class LoginLog:
 
     def rejected(self, attempt: Attempt, error: UnibusError) -> None:
         """Report a rejected login. The client is told no reason, so the log has it."""
-        self.write("info", "a connection was refused", **_fields(attempt, error))
+        self.write("info", "login rejected", **_fields(attempt, error))
         self._on_decision(attempt.claimed, attempt.host, error)
 
     def tolerated(self, attempt: Attempt, error: UnibusError) -> None:
         """Report a login that succeeded only because the bus is in warn mode."""
-        self.write("warning", "enforce would refuse this connection", **_fields(attempt, error))
+        self.write("warning", "enforce mode would reject this connection", **_fields(attempt, error))
 
     def write(self, level: Literal["info", "warning"], event: str, **fields: str) -> None:
         """Log an event, unless the limit for its `host` field or the overall limit is reached."""
         suppressed = self._limiter.note(address_key(fields.get("host")), self._monotonic())
         if suppressed is not None:
-            getattr(self.logger, level)(event, **fields, left_out=suppressed)
+            getattr(self.logger, level)(event, **fields, suppressed=suppressed)
 
 
 def _fields(attempt: Attempt, error: UnibusError) -> dict[str, str]:

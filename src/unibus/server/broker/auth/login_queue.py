@@ -1,9 +1,9 @@
-"""Decides which waiting login is next: the first to come, but under overload the last. Pure.
+"""An adaptive LIFO queue for logins: FIFO normally, LIFO under overload. No I/O.
 
-After a restart all clients come back at once, and nats-server gives up on each after two seconds. If they were always
-taken in order, then under overload everybody's turn would come too late, and they would all try again: a storm that
-feeds itself. So as soon as the oldest has waited for `FAIR` seconds, the newest is next. Whoever has waited for `LATE`
-seconds is dropped without an answer, which would cost as much as admitting somebody who still listens.
+After a restart all clients reconnect at once, and nats-server times each out after two seconds. Under overload, strict
+FIFO would serve every login too late, and the retries would sustain the storm. So the newest login goes first once the
+oldest has waited `MAX_FIFO_WAIT` seconds. After `MAX_WAIT` seconds a login is dropped without a response, because
+rejecting it costs as much as admitting a client that is still waiting.
 """
 
 from collections import deque
@@ -12,11 +12,10 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 FAIR = 0.25
-"""Seconds of waiting up to which logins are taken in order."""
 LATE = 1.5
-"""Seconds after which an answer would come too late: see `config.AUTH_TIMEOUT`."""
+"""Seconds after which a response would miss `config.AUTH_TIMEOUT`."""
 MOST = 20_000
-"""Logins that can wait at once; each takes some kilobytes."""
+"""Each queued login takes a few kilobytes."""
 
 
 class LoginQueue(Generic[T]):
@@ -29,11 +28,11 @@ class LoginQueue(Generic[T]):
         return len(self._waiting)
 
     def join(self, one: T, now: float) -> None:
-        """Add `one`. If the queue is full, the oldest is dropped."""
+        """Add a login. If the queue is full, the oldest is dropped."""
         self._waiting.append((now, one))
 
     def next(self, now: float) -> T | None:
-        """Remove and return the next one, None if nobody waits."""
+        """Remove and return the next login, or None if the queue is empty."""
         waiting = self._waiting
         while waiting and waiting[0][0] < now - LATE:
             waiting.popleft()

@@ -1,6 +1,6 @@
-"""NATS JSON Web Tokens: the compact form (RFC 7515) signed by nkeys, as nats-server writes and reads it.
+"""NATS JSON Web Tokens, version 2: the compact form (RFC 7515), signed with nkeys.
 
-Source: the NATS JWT specification, version 2 (`alg` "ed25519-nkey"). Pure. Must never accept another algorithm.
+Only the algorithm "ed25519-nkey" is accepted.
 """
 
 from collections.abc import Mapping
@@ -15,27 +15,31 @@ _WRITTEN = b64u(dump_json(_HEADER))
 
 
 def sign(claims: Mapping[str, object], issuer: SigningKey) -> str:
-    """A token with `claims`, issued (`iss`) and signed by `issuer`."""
+    """Return a token with `claims`, issued (`iss`) and signed by `issuer`."""
     signed = f"{_WRITTEN}.{b64u(dump_json({**claims, 'iss': issuer.public}))}"
     return f"{signed}.{b64u(issuer.sign(signed.encode()))}"
 
 
 def read(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
-    """The claims of `token` if it was signed by `issuer`, an nkey of `kind`. Raises InvalidInputError."""
+    """Verify a token and return its claims.
+
+    Raises:
+        InvalidInputError: The token is malformed or not signed by `issuer`, an nkey of type `kind`.
+    """
     try:
         head, body, signature = token.split(b".")
     except ValueError as error:
-        raise InvalidInputError("not a token: three parts expected") from error
+        raise InvalidInputError("invalid JWT: expected three parts") from error
     _check_header(head)
     if not verify(issuer, head + b"." + body, unb64u(signature, size=64), kind):
-        raise InvalidInputError("the token's signature does not hold")
+        raise InvalidInputError("invalid JWT signature")
     claims = load_json(unb64u(body))
     if not isinstance(claims, dict) or claims.get("iss") != issuer:
-        raise InvalidInputError("the token names another issuer")
+        raise InvalidInputError("JWT has the wrong issuer")
     return claims
 
 
 @lru_cache(maxsize=4)
 def _check_header(head: bytes) -> None:
     if load_json(unb64u(head)) != _HEADER:
-        raise InvalidInputError("not a NATS token: its header is another")
+        raise InvalidInputError("unsupported JWT header: expected ed25519-nkey")

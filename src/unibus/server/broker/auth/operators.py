@@ -1,8 +1,8 @@
-"""What operators may do with stock NATS tools: look at streams, and raise a stream's number of replicas.
+"""A JetStream API proxy that lets operators inspect streams and raise replica counts with stock NATS tools.
 
-Operators have an account of their own, in which their tools' JetStream requests are mapped to this daemon. They cannot
-reach JetStream itself: reply subjects are not checked, and whoever may update a stream could also empty or copy it.
-Must never pass on any other change, never let the number of replicas sink, and never reveal who is in which room.
+Operators have their own account, whose JetStream requests are mapped to this daemon. Direct access would be unsafe:
+reply subjects are not checked, and permission to update a stream is enough to empty or copy it. The proxy forwards no
+other configuration change, never lowers a replica count and never reveals room membership.
 """
 
 import contextlib
@@ -19,21 +19,23 @@ from unibus.server.broker.cluster_settings import REPLICAS, operators_subject
 from unibus.server.broker.system_connections import JETSTREAM_TIMEOUT, SystemConnections
 from unibus.server.services.interfaces import Scaled
 
-_INVALID, _UNAVAILABLE = 10052, 10008  # JetStream's own error codes, by which stock tools go
+_INVALID, _UNAVAILABLE = 10052, 10008  # JetStream error codes that stock tools recognize
 _LISTS = frozenset({"STREAM.NAMES", "STREAM.LIST"})
 _OWN = "_nats."
-"""Prefix of stream metadata that nats-server adds itself, and that a tool sends back or leaves out."""
+"""nats-server adds this metadata itself; tools may echo or omit it."""
 
 
 class Refused(Exception):
-    """Why a request is not passed on, for the person who uses the tool."""
+    """An operator's request is not forwarded. The message is shown to the operator."""
 
 
 def passed_on(call: str, data: bytes) -> dict[str, object] | None:
-    """The body to ask JetStream's API `call` with when a tool sends `data`; None for an empty one.
+    """Return the body to forward to the JetStream API `call`, or None for an empty one.
 
-    Nothing else of `data` is passed on: it could ask for a stream's subjects, which name members. Raises Refused for
-    calls that operators may not make. STREAM.UPDATE is one of those here, because `raised` decides about it.
+    The rest of `data` is dropped, because it could request a stream's subjects, which name members.
+
+    Raises:
+        OperatorRequestError: The call is not allowed. This includes STREAM.UPDATE, which `validate_update` handles.
     """
     if call in _LISTS:
         offset = _object(data).get("offset") if data else None
@@ -41,29 +43,32 @@ def passed_on(call: str, data: bytes) -> dict[str, object] | None:
     kind, _, stream = call.rpartition(".")
     if call == "INFO" or (kind in {"STREAM.INFO", "STREAM.LEADER.STEPDOWN"} and stream):
         return None
-    raise Refused("this is not for operators")
+    raise Refused("operators may not use this API call")
 
 
 def raised(found: Mapping[str, object], data: bytes) -> dict[str, object]:
-    """The new configuration for a stream that has `found`, when a tool sends the one in `data`. Raises Refused.
+    """Return the stream's `config` with the replica count that `data` requests.
 
-    Tools send the whole configuration, or as much of it as they know. What they leave out stays as it is.
+    Tools send every setting that they know. Settings that they omit stay unchanged.
+
+    Raises:
+        OperatorRequestError: The request changes another setting, or its replica count is invalid or lower.
     """
     wanted = _object(data)
-    wanted.pop("pedantic", None)  # about the request, and not about the stream
+    wanted.pop("pedantic", None)  # a request option, not a stream setting
     replicas, now = wanted.pop("num_replicas", None), found.get("num_replicas", 1)
     for name, value in wanted.items():
         if value is not None and _plain(value) != _plain(found.get(name)):
-            raise Refused(f"{name} is the daemon's to choose: operators change the number of replicas alone")
+            raise Refused(f"cannot change {name}: operators may change only the replica count")
     if replicas not in REPLICAS or type(replicas) is not int:
-        raise Refused(f"a stream is kept on 1, 3 or 5 nodes, not on {dump_json(replicas).decode()}")
+        raise Refused(f"the replica count must be 1, 3 or 5, not {dump_json(replicas).decode()}")
     if not isinstance(now, int) or replicas < now:
-        raise Refused(f"it is kept on {now} nodes now, and is not taken from any")
+        raise Refused(f"cannot lower the replica count from {now} to {replicas}")
     return {**found, "num_replicas": replicas}
 
 
 class OperatorTools:
-    """Answers the operators at one server. `node` is its name in a cluster, None for a single one."""
+    """Serves the operators connected to one server. `node` is its name in a cluster, otherwise None."""
 
     def __init__(self, links: SystemConnections, node: str | None, scaled: Scaled, log: FilteringBoundLogger) -> None:
         self._links = links
@@ -72,7 +77,7 @@ class OperatorTools:
         self._log = log
 
     async def open(self) -> None:
-        """Begin to answer requests, one at a time."""
+        """Start handling requests, one at a time."""
         await self._links.core.subscribe(self._subject, cb=self._asked)
 
     async def _asked(self, message: Msg) -> None:
@@ -80,13 +85,13 @@ class OperatorTools:
         try:
             answer = await self._answer(call, message)
         except Refused as refused:
-            self._log.info("an operator was refused", call=call, reason=str(refused))
+            self._log.info("operator request rejected", call=call, reason=str(refused))
             answer = _error(403, _INVALID, f"unibus: {refused}")
         except (nats.errors.Error, OSError, TimeoutError, UnibusError) as error:
-            self._log.warning("an operator was not answered", call=call, error=str(error))
+            self._log.warning("operator request failed", call=call, error=str(error))
             answer = _error(503, _UNAVAILABLE, "JetStream system temporarily unavailable")
         if message.reply:
-            with contextlib.suppress(nats.errors.Error):  # a broken link ends this life, and that is what is told
+            with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
                 await message.respond(answer)
 
     async def _answer(self, call: str, message: Msg) -> bytes:
@@ -100,20 +105,21 @@ class OperatorTools:
                 case {"config": dict(found)}:
                     wanted = raised(found, message.data)
                 case _:
-                    return told  # there is no such stream, or nobody to say
+                    return told  # JetStream's error: no such stream, or no leader
             replicas = wanted["num_replicas"]
             if replicas in {noted, found.get("num_replicas")}:
                 return await self._ask(call, wanted)
-            # Before it is done: while they are copied, the records may not take a note. Then it is looked once more.
+            # Audit first, because the store may reject writes while it is being replicated. Then read the configuration
+            # again.
             await self._note(message, stream, int(str(replicas)))
             noted = replicas
 
     async def _note(self, message: Msg, stream: str, replicas: int) -> None:
         operator, host = _who(message)
-        self._log.info("an operator wants a stream kept on more nodes", stream=stream, replicas=replicas)
+        self._log.info("operator requested more replicas", stream=stream, replicas=replicas)
         try:
             await self._scaled(operator, host, stream, replicas)
-        except StorageUnavailableError:  # another stream may just be taken to more nodes
+        except StorageUnavailableError:  # another stream may be scaling up right now
             await self._scaled(operator, host, stream, replicas)
 
     async def _ask(self, call: str, body: dict[str, object] | None) -> bytes:
@@ -125,26 +131,26 @@ def _object(data: bytes) -> dict[str, object]:
     try:
         found = load_json(data)
     except InvalidInputError as error:
-        raise Refused("what the tool asks is not understood") from error
+        raise Refused("the request is not a JSON object") from error
     if not isinstance(found, dict):
-        raise Refused("what the tool asks is not understood")
+        raise Refused("the request is not a JSON object")
     return found
 
 
 def _plain(value: object) -> object:
-    """`value` without defaults: tools write them out, and JetStream leaves them out."""
+    """Drop default values, which tools send and JetStream omits."""
     if isinstance(value, Mapping):
         value = {name: one for name, said in value.items() if not name.startswith(_OWN) and (one := _plain(said))}
     return value or None
 
 
 def _who(message: Msg) -> tuple[str, str]:
-    """The operator and the address behind a request. nats-server sets this header itself, over what a client sent."""
+    """Return the operator and address from a header that nats-server overwrites, so clients cannot forge it."""
     match json.loads((message.headers or {}).get("Nats-Request-Info", "null")):
         case {"user": str(user), "host": str(host)}:
             return user, host
         case told:
-            raise BrokerUnavailableError(f"nats-server does not say who asks: {told}")
+            raise BrokerUnavailableError(f"nats-server did not identify the requester: {told}")
 
 
 def _error(status: int, code: int, description: str) -> bytes:

@@ -1,6 +1,6 @@
-"""What one connection may touch on the bus, as a pure function of its grants.
+"""Computes a connection's NATS permissions from its grants.
 
-Must never return an empty list of allowed subjects: nats-server takes that for "everything".
+An allow list must never be empty, because nats-server treats that as "allow everything".
 """
 
 from dataclasses import dataclass
@@ -12,25 +12,26 @@ from unibus.server.services.interfaces import Grants
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """The subjects that a connection may publish to and subscribe to; all others are refused by nats-server."""
+    """The subjects that a connection may publish and subscribe to. nats-server rejects all others."""
 
     publish: tuple[str, ...]
     subscribe: tuple[str, ...]
 
     def claims(self) -> dict[str, object]:
-        """The `pub` and `sub` members of a NATS user JWT."""
+        """Return the `pub` and `sub` claims of a NATS user JWT."""
         return {"pub": _rule(self.publish), "sub": _rule(self.subscribe)}
 
 
 EVERYTHING = Permissions(publish=(">",), subscribe=(">",))
-"""For the modes that let everybody in: everything in the members' account, which holds no JetStream."""
+"""For the `warn` and `off` modes: all subjects of the members' account, which has no JetStream."""
 
 
 def permissions(grants: Grants, node: str | None = None) -> Permissions:
-    """A member's permissions: its own sender subjects, requests, replies, deliveries and announcements.
+    """Return a member's permissions: its own sender subjects, requests, replies, deliveries and announcements.
 
-    Signals to all may be heard by who reads a room. Those to one user only by who could answer, and by nobody else.
-    In a cluster, `node` is the name of this node: nats-server checks permissions after it has mapped a subject.
+    All readers of a room receive its broadcast signals. A direct signal reaches only its recipient, who needs write
+    access in order to reply. In a cluster, `node` is this node's name: nats-server checks permissions after subject
+    mapping.
     """
     user = grants.user
     return Permissions(

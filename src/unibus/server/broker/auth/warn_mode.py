@@ -1,4 +1,4 @@
-"""Logs the subscriptions that `enforce` mode would have refused; the ingest service does the same for frames.
+"""Logs the subscriptions that `enforce` mode would have rejected; the ingest service does the same for frames.
 
 nats-server has no event for a new subscription, so it is polled. Each finding is logged once.
 """
@@ -19,7 +19,7 @@ PAGE = 256
 
 
 def covers(allowed: str, wanted: str) -> bool:
-    """Whether everything that the subject `wanted` matches is matched by `allowed` too (NATS wildcards `*` and `>`)."""
+    """Return whether `allowed` matches everything that `subject` does, given the NATS wildcards `*` and `>`."""
     have, want = allowed.split("."), wanted.split(".")
     for index, part in enumerate(have):
         if part == ">":
@@ -32,20 +32,20 @@ def covers(allowed: str, wanted: str) -> bool:
 async def watch_subscriptions(
     links: SystemConnections, server: str, registry: Registry, policy: BusPolicy, log: FilteringBoundLogger
 ) -> None:
-    """Log each subscription at the server with the id `server` that `enforce` would have refused, until cancelled."""
+    """Log each subscription that `enforce` mode would reject, until cancelled."""
     told: set[tuple[int, str]] = set()
     while True:
         try:
             found = await _connections(links, server)
         except BrokerUnavailableError:
-            found = []  # what it means that nats-server does not answer is for others to say
+            found = []  # the supervisor handles an unresponsive server
         for connection in found:
             known = registry.known(connection.cid)
             if known is None:
                 continue
             for subject in await _refused(known.user, connection.subscriptions_list, policy):
                 if (connection.cid, subject) not in told:
-                    log.warning("enforce would refuse this subscription", user=known.user, subject=subject)
+                    log.warning("enforce mode would reject this subscription", user=known.user, subject=subject)
         told = {(connection.cid, subject) for connection in found for subject in connection.subscriptions_list}
         await asyncio.sleep(EVERY)
 
@@ -54,7 +54,7 @@ async def _refused(user: str, subscribed: list[str], policy: BusPolicy) -> list[
     try:
         allowed = permissions(await policy.admit(user, None)).subscribe
     except UnibusError:
-        return []  # the connection itself would be refused, and that was logged
+        return []  # the login itself would be rejected, which is already logged
     return [subject for subject in subscribed if not any(covers(one, subject) for one in allowed)]
 
 

@@ -1,7 +1,7 @@
-"""Checks the cluster every second through this node's server, and creates the stream of messages once it can.
+"""Polls the cluster through this node's server, and creates the message stream once there is a quorum.
 
-To have no quorum is a state, not a failure: the server keeps running, says why it does not serve, and recovers by
-itself. The only thing that this ends are deliveries whose daemon is gone.
+Losing the quorum is not a failure: the server keeps running, reports why it is unavailable and recovers by itself. The
+monitor deletes nothing except consumers whose daemon is gone.
 """
 
 import asyncio
@@ -24,18 +24,20 @@ from unibus.server.broker.system_connections import SystemConnections
 from unibus.tasks import end_tasks
 
 RECORDS = "KV_unibus"
-"""The stream of the records' bucket, which the store creates."""
+"""Backs the KV bucket of records. The store creates it."""
 BLOBS = "OBJ_unibus-blobs"
-"""The stream of the blobs' bucket, which the store creates for the first blob."""
+"""Backs the object store of blobs. The store creates it for the first blob."""
 EVERY = 1.0
-"""Seconds between two looks."""
 _ANSWER_WITHIN = 2.0
 
 
 class ClusterWatch:
-    """`reason` is why the cluster cannot serve now, empty if it can; `view` is its part of `/healthz`.
+    """The latest known state of the cluster.
 
-    `peers` are the names of the other servers that are up.
+    Attributes:
+        reason: Why the cluster is unavailable; empty if it is available.
+        status: The cluster's part of `/healthz`.
+        peers: The names of the other servers that are up.
     """
 
     def __init__(
@@ -59,13 +61,18 @@ class ClusterWatch:
         self.peers: tuple[str, ...] = ()
 
     async def look(self, posture: Posture, on_deleted: Callable[[str], None]) -> None:
-        """Check once, and do what is due. Raises BrokerUnavailableError when our own server does not answer.
+        """Refresh the state, and delete orphaned consumers if the set of servers has changed.
 
-        `on_deleted` is called with the name of each orphaned consumer that is deleted.
+        Args:
+            posture: The current posture of this node's server.
+            on_deleted: Called with the name of each deleted consumer.
+
+        Raises:
+            BrokerUnavailableError: This node's server does not respond.
         """
         routes = posture.routes
         if routes is None:
-            raise BrokerUnavailableError("nats-server is in no cluster, though it was told to be")
+            raise BrokerUnavailableError("nats-server is configured for a cluster but is running standalone")
         peers = view.read_peers(await self._links.server(f"{posture.server}.ROUTEZ"))
         streams: dict[str, Copies] = {}
         reason = view.hindrance(routes, peers, len(self._cluster.peers) + 1)
@@ -83,10 +90,10 @@ class ClusterWatch:
         self.peers = tuple(peer.name for peer in peers)
         alive = frozenset((posture.server, *(peer.server for peer in peers)))
         if not self.reason and alive != self._swept and (self._sweeping is None or self._sweeping.done()):
-            self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader, on_deleted), name="deliveries sweep")
+            self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader, on_deleted), name="orphan cleanup")
 
     async def close(self) -> None:
-        """Stop ending deliveries."""
+        """Cancel the cleanup of orphaned consumers."""
         await end_tasks(self._sweeping)
 
     async def _streams(self) -> dict[str, Copies]:
@@ -102,22 +109,21 @@ class ClusterWatch:
         return found
 
     async def _sweep(self, alive: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]) -> None:
-        """End deliveries of servers that are gone: once at the start, and whenever servers have come or gone."""
         try:
             ended = await end_orphans(self._links, alive)
             if await leading(self._links, self._options.node) != leader:
-                return  # who has no leader tells of what it has itself
+                return  # without a leader, a server lists only its own consumers
         except BrokerUnavailableError as error:
-            self._log.info("deliveries without a daemon are still to be ended", reason=error.message)
+            self._log.info("cannot delete orphaned consumers yet", reason=error.message)
             return
         self._swept = alive
         for token in ended:
             on_deleted(token)
         if ended:
-            self._log.info("deliveries without a daemon were ended", count=len(ended))
+            self._log.info("deleted orphaned consumers", count=len(ended))
 
     def _note(self, reason: str) -> None:
         if reason != self.reason:
             say = self._log.warning if reason else self._log.info
-            say("the cluster does not serve" if reason else "the cluster serves", reason=reason or None)
+            say("cluster unavailable" if reason else "cluster available", reason=reason or None)
         self.reason = reason

@@ -1,7 +1,7 @@
-"""Waits until a removal has taken effect on all nodes, before it is answered: the daemons ask each other.
+"""Confirms with the other daemons that a removal has taken effect before it is acknowledged.
 
-Must never let a removal fail, nor delay it for longer than the limits below: its record is stored, and a node that does
-not answer will apply it together with all others. Only daemons can use these subjects.
+This never fails a removal or delays it beyond the timeouts below: the record is already stored, and an unresponsive
+node applies it when it catches up. Only daemons can use these subjects.
 """
 
 import asyncio
@@ -21,13 +21,13 @@ from unibus.server.services.interfaces import Taken
 from unibus.tasks import end_tasks
 
 WITHIN = 3.0
-"""Seconds that another node has to apply a record. After four seconds, a client would ask another node."""
+"""Seconds that a peer has to apply a record. After four seconds the client would fail over."""
 END_WITHIN = 0.5
-"""More seconds to end the deliveries of nodes that did not answer; what takes longer continues after the answer."""
+"""Extra seconds to delete the consumers of unresponsive nodes. After that, deletion continues in the background."""
 UNREACHED = 1.0
-"""Seconds to try a daemon that is unreachable: it has stopped, or learns of records in another way."""
+"""Seconds to retry a daemon that is not subscribed: it has stopped, or receives records in another way."""
 _LATE = 0.5
-"""Seconds after which the deliveries of slow nodes are looked up: that takes four if one of their servers hangs."""
+"""Seconds before consumers are listed while peers are still pending. Listing takes four seconds if a server hangs."""
 _AGAIN = 0.1
 _MOST_AT_ONCE = 1000
 
@@ -36,12 +36,12 @@ UntilFollowed = Callable[[str, int], Awaitable[None]]
 
 
 def subject(node: str) -> str:
-    """The subject in CORE on which the daemon of `node` is asked."""
+    """Return the subject in CORE on which the daemon of `node` receives confirmation requests."""
     return f"effect.{node}"
 
 
 class Peers:
-    """The other daemons, from the one on `node`. `alive` gives the nodes that have lately given a sign of life."""
+    """Requests and gives confirmations for `node`. `live_nodes` returns the nodes with a recent heartbeat."""
 
     def __init__(
         self, node: str, alive: Callable[[], Collection[str]], followed: UntilFollowed, log: FilteringBoundLogger
@@ -55,8 +55,8 @@ class Peers:
         self._ending: set[asyncio.Task[None]] = set()
 
     async def listen(self, links: SystemConnections) -> Callable[[], Awaitable[None]]:
-        """Ask and answer over `links`, until the function that this returns is called."""
-        answering = Workers("effect", _MOST_AT_ONCE, self._log)
+        """Start exchanging confirmations, and return a function that stops it."""
+        answering = Workers("removal confirmation", _MOST_AT_ONCE, self._log)
 
         async def asked(message: Msg) -> None:
             if not answering.full:
@@ -74,15 +74,17 @@ class Peers:
         return close
 
     async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
-        """See `server.services.interfaces.BusEffects`. A node that did not answer is not waited for again until it has answered."""
+        """Wait until all live peers have applied a record. A peer that times out is skipped until it responds."""
         links = self._links
         others = set(self._alive()) - {self._node}
         if links is None or not others:
             return
         body = dump_json({"log": log, "position": position})
         known = self._silent.keys() & others
-        asking = [asyncio.create_task(self._ask(links, node, body), name="effect") for node in others - known]
-        ending = asyncio.create_task(self._end_of_silent(links, others, taken, asking), name="effect")
+        asking = [
+            asyncio.create_task(self._ask(links, node, body), name="removal confirmation") for node in others - known
+        ]
+        ending = asyncio.create_task(self._end_of_silent(links, others, taken, asking), name="peer consumer cleanup")
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
         if asking:
@@ -108,21 +110,23 @@ class Peers:
             if found and self._silent.keys() & others:
                 await end_deliveries(links, found)
         except BrokerUnavailableError as error:
-            self._log.warning("what silent nodes deliver was not ended", reason=error.message)
+            self._log.warning("cannot delete the consumers of unresponsive nodes", reason=error.message)
 
     async def _ask(self, links: SystemConnections, node: str, body: bytes) -> None:
-        """Return once `node` has answered, or counts as silent."""
+        """Wait until `node` has confirmed or is marked unresponsive."""
         try:
             await _request(links, node, body)
         except (TimeoutError, nats.errors.NoRespondersError):
             if node not in self._silent:
-                self._log.warning("a node does not say that a removal has taken effect there", node=node)
-                self._silent[node] = asyncio.create_task(self._win_back(links, node, body), name="effect")
+                self._log.warning("node did not confirm a removal", node=node)
+                self._silent[node] = asyncio.create_task(
+                    self._win_back(links, node, body), name="removal confirmation retry"
+                )
         except nats.errors.Error as error:
-            self._log.warning("nobody can be asked whether a removal has taken effect", reason=str(error))
+            self._log.warning("cannot request removal confirmation", reason=str(error))
 
     async def _win_back(self, links: SystemConnections, node: str, body: bytes) -> None:
-        """Keep asking until `node` has answered, or has stopped."""
+        """Retry until `node` responds or its heartbeats stop."""
         try:
             while node in self._alive():
                 try:
@@ -131,7 +135,7 @@ class Peers:
                 except (TimeoutError, nats.errors.NoRespondersError):
                     continue
         except nats.errors.Error as error:
-            self._log.warning("a silent node is asked no more", node=node, reason=str(error))
+            self._log.warning("stopped retrying unresponsive node", node=node, reason=str(error))
         finally:
             self._silent.pop(node, None)
 
@@ -142,17 +146,16 @@ class Peers:
                 await self._followed(told["log"], told["position"])
             await message.respond(b"{}")
         except (TimeoutError, nats.errors.Error) as error:
-            self._log.warning("a removal has no effect yet", log=told["log"], error=repr(error))
+            self._log.warning("cannot confirm a removal yet", log=told["log"], error=repr(error))
 
 
 async def _request(links: SystemConnections, node: str, body: bytes) -> None:
-    """Ask until there is an answer. Raises TimeoutError, errors of `nats.errors`."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     while True:
         left = began + WITHIN - loop.time()
         try:
-            # Twice, because a route that breaks loses what it has.
+            # Leave time for a second attempt, because a broken route loses the messages in flight.
             await links.core.request(subject(node), body, timeout=max(_AGAIN, min(left, WITHIN / 2)))
         except nats.errors.NoRespondersError:
             if loop.time() - began > UNREACHED:

@@ -1,7 +1,4 @@
-"""Changes the number of replicas of all streams, and removes a node that is gone for good.
-
-Must never lower the number of replicas, nor change another setting of a stream.
-"""
+"""Raises the replica count of all streams, and removes failed nodes. No other stream setting is changed."""
 
 from unibus.errors import ConstraintError
 from unibus.model.sizes import count
@@ -12,29 +9,31 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 async def keep_on(links: SystemConnections, node: str, replicas: int) -> None:
-    """Store records, messages and blobs on so many nodes of the cluster of `node`; existing data is copied meanwhile.
+    """Set the replica count of records, messages and blobs. Existing data is copied in the background.
 
-    Raises ConstraintError when there are too few nodes or it has more replicas now. Raises BrokerUnavailableError when it is unknown
-    whether this was done; it may be repeated.
+    Raises:
+        ConstraintError: The cluster has too few nodes, or a stream already has more replicas.
+        BrokerUnavailableError: The outcome is unknown. Retrying is safe.
     """
     routes = (await read_posture(links, node)).routes
     if replicas > (nodes := routes.size if routes is not None else 1):
         raise ConstraintError(
-            f"the cluster has {count(nodes, 'node')}: add some before everything is kept on {replicas}"
+            f"cannot keep {replicas} replicas: the cluster has {count(nodes, 'node')}; add more nodes first"
         )
     for name in (RECORDS, STREAM, BLOBS):
         found = await links.js.stream_config(name)
         if found is None:
             continue
         if found.get("num_replicas", 1) > replicas:
-            raise ConstraintError(f"{name} is kept on {found['num_replicas']} nodes now, and is not taken from any")
+            raise ConstraintError(f"{name}: cannot lower the replica count from {found['num_replicas']} to {replicas}")
         if found.get("num_replicas", 1) < replicas:
             await links.js.update_stream({**found, "num_replicas": replicas})
 
 
 async def give_up(links: SystemConnections, node: str) -> None:
-    """Remove the server of `node` from the cluster, which then replaces its replicas if it can.
+    """Remove a server from the cluster, which replaces its replicas if it can. This is idempotent.
 
-    Does nothing if it was removed before. Raises BrokerUnavailableError.
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
     """
     await links.system_js.remove_server(node)

@@ -41,7 +41,7 @@ async def ensure_unique_name(links: SystemConnections, server_id: str, name: str
     """Wait until the connected peers confirm that no other server had this name first.
 
     Args:
-        links: The daemon's connections to its server.
+        conns: The daemon's connections to its server.
         server_id: That server's id (`N…`).
         name: This node's name.
 
@@ -51,7 +51,7 @@ async def ensure_unique_name(links: SystemConnections, server_id: str, name: str
     message_counts: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
-        with contextlib.suppress(BrokerUnavailableError):  # a peer is slow or has just left: ask again
+        with contextlib.suppress(BrokerUnavailableError):  # a peer is slow or has just left: retry
             peers = {route.remote_id for route in await _read_routes(links, server_id)}
             unique = bool(peers)
             for peer in peers:
@@ -65,4 +65,4 @@ async def ensure_unique_name(links: SystemConnections, server_id: str, name: str
 
 
 async def _read_routes(links: SystemConnections, server_id: str) -> list[Route]:
-    return (await links.described("its routes", _Routes, f"{server_id}.ROUTEZ")).routes
+    return (await links.described(_Routes, f"{server_id}.ROUTEZ")).routes

@@ -1,7 +1,4 @@
-"""The state of the cluster as one node sees it, from its own server's answers. Pure.
-
-Must never treat a missing answer as a good one: what is unknown is shown as unknown.
-"""
+"""Derives the cluster's state from the responses of this node's server. Missing data never counts as healthy."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -31,7 +28,7 @@ class _RouteAnswer(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Another server that is connected now. `server` is its id (`N…`), `rtt` the measured round-trip time."""
+    """A connected server, with its id (`N…`) in `server` and the measured round-trip time in `rtt`."""
 
     name: str
     server: str
@@ -39,40 +36,41 @@ class Peer:
 
 
 def read_peers(answer: Mapping[str, object]) -> tuple[Peer, ...]:
-    """The servers in a ROUTEZ answer. Raises BrokerUnavailableError."""
+    """Return the servers in a ROUTEZ response.
+
+    Raises:
+        BrokerUnavailableError: The response is malformed.
+    """
     try:
         routes = _RouteAnswer.model_validate(answer).data.routes
     except ValidationError as error:
-        raise BrokerUnavailableError("nats-server's description of its routes is not understood") from error
+        raise BrokerUnavailableError("invalid ROUTEZ response from nats-server") from error
     found = {route.remote_name: Peer(route.remote_name, route.remote_id, route.rtt) for route in routes}
     return tuple(found[name] for name in sorted(found))
 
 
 def hindrance(routes: Routes, peers: Sequence[Peer], known: int) -> str:
-    """Why the cluster has no quorum, in a few words; empty if it has one.
-
-    `known` is how many servers the operator has configured, including this one.
-    """
+    """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
     size, there = max(routes.size, known), len(peers) + 1
-    # A leader that has lost the others takes seconds to notice; its routes end before.
+    # An isolated leader takes seconds to step down, but its routes close sooner.
     if there < size // 2 + 1:
         return f"waiting for the cluster: {there} of {size} nodes"
     if routes.leader is None:
-        return f"waiting for the cluster: its {size} nodes are choosing a leader"
+        return f"waiting for the cluster: its {size} nodes are electing a leader"
     return ""
 
 
 def unkept(messages: Copies | None) -> str:
-    """Why messages cannot be stored, in a few words; empty if they can. None means that there is no stream."""
+    """Return why messages cannot be stored, or "" if they can. `messages` is None if there is no stream."""
     if messages is None:
-        return "waiting for the cluster: it has no stream of messages yet"
+        return "waiting for the cluster: the message stream does not exist yet"
     if not messages.quorum:
-        return f"waiting for the cluster: too few of the {messages.replicas} nodes that keep the messages are there"
+        return f"waiting for the cluster: too few of the {messages.replicas} message replicas are online"
     return ""
 
 
 def shown(routes: Routes, peers: Sequence[Peer], streams: Mapping[str, Copies]) -> ClusterStatus:
-    """The cluster's part of `/healthz`. `streams` are those JetStream described; without any there is no quorum."""
+    """Build the cluster's part of `/healthz`. If JetStream described no `streams`, there is no quorum."""
     return ClusterStatus(
         name=routes.cluster,
         size=routes.size,

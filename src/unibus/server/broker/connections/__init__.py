@@ -1,1 +1,1 @@
-"""Who is connected, and how they are watched, held to their pace and cut off."""
+"""Tracks, limits and disconnects members' connections."""

@@ -1,6 +1,6 @@
-"""What users are told when a log has a new record. Pure.
+"""Builds the notifications that users receive when a log has a new record.
 
-Must never put a record where others than its readers can hear it; see docs/decisions/0033.
+A record is included only if nobody but its readers can receive it; see docs/decisions/0033.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -12,12 +12,12 @@ from unibus.model.records import Record
 def announcements(
     users: Iterable[str], record: Record, sealed: Mapping[str, bytes], *, private: bool
 ) -> Iterator[tuple[str, bytes]]:
-    """For each of `users`, the JSON that names the log's new head.
+    """Yield each user with the JSON that announces the log's new head.
 
-    On a `private` bus it has the record and that user's key of `sealed`, so that they need not all fetch them at once.
+    On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once.
     """
     told: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
-    if private and not record.padded:  # or its signer could have 64 KB go to thousands
+    if private and not record.padded:  # padding would let a signer send 64 KB to thousands of users
         told["record"] = record.raw.decode("ascii")
     body = dump_json(told)
     for user in users:

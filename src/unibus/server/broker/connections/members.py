@@ -1,7 +1,7 @@
-"""The members connected to one server: who comes and goes, and how they are disconnected.
+"""Tracks and disconnects the members connected to one server.
 
-Must never miss a connection that was revoked while it came up, nor take one for closed before the server has said so.
-If the server does not obey, `disobeyed` has to deal with it.
+A connection that is revoked during login is closed as soon as it opens. A connection counts as closed only when the
+server reports it.
 """
 
 import asyncio
@@ -22,10 +22,16 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 class Members:
-    """The members at the server with the id `server`: their connections, and how much they send.
+    """The members' connections to one server, and their traffic.
 
-    `disobeyed` is called with the reason when the server does not do what it was told, `cut_off` with each user who is
-    kept out for asking too much, and the reason. `monotonic` gives seconds of a monotonic clock.
+    Args:
+        conns: The daemon's connections to the server.
+        server_id: The server's id (`N…`).
+        consumers: Deletes the consumers of removed members.
+        monotonic: A monotonic clock, in seconds.
+        on_revocation_failed: Called when the server does not carry out a disconnect.
+        on_limit_exceeded: Called with each banned user and the reason.
+        log: Receives bans.
     """
 
     def __init__(
@@ -55,36 +61,39 @@ class Members:
         await self._links.system.flush()
 
     async def cut(self, user: str, room: str | None) -> None:
-        """End everything of `user`, or only what concerns `room`: connections first, then deliveries."""
+        """Close a user's connections and then their deliveries, for `room` or for all rooms."""
         try:
             await self._links.kick(self._server, self.registry.revoke(user, room))
             await self._deliveries.end(user, room)
-            if self._deliveries.lingers(user):  # what is fed to nobody is heard by nobody
+            if self._deliveries.lingers(user):  # a leftover consumer cannot reach a disconnected user
                 await self._links.kick(self._server, self.registry.revoke(user))
         except BrokerUnavailableError as error:
             await self._disobeyed(error)
 
     async def keep_out(self, user: str) -> None:
-        """Disconnect `user`, who asked too much, and refuse new connections for a while.
+        """Disconnect a user who exceeded a limit, and reject their logins temporarily.
 
-        Raises BrokerUnavailableError.
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
         """
         if not self.pace.kept_out(user, self._monotonic()):
-            self._log.warning("a member asks too much of the bus and is kept out for a while", user=user)
-            self._cut_off(
-                user, RateLimitedError("sent too much, or had too much kept for it, and is kept out for a while")
-            )
+            self._log.warning("user temporarily banned", user=user)
+            self._cut_off(user, RateLimitedError("temporarily banned for exceeding a traffic or memory limit"))
         self.pace.keep_out(user, self._monotonic())
         await self._links.kick(self._server, self.registry.revoke(user))
 
     async def send_away(self) -> int:
-        """End all connections; how many of them had not been ended before. Raises BrokerUnavailableError."""
+        """Close all connections and return how many were not already revoked.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
         cids = self.registry.revoke_all()
         await self._links.kick(self._server, cids)
         return len(cids)
 
     async def wait_gone(self, seconds: float) -> None:
-        """Return when nobody is connected any more, or after `seconds`."""
+        """Wait until nobody is connected, for at most `timeout` seconds."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while len(self.registry):
@@ -94,7 +103,7 @@ class Members:
     async def _came_or_went(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
         if event["server"]["id"] != self._server:
-            return  # another node's connection, which has a number of its own
+            return  # connection ids are per server
         cid = int(event["client"]["id"])
         if event["client"].get("user") == ingest_login and self.registry.known(cid) is None:
             return

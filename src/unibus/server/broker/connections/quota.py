@@ -1,8 +1,7 @@
-"""Finds members who fill the store: once little room is left, whoever stored more than that lately may store no more.
+"""The storage quota: when space is low, users who recently stored more than is still free may store no more.
 
-So one member can take half of the last room, and the others still have the rest. The daemon counts what each of them
-has stored (`server.broker.stream.sender_usage`), but only when room gets short. Every node counts and decides for itself. Must never
-delete a frame.
+One user can thus take at most half of the remaining space. Usage is counted (`stream.sender_usage`) only while space is
+low, and each node decides independently. No frame is ever deleted.
 """
 
 import asyncio
@@ -21,25 +20,28 @@ from unibus.server.broker.stream.sender_usage import Senders
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import BusPolicy
 
-EXCEEDED = "members who have stored more messages than there is room left may store no more: the log names them"
+EXCEEDED = "disk space is low and some users have exceeded their message quota: see the log for their names"
 SCARCE = 10
-"""Room is short when less than one part in so many is left …"""
+"""Space is low when less than a tenth of the capacity is free."""
 LEAST = 1 << 30
-"""… or less than so many bytes, which one member can send in four seconds; but never while more than half is left."""
+"""Space is also low below this size, which one user can send in four seconds, unless over half is free."""
 _IDLE = 5
-"""While nobody is connected, only every so many looks are taken."""
+"""Polling is this many times slower while nobody is connected."""
 
 
 def scarce(most: int) -> int:
-    """How many bytes left of `most` are so few that it matters who has stored how much."""
+    """Return the number of free bytes below which the quota applies."""
     return min(max(most // SCARCE, LEAST), most // 2)
 
 
 def exceeding(stored: Mapping[str, int], left: int, most: int, before: Collection[str]) -> frozenset[str]:
-    """The users who may store no more, given the bytes that each has `stored`, and that `left` of `most` are left.
+    """Return the users who may store no more. Users with little usage are exempt, even if no space is free.
 
-    Users who have stored little never exceed their quota, even if no room is left. Those who exceeded it `before` need
-    a quarter more room to be free of it, so that they are not disconnected again and again.
+    Args:
+        usage: Bytes stored recently, by user.
+        free: Bytes still available.
+        capacity: Bytes available in total.
+        previous: The last result. These users need 25% more free space to be released, which prevents flapping.
     """
     few = scarce(most)
     return frozenset(
@@ -50,10 +52,10 @@ def exceeding(stored: Mapping[str, int], left: int, most: int, before: Collectio
 
 
 class Quota:
-    """Tracks who has `exceeded` their quota, with the error that the ingest service returns for their frames.
+    """Enforces the quota on a server that may store `capacity` bytes. `clock` returns Unix seconds.
 
-    `most` is how many bytes the server may store. `cut_off` is called with each user who exceeds it, and the error.
-    `clock` gives Unix seconds.
+    Attributes:
+        exceeded: The users over their quota, with the error that the ingest service returns for their frames.
     """
 
     def __init__(
@@ -82,7 +84,7 @@ class Quota:
                 if self._members.registry or turn % _IDLE == 0:  # members may be connected to other nodes
                     await self._look()
             except (UnibusError, nats.errors.Error, TimeoutError, OSError) as error:
-                self._log.debug("stored messages could not be counted", reason=str(error))
+                self._log.debug("cannot count message usage", reason=str(error))
             await asyncio.sleep(LOOK_EVERY)
 
     async def _look(self) -> None:
@@ -104,7 +106,6 @@ class Quota:
         await self._update({user: _error(stored[user], left) for user in found if await self._is_user(user)})
 
     async def _is_user(self, user: str) -> bool:
-        """Whether `user` is on the bus: somebody who was revoked cannot store anything."""
         try:
             await self._policy.admit(user, ())
         except UnknownUserError:
@@ -115,10 +116,10 @@ class Quota:
         previous, self.exceeded = self.exceeded, errors
         for user in errors.keys() ^ previous.keys():
             if user in errors:
-                self._log.warning("a member may store no more messages", user=user, reason=errors[user].message)
+                self._log.warning("message quota exceeded", user=user, reason=errors[user].message)
                 self._cut_off(user, errors[user])
             elif await self._is_user(user):
-                self._log.info("a member may store messages again", user=user)
+                self._log.info("message quota no longer exceeded", user=user)
 
 
 def _error(stored: int, left: int) -> QuotaExceededError:

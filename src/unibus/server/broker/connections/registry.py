@@ -1,7 +1,6 @@
-"""Which connections each user has, so that a revocation reaches all of them. Pure state: others act on the answers.
+"""Tracks each user's connections, so that a revocation reaches all of them. No I/O.
 
-Must never forget a connection that may still be open. One that asked to be admitted is kept until it is closed, or can
-no longer be opened.
+A connection stays registered from its login request until it is closed or can no longer open.
 """
 
 from collections import Counter
@@ -9,15 +8,19 @@ from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 FORGET_AFTER = 10.0
-"""Seconds after which a connection that did not open never will: the server gave up on it long before."""
+"""Seconds after which a pending connection can no longer open. The server times it out much earlier."""
 
 
 @dataclass(slots=True)
 class Connection:
-    """A connection, from its request to be admitted on.
+    """A pending or open connection.
 
-    `rooms` are those it may use, None while that is undecided. `subscriptions` is how many it had, and `published` how
-    many messages it had sent, when they were last counted. `nkey` and `certificate` are what it logged in with.
+    Attributes:
+        rooms: The rooms it may use; None until the login is decided.
+        nkey: Its login key.
+        certificate: The login key's certificate.
+        subscriptions: Its subscription count at the last poll.
+        published: Its count of published messages at the last poll.
     """
 
     cid: int
@@ -32,12 +35,12 @@ class Connection:
     published: int = 0
 
     def may_carry(self, room: str) -> bool:
-        """Whether it may use `room`, now or once it is decided."""
+        """Return whether the connection may use `room`, or might once its login is decided."""
         return self.rooms is None or room in self.rooms
 
 
 class Registry:
-    """All connections of members at one server, by their number there (`cid`)."""
+    """The members' connections to one server, by connection id (`cid`)."""
 
     def __init__(self) -> None:
         self._all: dict[int, Connection] = {}
@@ -48,10 +51,10 @@ class Registry:
         return sum(1 for connection in self._all.values() if connection.alive)
 
     def asked(self, cid: int, user: str, now: float) -> Connection:
-        """Record that connection `cid` of `user` asks to be admitted, at the time `now` in seconds.
+        """Register a login request at time `now`, in seconds.
 
-        The server may ask again about a connection that is open. That one keeps its state, but has to be reported as
-        open once more: the server does not always report the end of one that it turns away then.
+        An open connection that is reauthenticated keeps its state, but expires unless it is reported open again: the
+        server does not always report the disconnect if it rejects the login.
         """
         while self._waiting and (oldest := next(iter(self._waiting.values()))).asked_at < now - FORGET_AFTER:
             self.gone(oldest.cid)
@@ -67,28 +70,28 @@ class Registry:
         return connection
 
     def known(self, cid: int) -> Connection | None:
-        """Connection `cid`, if it has asked and is not closed."""
+        """Return a pending or open connection, or None."""
         return self._all.get(cid)
 
     def user_of(self, cid: int) -> str:
-        """The user of connection `cid`; "" if it is unknown."""
+        """Return a connection's user, or "" if it is unknown."""
         known = self._all.get(cid)
         return known.user if known is not None else ""
 
     def held_by(self, user: str) -> int:
-        """How many connections `user` has or is opening."""
+        """Count a user's pending and open connections."""
         return self._held[user]
 
     def connected(self, users: Set[str]) -> set[str]:
-        """Those of `users` who have a connection or are opening one."""
+        """Return the subset of `users` with a pending or open connection."""
         return self._held.keys() & users
 
     def staying(self) -> Iterator[Connection]:
-        """All connections that were not revoked."""
+        """Iterate over the connections that are not revoked."""
         return (connection for connection in self._all.values() if not connection.revoked)
 
     def came_up(self, cid: int) -> bool:
-        """Connection `cid` is open. False if it has to be closed, because it was revoked meanwhile or never asked."""
+        """Mark a connection as open. Return False if it is revoked or unknown, and so must be closed."""
         connection = self._all.get(cid)
         if connection is None:
             return False
@@ -97,7 +100,7 @@ class Registry:
         return not connection.revoked
 
     def gone(self, cid: int) -> None:
-        """Connection `cid` is closed."""
+        """Remove a closed connection."""
         left = self._all.pop(cid, None)
         self._waiting.pop(cid, None)
         if left is not None:
@@ -106,11 +109,11 @@ class Registry:
                 del self._held[left.user]
 
     def revoke(self, user: str, room: str | None = None) -> list[int]:
-        """Mark the connections of `user`, or only those that may use `room`, as revoked; their numbers."""
+        """Revoke a user's connections, or only those that may use `room`, and return their ids."""
         return _revoke(one for one in self._all.values() if one.user == user and (room is None or one.may_carry(room)))
 
     def revoke_all(self) -> list[int]:
-        """Mark all connections as revoked; the numbers of those that were not before."""
+        """Revoke all connections and return the ids of the newly revoked ones."""
         return _revoke(one for one in self._all.values() if not one.revoked)
 
 

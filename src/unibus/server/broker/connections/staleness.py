@@ -1,7 +1,7 @@
-"""Disconnects all members from a node that has not been up to date for a while.
+"""Disconnects all members from a node whose state has been stale for too long.
 
-Without a quorum a node does not learn of revocations. It admits nobody then, but those who are connected could go on
-sending and hearing signals. Their clients connect to another node.
+Without a quorum a node does not learn of revocations. It rejects new logins, but connected members could still exchange
+signals. Once disconnected, they fail over to another node.
 """
 
 import asyncio
@@ -12,23 +12,23 @@ from structlog.typing import FilteringBoundLogger
 from unibus.server.broker.connections.members import Members
 
 AWAY_AFTER = 15.0
-"""Seconds. A cluster that lost its leader needs 4 to 10 to elect another, which is no reason to disconnect anybody."""
+"""Longer than a leader election (4 to 10 s), which should not disconnect anybody."""
 _EVERY = 1.0
 
 
 class Staleness:
-    """Since when a node has not been up to date. Pure."""
+    """Measures how long a node has been stale."""
 
     def __init__(self) -> None:
         self._since: float | None = None
 
     @property
     def absent(self) -> bool:
-        """Whether it was out of date at the last look."""
+        """Whether the node was stale at the last update."""
         return self._since is not None
 
     def lost(self, reason: str | None, now: float) -> bool:
-        """Whether it has been out of date for too long at the time `now`, in seconds; `reason` is None if it is not."""
+        """Record why the node is stale (None if it is current), and return whether that has lasted too long."""
         if reason is None:
             self._since = None
             return False
@@ -40,15 +40,16 @@ class Staleness:
 async def watch_staleness(
     members: Members, current: Callable[[], str | None], clock: Callable[[], float], log: FilteringBoundLogger
 ) -> None:
-    """Check every second, until cancelled. Raises BrokerUnavailableError when the server does not obey.
+    """Poll `stale_reason` until cancelled. `clock` is monotonic.
 
-    `current` gives the reason why this node may be out of date, None if it is not; `clock` is a monotonic clock.
+    Raises:
+        BrokerUnavailableError: The members could not be disconnected.
     """
     standing = Staleness()
     while True:
         reason = current()
         if reason is not None and not standing.absent and members.registry:
-            log.warning("a node is not current: its members stay for a moment", reason=reason)
+            log.warning("node is stale: members stay connected for now", reason=reason)
         if standing.lost(reason, clock()) and (gone := await members.send_away()):
-            log.warning("members are sent away until this node is current again", reason=reason, members=gone)
+            log.warning("node is stale: disconnected all members", reason=reason, members=gone)
         await asyncio.sleep(_EVERY)

@@ -23,28 +23,30 @@ KEPT_OUT = 10.0
 """Seconds for which a user who sent too much is banned."""
 LOOK_EVERY = 1.0
 _PAGE = 128
-"""Connections in one answer, with names that members chose: at most 13 MB, of what a connection may hold."""
+"""Members choose their connection names, so a page can reach 13 MB. It must fit the connection's buffer."""
 _LATE = timedelta(seconds=10)
-"""By how much nats-server may record a connection's activity later than its counters."""
+"""How far a connection's `last_activity` may lag behind its counters."""
 HELD = 512 << 20
-"""Bytes that nats-server may hold for one user: a thousand connections that read nothing could make it 48 GB."""
+"""Bytes that nats-server may hold for one user. Unchecked, 1,000 connections that never read would take 48 GB."""
 OF_SUBSCRIPTION = 16 << 10
-"""Bytes that each subscription counts for: its subject may be as long as a line."""
+"""Estimated memory per subscription, whose subject may be as long as a protocol line."""
 OF_ROOM = 8 << 10
-"""Bytes that each room of a connection counts for, because of its permissions."""
+"""Estimated memory for a connection's permissions in one room."""
 GROWN = 2 * HELD
-"""Bytes of nats-server's memory beyond which the subjects count that connections have published to."""
+"""Above this server memory use, cached publish subjects count towards a user's memory."""
 SUBJECTS = 640
-"""How many of those nats-server remembers for each connection, 512 to find who hears them and 128 to know whether they
-are allowed. Each may be as long as a line: a thousand connections could make that 10 GB. Most are short, but it tells
-nobody how long they are."""
+"""Publish subjects that nats-server caches per connection: 512 for routing and 128 for permissions.
+
+Each may be as long as a protocol line, or 10 GB for 1,000 connections. Most are short, but their length is not
+reported.
+"""
 _SLOW = 1 << 20
-"""A connection is examined when this many bytes wait for it."""
+"""Pending bytes at which a connection counts as slow."""
 
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """What nats-server has received over a connection since it began."""
+    """The totals that nats-server has received over a connection."""
 
     messages: int = 0
     bytes: int = 0
@@ -52,7 +54,7 @@ class Received:
 
 @dataclass(slots=True)
 class _Bucket:
-    """What a user has sent beyond the limit, at the time `at`."""
+    """A user's traffic in excess of the rate limits."""
 
     at: float
     messages: float = 0.0
@@ -65,7 +67,7 @@ class _Bucket:
 
 
 class Pace:
-    """What each user sends over all their connections. Times are seconds of a monotonic clock."""
+    """Limits each user's traffic across all their connections. Times are seconds of a monotonic clock."""
 
     def __init__(self) -> None:
         self._counted: dict[int, Received] = {}
@@ -74,7 +76,7 @@ class Pace:
         self._until: dict[str, float] = {}
 
     def count(self, cid: int, user: str, received: Received, now: float) -> None:
-        """Connection `cid` of `user` has sent `received` so far; only what is new is counted."""
+        """Charge a user for the increase in a connection's counters."""
         before = self._counted.get(cid, Received())
         self._counted[cid] = received
         bucket = self._buckets.setdefault(user, _Bucket(now))
@@ -93,13 +95,13 @@ class Pace:
         self._exempt[user] = Received(exempt.messages + 1, exempt.bytes + size)
 
     def gone(self, cid: int, user: str, received: Received, now: float) -> None:
-        """Connection `cid` of `user` ("" if unknown) has ended: this counts what it sent last."""
+        """Charge a closed connection's final counters and forget it. `user` is "" if unknown."""
         if user:
             self.count(cid, user, received, now)
         self._counted.pop(cid, None)
 
     def too_fast(self, now: float) -> list[str]:
-        """The users who have sent too much. Users who are within their limits again are forgotten."""
+        """Return the users who exceed a burst limit, and drop empty buckets."""
         for bucket in self._buckets.values():
             bucket.leak(now)
         self._buckets = {user: one for user, one in self._buckets.items() if one.messages or one.bytes}
@@ -108,13 +110,13 @@ class Pace:
         ]
 
     def keep_out(self, user: str, now: float) -> None:
-        """Refuse `user` for `KEPT_OUT` seconds. After that they start with an empty bucket."""
+        """Ban a user for `BAN_SECONDS` and reset their bucket."""
         self._until = {one: until for one, until in self._until.items() if until > now}
         self._until[user] = now + KEPT_OUT
         self._buckets.pop(user, None)
 
     def kept_out(self, user: str, now: float) -> bool:
-        """Whether `user` is refused now."""
+        """Return whether a user is banned."""
         return self._until.get(user, now) > now
 
 
@@ -127,9 +129,9 @@ async def watch_pace(
     clock: Callable[[], float],
     memory: Callable[[], int],
 ) -> None:
-    """Check the connections at the server with the id `server`, every second, until cancelled.
+    """Poll the server's connections and ban offenders, until cancelled.
 
-    `clock` gives seconds of a monotonic clock, `memory` the bytes that the server takes.
+    `clock` is monotonic, and `memory` returns the server's memory use in bytes.
     """
     looked = datetime.min.replace(tzinfo=UTC) + _LATE
     while True:
@@ -137,23 +139,26 @@ async def watch_pace(
         try:
             found: list[Connection] = []
             slow: list[Connection] = []
-            if registry:  # else nobody is connected, and asking each second would be most of what an idle node does
+            if registry:  # polling would be most of an idle node's work
                 found, slow, looked = await _look(links, server, looked - _LATE)
             now = clock()
             for one in found:
-                if known := registry.known(one.cid):  # one that is gone was counted when it went
+                if known := registry.known(one.cid):  # a closed connection was counted on disconnect
                     known.subscriptions, known.published = one.subscriptions, one.in_msgs
                     pace.count(one.cid, known.user, Received(one.in_msgs, one.in_bytes), now)
             for user in {*pace.too_fast(now), *hoarders(registry, slow, grown=memory() > GROWN)}:
                 await ban(user)
         except BrokerUnavailableError:
-            continue  # what it means that nats-server does not answer is for others to say
+            continue  # the supervisor handles an unresponsive server
 
 
 def hoarders(registry: Registry, slow: list[Connection], *, grown: bool = False) -> list[str]:
-    """The users for whom nats-server holds too much memory. `slow` are connections for which much waits.
+    """Return the users for whom nats-server holds too much memory.
 
-    `grown` says that it takes so much that subjects must be long.
+    Args:
+        registry: All connections.
+        slow: The connections with many pending bytes.
+        high_memory: The server uses so much memory that cached subjects are assumed to be long.
     """
     waits = {one.cid: one.pending_bytes for one in slow}
     held: Counter[str] = Counter()
@@ -168,7 +173,7 @@ def hoarders(registry: Registry, slow: list[Connection], *, grown: bool = False)
 async def _look(
     links: SystemConnections, server: str, since: datetime
 ) -> tuple[list[Connection], list[Connection], datetime]:
-    """The connections that were active after `since`, those that read too slowly, and the server's time."""
+    """Return the connections active after `since`, the slow consumers, and the server's time."""
     active, now = await _first(links, server, "last", lambda one: one.last_activity >= since)
     slow, _ = await _first(links, server, "pending", lambda one: one.pending_bytes >= _SLOW)
     return active, slow, now
@@ -177,10 +182,7 @@ async def _look(
 async def _first(
     links: SystemConnections, server: str, order: str, counts: Callable[[Connection], bool]
 ) -> tuple[list[Connection], datetime]:
-    """The first connections in nats-server's sort `order`: all for which `counts` is true, and maybe some more.
-
-    Also the server's time when it began to answer.
-    """
+    """Fetch pages sorted by `order` until `predicate` fails. Also return the server's time at the first page."""
     found: list[Connection] = []
     began: datetime | None = None
     while True:

@@ -1,1 +1,1 @@
-"""Deliveries: the consumers by which members read their rooms, and their end. Nobody else may make one."""
+"""The JetStream consumers behind members' deliveries. Only the daemon may create them."""

@@ -1,7 +1,7 @@
-"""All deliveries, as JetStream lists their consumers, and the end of those whose own daemon cannot end them.
+"""Lists consumers across the cluster, and deletes those that their own daemon cannot.
 
-In a cluster a consumer outlives the daemon that made it, and would go on feeding a reader who has lost the room. Must
-never end a delivery of a daemon that is up, unless its reader has lost the room.
+In a cluster a consumer outlives the daemon that created it, and would keep delivering to a removed member. A live
+daemon's consumer is deleted only if its reader has lost access to the room.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import Taken
 
 LISTED_WITHIN = 10.0
-"""Seconds; nats-server itself waits four for servers that do not answer."""
+"""nats-server itself waits four seconds for unresponsive servers."""
 _AT_ONCE = 64
 _OVERLAP = 64
-"""Names that two pages share: pages go by offset, so each deletion between them would hide a name."""
+"""Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
 
 
 class Settings(BaseModel):
-    """The settings of a delivery's consumer that matter here."""
+    """The relevant part of a consumer's configuration."""
 
     metadata: dict[str, str] = {}
     deliver_subject: str = ""
@@ -34,7 +34,7 @@ class Settings(BaseModel):
 
 
 class Consumer(BaseModel):
-    """A delivery's consumer."""
+    """An entry of a CONSUMER.LIST response."""
 
     name: str
     config: Settings = Settings()
@@ -52,8 +52,18 @@ class _Names(BaseModel):
     consumers: list[str] | None = None
 
 
+def consumer_host(consumer_info: dict[str, object]) -> str:
+    """Return the name of the server whose replica feeds a consumer, or "" on a standalone server."""
+    cluster = consumer_info.get("cluster")
+    return str(cluster.get("leader", "")) if isinstance(cluster, dict) else ""
+
+
 async def consumer_names(links: SystemConnections) -> set[str]:
-    """The names of all consumers, also of those whose deletion a leader has only proposed. Raises BrokerUnavailableError."""
+    """Return all consumer names, including those whose deletion is proposed but not committed.
+
+    Raises:
+        BrokerUnavailableError: The request failed, or the list may be incomplete.
+    """
     found: set[str] = set()
     offset = 0
     while True:
@@ -61,10 +71,10 @@ async def consumer_names(links: SystemConnections) -> set[str]:
         try:
             page = _Names.model_validate(answer or {})
         except ValidationError as error:
-            raise BrokerUnavailableError("nats-server's names of consumers are not understood") from error
+            raise BrokerUnavailableError("invalid CONSUMER.NAMES response from nats-server") from error
         names = page.consumers or []  # sorted
         if found and (not names or names[0] > max(found)):
-            raise BrokerUnavailableError("too many deliveries have ended while they were listed")
+            raise BrokerUnavailableError("too many consumers were deleted during the listing")
         found.update(names)
         if offset + len(names) >= page.total:
             return found
@@ -72,7 +82,11 @@ async def consumer_names(links: SystemConnections) -> set[str]:
 
 
 async def consumers(links: SystemConnections) -> tuple[list[Consumer], list[str]]:
-    """All deliveries, and the names of those that no server described. Raises BrokerUnavailableError."""
+    """Return all consumers, and the names of those whose server did not respond.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     found: list[Consumer] = []
     silent: set[str] = set()
     seen = 0
@@ -82,7 +96,7 @@ async def consumers(links: SystemConnections) -> tuple[list[Consumer], list[str]
         try:
             page = _Page.model_validate(answer)
         except ValidationError as error:
-            raise BrokerUnavailableError("nats-server's list of consumers is not understood") from error
+            raise BrokerUnavailableError("invalid CONSUMER.LIST response from nats-server") from error
         there, missing = page.consumers or [], page.missing or []
         found += there
         silent |= {name for name in missing if TOKEN.fullmatch(name)}
@@ -92,14 +106,18 @@ async def consumers(links: SystemConnections) -> tuple[list[Consumer], list[str]
 
 
 async def end_deliveries(links: SystemConnections, names: Sequence[str]) -> None:
-    """End the deliveries with these `names`, if they exist. Raises BrokerUnavailableError."""
+    """Delete the named consumers, if they exist.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     for first in range(0, len(names), _AT_ONCE):
         ending = (links.js.delete_consumer(STREAM, name) for name in names[first : first + _AT_ONCE])
         await asyncio.gather(*ending)
 
 
 def lost(found: Iterable[Consumer], taken: Collection[Taken]) -> list[str]:
-    """The names of those deliveries in `found` whose reader has lost the room, according to `taken`."""
+    """Return the names of the consumers that `revocations` affect."""
     gone = {
         (subjects.delivery(user, ""), None if room is None else subjects.room_messages(room)) for user, room in taken
     }
@@ -112,7 +130,11 @@ def lost(found: Iterable[Consumer], taken: Collection[Taken]) -> list[str]:
 
 
 async def deliveries_of(links: SystemConnections, taken: Collection[Taken]) -> list[str]:
-    """The names of all deliveries of what was `taken`, whichever daemon made them. Raises BrokerUnavailableError."""
+    """Fetch the names of the consumers that `revocations` affect, on all nodes.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     if not taken:
         return []
     found, _ = await consumers(links)
@@ -120,21 +142,23 @@ async def deliveries_of(links: SystemConnections, taken: Collection[Taken]) -> l
 
 
 def orphans(found: Iterable[Consumer], alive: Collection[str]) -> list[str]:
-    """The names of those deliveries in `found` whose server is not in `alive` (ids); others have no server."""
+    """Return the names of the consumers whose server id is set and not in `live_servers`."""
     there = {None, *alive}
     return [one.name for one in found if one.config.metadata.get(SERVER) not in there]
 
 
 async def end_orphans(links: SystemConnections, alive: Collection[str]) -> list[str]:
-    """End all deliveries that were made through other servers than `alive`; their names.
+    """Delete the consumers created through servers other than `live_servers`, and return their names.
 
-    Those that no server described are ended as well: they deliver nothing, and their readers ask again. Raises
-    BrokerUnavailableError when there may be some left.
+    Consumers whose server did not respond are deleted too: they deliver nothing, and their readers request new ones.
+
+    Raises:
+        BrokerUnavailableError: Some orphans may remain.
     """
     found, silent = await consumers(links)
     gone = orphans(found, alive)
     await end_deliveries(links, gone)
     for name in silent:
-        with contextlib.suppress(BrokerUnavailableError):  # who would confirm it is the one that is away
+        with contextlib.suppress(BrokerUnavailableError):  # only the offline server could confirm it
             await links.js.with_timeout(1.0).delete_consumer(STREAM, name)
     return gone + silent

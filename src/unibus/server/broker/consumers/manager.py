@@ -1,8 +1,8 @@
-"""Opens and ends deliveries: a member asks for one, the policy decides, and JetStream gets a consumer for it.
+"""Opens and closes deliveries: a member requests one, the policy authorizes it, and a consumer is created.
 
-Members cannot use JetStream's API, so all their reading begins here. Must never leave a consumer for somebody who lost
-the room while it was being made. A consumer cannot be deleted while a cluster elects a leader or a server reloads.
-Until it is, its reader is not admitted.
+Members cannot use the JetStream API, so all reading starts here. A consumer is deleted again if its reader loses access
+while it is being created. Deletion fails during a leader election or a reload; until it succeeds, the reader cannot log
+in.
 """
 
 import asyncio
@@ -21,10 +21,9 @@ from unibus.model.problem import to_refusal
 from unibus.model.rates import Rates
 from unibus.server.broker.cluster_settings import Seat
 from unibus.server.broker.consumers import registry
-from unibus.server.broker.consumers.listing import consumer_names
+from unibus.server.broker.consumers.listing import consumer_host, consumer_names
 from unibus.server.broker.options import BusAuth
 from unibus.server.broker.process.posture import leading
-from unibus.server.broker.scrub.inspection import consumer_host
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.broker.workers import Workers
@@ -34,14 +33,14 @@ from unibus.tasks import end_tasks
 Reply = Callable[[bytes], Awaitable[None]]
 
 MOST_OF_ONE = 64
-"""Requests of one user that are handled at the same time."""
+"""Concurrent requests of one user."""
 MOST_AT_ONCE = 2 * MOST_OF_ONE
-"""Requests of all users, so that no single one can block the others."""
+"""Higher than the limit per user, so that one user cannot block the others."""
 OPENED, OPENED_AT_ONCE = 20, 2000
-"""Each second, for one user; at once as many as one may have open, twice. Each one delays what is to be stored."""
-_REMEMBERED = 10_000  # users
+"""Per second and user, because creating a consumer delays writes. The burst is twice a user's delivery limit."""
+_REMEMBERED = 10_000
 END_WITHIN = 2.0
-"""Seconds that JetStream has to end a delivery; after that its user is disconnected."""
+"""Seconds that JetStream has to delete a consumer before its user is disconnected instead."""
 _AGAIN = 0.5
 _CATCHES_UP = 3.0
 """Seconds after which a newly elected leader knows all consumers."""
@@ -50,10 +49,12 @@ _GONE = f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{subjects.STREAM}.>"
 
 @dataclass(slots=True)
 class _Ending:
-    """A delivery that is over, and whose consumer may still be there.
+    """A closed delivery whose consumer may still exist.
 
-    `withheld` says that its reader has lost the room, and the consumer could not be deleted. `leader` first said at the
-    time `at` that there is no such consumer.
+    Attributes:
+        revoked: The reader has lost access, and deleting the consumer failed.
+        leader: The leader that reported "consumer not found".
+        not_found_at: When it first did.
     """
 
     delivery: registry.Delivery
@@ -63,7 +64,7 @@ class _Ending:
 
 
 class ConsumerManager:
-    """The deliveries in one run of the server. `seat` is this node's place in a cluster, None for a single node."""
+    """The deliveries of one server session. `identity` is None outside a cluster."""
 
     def __init__(
         self,
@@ -103,24 +104,24 @@ class ConsumerManager:
         await end_tasks(self._sweeping)
 
     async def end(self, user: str, room: str | None = None) -> None:
-        """End the deliveries of `user`, or only those of `room`. Those that cannot be ended now are in `lingers`."""
+        """Close a user's deliveries, or only those of `room`. Failures show in `has_pending_revocation`."""
         lost = self._book.of(user, room)
         for delivery in lost:
             self._book.strike(delivery.token)
-        # Also what is just being ended for another reason: if that fails, it goes on feeding who has lost the room.
+        # Include deletions in progress for other reasons: if one fails, it keeps delivering to a removed member.
         ending = (one.delivery for one in self._ending.values() if not one.withheld)
         lost += [delivery for delivery in ending if delivery.user == user and room in {None, delivery.room}]
         await asyncio.gather(*(self._delete(delivery, withheld=True) for delivery in lost))
 
     def lingers(self, user: str) -> bool:
-        """Whether a delivery that `user` has lost may still be active."""
+        """Return whether a revoked delivery of `user` may still be active."""
         return any(one.withheld and one.delivery.user == user for one in self._ending.values())
 
     def gone(self, token: str) -> None:
-        """JetStream says that the consumer `token` was deleted.
+        """Handle JetStream's report that the consumer `token` was deleted.
 
-        If it was not deleted from here, it is deleted once more: the event may be about an older consumer of the same
-        name, and a newer one would then be unknown here.
+        If this manager did not delete it, it is deleted again: the event may concern an older consumer of the same
+        name, which would leave the newer one untracked.
         """
         if (delivery := self._book.strike(token)) is not None:
             self._ending.setdefault(token, _Ending(delivery))
@@ -130,8 +131,8 @@ class ConsumerManager:
         """Start handling the request of `user` for a delivery. The response is passed to `reply` when it is ready."""
         now = asyncio.get_running_loop().time()
         if self._workers.full or self._asking[user] >= MOST_OF_ONE or self._opened.wait(user, now):
-            # Of the kind that passes: a reader who comes too late tries again by itself.
-            await reply(dump_json(to_refusal(BrokerUnavailableError("too many ask for deliveries at once: ask again"))))
+            # Readers retry this error automatically.
+            await reply(dump_json(to_refusal(BrokerUnavailableError("too many delivery requests: try again"))))
         else:
             self._asking[user] += 1
             self._workers.run(self._handle(user, body, reply))
@@ -142,26 +143,25 @@ class ConsumerManager:
             wanted = registry.read_request(user, body)
             room = wanted.delivery.room
             if wanted.instead is not None and (left := self._book.strike_of(user, wanted.instead)) is not None:
-                await self._delete(left, withheld=False)  # or it would count until JetStream misses its reader
+                await self._delete(left, withheld=False)  # otherwise it counts until it expires
             answer = await self._open(wanted.delivery, wanted.after)
         except UnibusError as error:
             self._undelivered(user, room, error)
             answer = to_refusal(error)
-        except Exception as error:  # noqa: BLE001 - whatever goes wrong inside, the outside hears an answer
-            self._log.error("a delivery could not be opened", exc_info=error)
+        except Exception as error:  # noqa: BLE001 - the client gets a response in every case
+            self._log.error("cannot open delivery", exc_info=error)
             answer = to_refusal(UnibusError())
         finally:
             self._asking -= Counter({user: 1})
         await reply(dump_json(answer))
 
     async def _open(self, delivery: registry.Delivery, asked_after: int | None) -> dict[str, object]:
-        """Open the delivery, and return the response."""
         await self._check(delivery)
         self._book.enter(delivery)
         try:
             return await self._feed(delivery, asked_after)
         except BaseException as error:
-            # Refused, or taken away meanwhile, and not only late.
+            # Distinguish a rejection or concurrent revocation from a timeout.
             lost = self._book.strike(delivery.token) is None or not isinstance(error, BrokerUnavailableError)
             await self._delete(delivery, withheld=lost)
             raise
@@ -171,7 +171,7 @@ class ConsumerManager:
         state = await rooms_stream.state(self._links)
         numbering = state.numbering
         last = numbering.end(state.last)
-        # Beyond the end lies nothing yet: to begin there would skip what comes first.
+        # Starting beyond the end would skip the next frames to arrive.
         after = last if asked_after is None else min(asked_after, last)
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
         made = await self._links.js.request_or_none(
@@ -179,10 +179,10 @@ class ConsumerManager:
             registry.consumer(delivery, numbering.sequence(after), self._seat.server if self._seat else None),
         )
         if made is None:
-            raise BrokerUnavailableError("the stream of frames is gone: restore the data directory")
+            raise BrokerUnavailableError("the message stream is missing: restore a backup")
         if after < last:  # damage on disk cannot affect a reader who wants only new messages
             await self._check_replica(consumer_host(made))
-        # The room may have been withdrawn meanwhile: from the book, or in a policy that had not yet told.
+        # Access may have been revoked meanwhile, either in the registry or so far only in the policy.
         if delivery not in self._book:
             raise NotFoundError
         await self._check(delivery)
@@ -197,24 +197,24 @@ class ConsumerManager:
             if self._mode is BusAuth.ENFORCE:
                 raise
             self._log.warning(
-                "enforce would refuse this delivery", user=delivery.user, room=delivery.room, code=error.code
+                "enforce mode would reject this delivery", user=delivery.user, room=delivery.room, code=error.code
             )
 
     async def _delete(self, delivery: registry.Delivery, *, withheld: bool) -> None:
         ending = self._ending.setdefault(delivery.token, _Ending(delivery))
-        ending.leader = None  # what it denied may have been an older consumer of this name
+        ending.leader = None  # an earlier "not found" may concern an older consumer of this name
         try:
             await self._delete_for_all(ending)
         except BrokerUnavailableError as error:
             ending.withheld |= withheld
-            self._log.warning("a delivery could not be ended yet", user=delivery.user, reason=error.message)
+            self._log.warning("cannot delete consumer yet", user=delivery.user, reason=error.message)
         finally:
             if delivery.token in self._ending:
                 self._sweep_soon()
 
     def _sweep_soon(self) -> None:
         if self._sweeping is None or self._sweeping.done():
-            self._sweeping = asyncio.create_task(self._sweep(), name="deliveries to end")
+            self._sweeping = asyncio.create_task(self._sweep(), name="consumer deletion retry")
 
     async def _sweep(self) -> None:
         while self._ending and not self._links.lost.done():
@@ -228,11 +228,11 @@ class ConsumerManager:
             await asyncio.sleep(_AGAIN)
 
     async def _delete_for_all(self, ending: _Ending) -> None:
-        """Delete the consumer. Raises BrokerUnavailableError unless that is confirmed, or a single server has none.
+        """Delete the consumer, and fail unless it is certainly gone.
 
-        In a cluster "no such consumer" proves nothing. A server without a leader says it when the consumer is only on
-        another server; so may a newly elected leader that has not caught up; and so does a leader that has proposed the
-        deletion and has no quorum for it.
+        In a cluster, "consumer not found" proves nothing. It also comes from a leaderless server that does not host the
+        consumer, from a new leader that has not caught up, and from a leader that proposed the deletion without a
+        quorum.
         """
         seat, token = self._seat, ending.delivery.token
         leader = await leading(self._links, seat.node) if seat else None
@@ -240,11 +240,11 @@ class ConsumerManager:
         if not deleted and seat is not None:
             if ending.leader != leader:
                 ending.leader, ending.at = leader, asyncio.get_running_loop().time()
-            raise BrokerUnavailableError("the cluster's leader knows of none, and is asked once more")
+            raise BrokerUnavailableError("the cluster leader did not find the consumer; deletion is unconfirmed")
         self._ending.pop(token, None)
 
     async def _forget_unlisted(self, seat: Seat) -> None:
-        """Take for deleted what the leader has denied for a while, and does not list. Raises BrokerUnavailableError."""
+        """Treat consumers as deleted once a stable leader has neither found nor listed them for a while."""
         since = asyncio.get_running_loop().time() - _CATCHES_UP
         if not any(ending.leader is not None and ending.at <= since for ending in self._ending.values()):
             return

@@ -1,4 +1,4 @@
-"""Deliveries as values: requests for them, their consumers, and which are open. Pure."""
+"""Delivery requests, their consumer configuration, and the registry of open deliveries. No I/O."""
 
 from dataclasses import dataclass
 
@@ -11,11 +11,11 @@ from unibus.model.names import check_room_id, check_token
 
 MOST_PER_USER = 1000
 HEARTBEAT = 2
-"""Seconds between signs of life on an idle delivery."""
+"""Seconds between heartbeats on an idle delivery."""
 ABANDONED_AFTER = 60
-"""Seconds without a subscriber after which JetStream ends a delivery."""
+"""Seconds without a subscriber after which JetStream deletes a consumer."""
 SERVER = "unibus-server"
-"""The key in a consumer's metadata for the id of the server through which it was made."""
+"""Consumer metadata: the id of the server through which it was created."""
 _LONGEST_REQUEST = 512
 _SECOND = 1_000_000_000
 
@@ -31,7 +31,7 @@ class _Request(BaseModel):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Delivery:
-    """One reader's view of one room. `token` is its name: random, chosen by the reader, and secret."""
+    """A reader's subscription to a room. The reader names it with `token`, which is random and secret."""
 
     user: str
     room: str
@@ -40,7 +40,7 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A requested delivery. It begins after the sequence `after`, None for now, and replaces the one in `instead`."""
+    """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token."""
 
     delivery: Delivery
     after: int | None
@@ -48,22 +48,26 @@ class Wanted:
 
 
 def read_request(user: str, data: bytes) -> Wanted:
-    """The request of `user` in `data`. Raises InvalidInputError."""
+    """Parse a user's delivery request.
+
+    Raises:
+        InvalidInputError: The request is too large or malformed.
+    """
     if len(data) > _LONGEST_REQUEST:
-        raise InvalidInputError("a request for a delivery is shorter than this")
+        raise InvalidInputError(f"delivery request exceeds {_LONGEST_REQUEST} bytes")
     try:
         request = _Request.model_validate(load_json(data))
     except ValidationError as error:
-        raise InvalidInputError('ask for a delivery with {"room": …, "token": …, "after": …}') from error
+        raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_token(request.token))
     return Wanted(delivery, request.after, request.instead)
 
 
 def consumer(delivery: Delivery, after: int, server: str | None = None) -> dict[str, object]:
-    """The JetStream request for a consumer of all frames in the delivery's room after the sequence `after`.
+    """Build the JetStream request for a consumer of the room's frames after the sequence `after`.
 
-    The action "create" never changes an existing consumer, so nobody can take over another's token. In a cluster,
-    `server` is the id of the server through which it is made.
+    The action "create" never updates an existing consumer, so nobody can take over another user's token. In a cluster,
+    `server_id` identifies the server through which it is created.
     """
     return {
         "stream_name": subjects.STREAM,
@@ -100,16 +104,21 @@ class ConsumerRegistry:
         return self._by_token.get(delivery.token) is delivery
 
     def enter(self, delivery: Delivery) -> None:
-        """Raises InvalidInputError if the token is in use, LimitReachedError if the user has too many."""
+        """Register a delivery.
+
+        Raises:
+            InvalidInputError: Its token is in use.
+            LimitReachedError: Its user has too many deliveries.
+        """
         own = self._by_user.setdefault(delivery.user, {})
         if delivery.token in self._by_token:
             raise InvalidInputError("this token is in use: choose a random one for each delivery")
         if len(own) >= MOST_PER_USER:
-            raise LimitReachedError(f"one user may have {MOST_PER_USER} deliveries open: close some")
+            raise LimitReachedError(f"limit of {MOST_PER_USER} open deliveries per user reached: close some")
         own[delivery.token] = self._by_token[delivery.token] = delivery
 
     def strike_of(self, user: str, token: str) -> Delivery | None:
-        """As `strike`, if it belongs to `user`."""
+        """Remove and return a delivery only if it belongs to `user`."""
         return self.strike(token) if token in self._by_user.get(user, {}) else None
 
     def strike(self, token: str) -> Delivery | None:
@@ -123,5 +132,5 @@ class ConsumerRegistry:
         return delivery
 
     def of(self, user: str, room: str | None = None) -> list[Delivery]:
-        """The deliveries of `user`, or only those of `room`."""
+        """Return a user's deliveries, or only those of `room`."""
         return [delivery for delivery in self._by_user.get(user, {}).values() if room in (None, delivery.room)]

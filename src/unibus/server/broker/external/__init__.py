@@ -1,1 +1,1 @@
-"""A nats-server that somebody else runs: checked before it is used, and watched."""
+"""Support for an external nats-server, which the daemon verifies and monitors but does not run."""

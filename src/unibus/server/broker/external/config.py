@@ -1,7 +1,4 @@
-"""The configuration that somebody else's nats-server needs to serve a bus. Pure.
-
-Must never contain a secret: it is printed, mailed and committed.
-"""
+"""Generates the configuration for an external nats-server. It gets shared, so it must contain no secrets."""
 
 import json
 
@@ -10,30 +7,29 @@ from unibus.server.broker.process import config
 from unibus.server.broker.process.binary import MIN_VERSION
 
 _HEAD = f"""\
-# What a nats-server needs to serve this unibus bus. It holds public keys only.
+# nats-server configuration for this unibus bus. It contains public keys only.
 #
-# Save it beside the server's own configuration, which is to have, once and outside of this file:
+# Save it next to the server's main configuration file, and add to that file:
 #
 #   include "unibus.conf"
 #   jetstream {{ store_dir: "/var/lib/nats", sync_interval: always, max_file_store: 100GB,
 #                max_buffered_msgs: {config.MAX_WAITING}, max_buffered_size: {config.MAX_WAITING_BYTES} }}
 #
-# and where the daemon or members come from other hosts:
+# If the daemon or members connect from other hosts, also add:
 #
 #   tls {{ cert_file: "…", key_file: "…", handshake_first: "500ms" }}
 #
-# then restart the server: {".".join(map(str, MIN_VERSION))} or newer, one server and no cluster. With sync_interval:
-# always, what it acknowledged survives a power cut; anything else shows in the daemon's /healthz.
+# Then restart the server. It must be standalone, version {".".join(map(str, MIN_VERSION))} or newer.
+# With sync_interval: always, acknowledged messages survive a power failure; /healthz reports any other value.
 #
-# The server belongs to the bus: "accounts", "authorization" and "system_account" stand in no other place of its
-# configuration. Whoever else is to connect needs a user in an account of their own in the block below, and that user's
-# name or nkey in "auth_users"; everybody who is not in there is decided on by the daemon. Give nobody a user in
-# SYS, AUTH, CORE or BUS: whoever has one stands above the bus's rules.
+# Do not set "accounts", "authorization" or "system_account" anywhere else. To let another application connect,
+# give it a user in its own account below, and add that user's name or nkey to "auth_users". The daemon
+# authenticates everyone else. Never add users to SYS, AUTH, CORE or BUS: they would bypass access control.
 """
 
 
 def members(keys: BusKeys, max_payload: int) -> dict[str, object]:
-    """What the printed file says; see `render`."""
+    """Return the settings that `render` serializes."""
     return {
         **config.access(keys),
         "max_payload": max_payload,
@@ -47,9 +43,6 @@ def members(keys: BusKeys, max_payload: int) -> dict[str, object]:
 
 
 def render(keys: BusKeys, max_payload: int) -> str:
-    """A file for nats-server to include, which lets in the daemon that holds `keys` and whom that approves.
-
-    `max_payload` is the largest message in bytes.
-    """
+    """Return an include file that admits the daemon with `keys` and delegates all other logins to it."""
     said = members(keys, max_payload)
     return _HEAD + "".join(f"\n{name}: {json.dumps(value, indent=2)}\n" for name, value in said.items())

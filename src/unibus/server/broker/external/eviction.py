@@ -1,6 +1,6 @@
-"""Disconnects all members of a server, and ends all deliveries, before the daemon begins to admit anybody.
+"""Disconnects all members and deletes their consumers before the daemon starts accepting logins.
 
-Rights may have changed while no daemon was watching, and nobody knows whose these connections are.
+Rights may have changed while no daemon was running, and the owners of existing connections are unknown.
 """
 
 import asyncio
@@ -16,20 +16,28 @@ _DELIVERIES = "dlv."
 
 
 async def send_away(links: SystemConnections, server: str) -> int:
-    """End all connections of members at the server with the id `server`; how many. Raises BrokerUnavailableError."""
+    """Close all members' connections and return their number.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     gone: set[int] = set()
     while found := (await ask_connections(links, server, limit=_PAGE)).connections:
         cids = [connection.cid for connection in found]
         await links.kick(server, cids)
         gone.update(cids)
-        await asyncio.sleep(_AGAIN)  # it closes them after it has answered
+        await asyncio.sleep(_AGAIN)  # the server closes them after responding
     return len(gone)
 
 
 async def end_deliveries(links: SystemConnections) -> None:
-    """End all deliveries of all users. Raises BrokerUnavailableError."""
+    """Delete the consumers of all deliveries.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     if await links.js.stream_info(subjects.STREAM) is None:
-        return  # and so there are none yet
+        return
     found, _ = await listing.consumers(links)
     fed = [one.name for one in found if one.config.deliver_subject.startswith(_DELIVERIES)]
     await listing.end_deliveries(links, fed)

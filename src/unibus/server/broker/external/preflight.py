@@ -1,8 +1,8 @@
-"""Checks whether somebody else's nats-server is set up as a bus needs it. Reads and compares; changes nothing.
+"""Read-only checks of an external nats-server's configuration.
 
-The daemon's logins must be in their own accounts, JetStream in CORE and not beside the members, CORE must share exactly
-what `config.access` does, and the limits must allow our frames. Must never accept an answer that it does not
-understand.
+Each of the daemon's logins must be in its own account, JetStream must be in CORE and not in the members' account, CORE
+must export exactly what an embedded server does, and the limits must allow our frames. A response that cannot be parsed
+fails the check.
 """
 
 import ssl
@@ -16,11 +16,11 @@ from unibus.server.broker.process.binary import MIN_VERSION
 from unibus.server.broker.process.config import AUTH_TIMEOUT, MAX_CONTROL_LINE, MEMBERS, SHARED
 from unibus.server.broker.system_connections import SystemConnections
 
-ADVICE = ": put what unibus nats-config prints for this data directory into its configuration"
+ADVICE = ": include the output of `unibus nats-config` for this data directory in its configuration"
 
 
 class Unfit(Exception):
-    """What is wrong with the server, as the rest of a sentence that begins with its name."""
+    """The server is unsuitable. The message continues the sentence "the nats-server at <address> …"."""
 
 
 class _Export(BaseModel):
@@ -82,54 +82,58 @@ class _Who(BaseModel):
 
 
 def greeting_trouble(told: Mapping[str, object], *, secure: bool) -> str | None:
-    """What is wrong with a server that sends this INFO, or None; `secure` is whether the connection uses TLS."""
+    """Return the problem that a server's INFO reveals, or None. `secure` is whether the connection uses TLS."""
     version = str(told["version"])
     numbers = tuple(int(part) for part in version.partition("-")[0].split(".") if part.isdigit())
     if len(numbers) < 3 or numbers < MIN_VERSION:
         return f"is version {version}, but {'.'.join(map(str, MIN_VERSION))} or newer is needed: upgrade it"
     if told.get("tls_required") and not secure:
-        return "wants tls: write tls:// in --nats-url"
+        return "requires TLS: use tls:// in --nats-url"
     if not told.get("auth_required"):
-        return f"lets everybody in{ADVICE}"
+        return f"does not require authentication{ADVICE}"
     if not told.get("jetstream"):
-        return "has no jetstream: put jetstream { store_dir: …, sync_interval: always } into its configuration"
+        return "has JetStream disabled: add jetstream { store_dir: …, sync_interval: always } to its configuration"
     return None
 
 
 def why_unreached(error: Exception) -> str:
-    """The reason for a person."""
+    """Describe a connection failure for the operator."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not trusted: {reason_untrusted(error, '--nats-ca')}"
     if isinstance(error, ssl.SSLError):
-        return 'it does not begin with tls: put handshake_first: "500ms" into the tls block of its configuration'
+        return 'the TLS handshake failed: add handshake_first: "500ms" to the tls block of its configuration'
     if isinstance(error, OSError) and error.strerror:
         return error.strerror.lower()
-    return "it says nothing" if isinstance(error, TimeoutError) else str(error).lower()
+    return "timed out" if isinstance(error, TimeoutError) else str(error).lower()
 
 
 async def one_server(links: SystemConnections, ingest: Client) -> str:
-    """The id (`N…`) of the server, if all connections lead to one and each to its account.
+    """Check that all connections reach the same server and the right accounts, and return the server's id.
 
-    Raises Unfit, BrokerUnavailableError.
+    Raises:
+        PreflightError: They do not.
+        BrokerUnavailableError: The request to nats-server failed.
     """
     found = set()
     for client, account in ((links.core, "CORE"), (links.auth, "AUTH"), (links.system, "SYS"), (ingest, MEMBERS)):
         try:
             who = _Who.model_validate(await links.whoami(client))
         except ValidationError as error:
-            raise BrokerUnavailableError("nats-server does not say who its daemon is") from error
+            raise BrokerUnavailableError("invalid USER.INFO response from nats-server") from error
         if who.data.account != account:
             raise Unfit(f"has the daemon's login for {account} in the account {who.data.account}{ADVICE}")
         found.add(who.server.id)
     if len(found) > 1:
-        raise Unfit("is several servers: name the address of one")
+        raise Unfit("resolves to several servers: set --nats-url to a single one")
     return found.pop()
 
 
 async def look(links: SystemConnections, server: str, max_payload: int) -> str:
-    """Check the configuration of the server with this id; what `settings` gives for it.
+    """Check the server's configuration and return its revision.
 
-    Raises Unfit, BrokerUnavailableError.
+    Raises:
+        PreflightError: The configuration is unsuitable.
+        BrokerUnavailableError: The request to nats-server failed.
     """
     core, members, auth = [await _account(links, server, name) for name in ("CORE", MEMBERS, "AUTH")]
     described = await _variables(links, server)
@@ -144,48 +148,52 @@ async def look(links: SystemConnections, server: str, max_payload: int) -> str:
 
 
 async def settings(links: SystemConnections, server: str) -> str:
-    """A text that changes whenever the server loads a configuration. Raises BrokerUnavailableError."""
+    """Return a string that changes whenever the server loads a configuration.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     return _mark(await _variables(links, server))
 
 
 def access_troubles(core: _Account, members: _Account, auth: _Account) -> Iterable[str]:
-    """Differences between the accounts and those of `config.access`."""
+    """Yield the differences between these accounts and those of an embedded server."""
     if not core.jetstream_enabled:
-        yield "has no jetstream in its account CORE"
+        yield "has JetStream disabled in the account CORE"
     if members.jetstream_enabled:
-        yield "has its members beside jetstream, where one of them could command it"
+        yield "has JetStream enabled in the members' account, which would let members control it"
     if _exported(core) != {("stream", subject, (MEMBERS,)) for subject in SHARED}:
-        yield "shares other subjects of CORE than a bus does"
+        yield "exports the wrong subjects from the account CORE"
     if auth.exports:
-        yield "shares subjects of AUTH, where it is decided who may connect"
+        yield "exports subjects from the account AUTH, which handles logins"
     shared = {("stream", "CORE", subject, subject) for subject in SHARED}
     for account in (core, members, auth):
         name = account.account_name
         if _imported(account) - _given_to(name) != (shared if account is members else set()):
-            yield f"brings other subjects into {name} than a bus does"
-        if account.mappings:  # what a member publishes would arrive as something else
-            yield f"maps subjects of its account {name} to others"
+            yield f"imports the wrong subjects into the account {name}"
+        if account.mappings:  # a member's message could arrive on another subject
+            yield f"has subject mappings in the account {name}"
 
 
 def listener_troubles(described: _Variables) -> Iterable[str]:
-    """Other ways to connect, by which clients would come that this daemon does not decide about."""
+    """Yield a problem for each listener whose clients would bypass the auth callout."""
     for what, listener in (("leafnodes", described.leaf), ("gateways", described.gateway), ("mqtt", described.mqtt)):
         if listener.port:
-            yield f"listens for {what}, which a bus does not use"
+            yield f"listens for {what}, which is not supported"
 
 
 def limit_troubles(described: _Variables, max_payload: int) -> Iterable[str]:
-    """Limits that are too low for a bus."""
+    """Yield a problem for each unsuitable limit."""
     if described.max_payload < max_payload:
-        yield f"takes messages of {described.max_payload} bytes, and not of {max_payload}"
+        yield f"has max_payload {described.max_payload}, but at least {max_payload} is required"
     if described.max_control_line < MAX_CONTROL_LINE:
-        yield f"takes lines of {described.max_control_line} bytes, and not of {MAX_CONTROL_LINE}"
+        yield f"has max_control_line {described.max_control_line}, but at least {MAX_CONTROL_LINE} is required"
     if described.auth_timeout > AUTH_TIMEOUT:
-        yield f"gives {described.auth_timeout:g} seconds to be let in, and not {AUTH_TIMEOUT}"
+        yield f"has an authorization timeout of {described.auth_timeout:g} s, but at most {AUTH_TIMEOUT} s is allowed"
 
 
 def _given_to(name: str) -> set[tuple[str, str, str, str]]:
-    """What nats-server lets every account import from its system account."""
+    """Return what nats-server imports into every account from the system account."""
     asked = (
         (f"$SYS.REQ.ACCOUNT.{name}.CONNZ", "$SYS.REQ.ACCOUNT.PING.CONNZ"),
         (f"$SYS.REQ.ACCOUNT.{name}.CONNZ", "$SYS.REQ.SERVER.PING.CONNZ"),
@@ -213,7 +221,7 @@ async def _account(links: SystemConnections, server: str, name: str) -> _Account
 
 
 async def _variables(links: SystemConnections, server: str) -> _Variables:
-    return await links.described("itself", _Variables, f"{server}.VARZ")
+    return await links.described(_Variables, f"{server}.VARZ")
 
 
 def _mark(described: _Variables) -> str:

@@ -1,6 +1,6 @@
-"""Tests that somebody else's nats-server asks this daemon about strangers, and rejects them.
+"""Tests that an external nats-server sends unknown clients to this daemon's auth callout and honours a rejection.
 
-Runs before the auth callout starts, so nobody is admitted meanwhile. Must never answer anything but a refusal.
+The probe runs before the callout service starts, and rejects every login.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from nats.aio.msg import Msg
 from unibus import nats_compat
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError
-from unibus.server.broker.auth import callout_protocol as core
+from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.callout import CalloutCodec
 from unibus.server.broker.external.preflight import ADVICE, Unfit
 from unibus.server.broker.keys import login_seed
@@ -31,15 +31,19 @@ class Probe:
         self._trouble = ""
 
     async def run(self, address: str, tls: ssl.SSLContext | None) -> None:
-        """Return if this daemon decides about everybody who is unknown. Raises Unfit."""
-        asked = await self._links.auth.subscribe(core.SUBJECT, cb=self._asked)
+        """Try to log in anonymously and with an unknown key.
+
+        Raises:
+            PreflightError: A login succeeded or did not reach this daemon.
+        """
+        asked = await self._links.auth.subscribe(callout_protocol.SUBJECT, cb=self._asked)
         try:
             await self._links.auth.flush()
             stranger = SigningKey.from_seed(self._codec.random(32))
             if any(await asyncio.gather(_gets_in(address, tls, stranger), _gets_in(address, tls, None))):
-                raise Unfit(f"lets strangers in without asking{ADVICE}")
+                raise Unfit(f"admits unknown clients without the auth callout{ADVICE}")
             if stranger.public not in self._strangers:
-                raise Unfit(f"does not ask this daemon who may connect{self._trouble or ADVICE}")
+                raise Unfit(f"does not send this daemon auth callout requests{self._trouble or ADVICE}")
         finally:
             with contextlib.suppress(nats.errors.Error):
                 await asked.unsubscribe()
@@ -48,14 +52,13 @@ class Probe:
         try:
             attempt = self._codec.decode(message)
         except InvalidInputError as error:
-            self._trouble = f" in a way that is understood ({error.message}): compare keys and clocks"
+            self._trouble = f" that are valid ({error.message}): check the keys and clocks"
             return
         self._strangers.add(attempt.nkey)
         await message.respond(self._codec.encode_rejection(attempt, "not-yet"))
 
 
 async def _gets_in(address: str, tls: ssl.SSLContext | None, stranger: SigningKey | None) -> bool:
-    """Whether the server admits a connection with the key `stranger`, or without any login."""
     client = nats_compat.Client()
 
     async def ignore(_error: Exception) -> None: ...

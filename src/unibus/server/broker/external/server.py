@@ -1,8 +1,7 @@
-"""A nats-server that somebody else runs: checked, and cleared of connections that nobody has authorized.
+"""The backend for an external nats-server, which is used only while its current configuration is verified.
 
-It cannot be killed. So each run on it begins by disconnecting everybody: that ends connections that a revocation did
-not reach, and all others are authorized again. Until then, a lease limits how long a connection lasts. Must never use a
-server whose present configuration was not checked.
+The daemon cannot kill this server when a revocation fails. Instead, each session starts by disconnecting all members,
+so that they are authorized again. Until then, a lease limits the lifetime of each connection.
 """
 
 import asyncio
@@ -30,7 +29,7 @@ _LONGEST_INFO = 65_536
 
 
 class ExternalServer:
-    """Implements `server.broker.process.interface.Server` without a process. `clock` gives Unix seconds."""
+    """Implements `ServerBackend` without owning a process. `clock` returns Unix seconds."""
 
     kind = "external"
 
@@ -52,34 +51,34 @@ class ExternalServer:
         self.port, self.ws_port = external.port, 0
 
     async def prepare(self) -> None:
-        """Read the authorities of its certificate. Raises StartupError."""
+        """Load the CA certificates."""
         if not self._external.secure:
             return
         try:
             self._tls = trusting(self._external.ca)
         except OSError as error:
-            raise StartupError(f"--nats-ca {self._external.ca} holds no usable authorities: {error}") from error
+            raise StartupError(f"cannot load CA certificates from --nats-ca {self._external.ca}: {error}") from error
 
     async def start(self, over: Callable[[str], None]) -> None:
-        """Nothing to start."""
+        """Register the callback. There is no process to start."""
         self._over = over
 
     def refused(self) -> str:
-        """Its log is not ours to read."""
+        """Return no hint, because the server's log is not accessible."""
         return ""
 
     async def digest(self) -> None:
-        """Nobody gave it its configuration."""
+        """Return None, because the daemon did not write the configuration."""
 
     async def reach(self) -> Reached:
-        """Hear its greeting. Raises BrokerUnavailableError for one that cannot serve, or is not there."""
+        """Check the server's INFO and return its endpoint."""
         told = await self._greeting()
         if trouble := preflight.greeting_trouble(told, secure=self._external.secure):
             raise BrokerUnavailableError(f"the nats-server at {self._external.address} {trouble}")
         return Reached(self._external.address, self._tls, str(told["server_name"]), preflight.ADVICE)
 
     async def vet(self, links: SystemConnections) -> None:
-        """Disconnect everybody, and check that the server is set up as needed. Raises BrokerUnavailableError."""
+        """Disconnect all members, then verify the configuration and watch it for changes."""
         where = f"the nats-server at {self._external.address}"
         try:
             server = await self._check_logins(links)
@@ -91,30 +90,30 @@ class ExternalServer:
         except preflight.Unfit as trouble:
             raise BrokerUnavailableError(f"{where} {trouble}") from trouble
         if sent_away:
-            self._log.info("connections were sent away to be decided on anew", connections=sent_away)
+            self._log.info("disconnected existing clients for reauthorization", connections=sent_away)
         self._watch = asyncio.create_task(self._watch_settings(links, server, seen), name="external nats-server")
 
     async def renew(self) -> None:
-        """Nothing: its certificate is for its owner to renew."""
+        """Do nothing: the server's operator renews its certificate."""
 
     def shortage(self) -> str:
-        """Nothing that could be seen from here."""
+        """Report no problem, because the server's disk is not accessible."""
         return ""
 
     def stuck(self) -> bool:
-        """No: when it begins anew is its operator's to say."""
+        """Return False: restarts are up to the server's operator."""
         return False
 
     async def drain(self) -> bool:
-        """Not done: it serves on, and while no daemon runs nobody's rights change."""
+        """Return False: the server keeps serving, and no rights change while the daemon is down."""
         return False
 
     async def subdue(self) -> None:
-        """Nothing more can be done from here than what the next life begins with."""
-        self._log.error("a revocation waits until the nats-server obeys again", address=self._external.address)
+        """Log the failure. The next session disconnects all members."""
+        self._log.error("revocation delayed until nats-server responds", address=self._external.address)
 
-    async def stop(self, grace: float) -> None:  # noqa: ARG002 - the port's signature
-        """Stop looking."""
+    async def stop(self, grace: float) -> None:  # noqa: ARG002 - required by the interface
+        """Stop watching the configuration."""
         await end_tasks(self._watch)
         self._watch = None
 
@@ -130,7 +129,6 @@ class ExternalServer:
             await nats_compat.close(ingest)
 
     async def _greeting(self) -> Mapping[str, object]:
-        """The INFO that the server sends first, after the TLS handshake if there is one."""
         external = self._external
         try:
             async with asyncio.timeout(ANSWER_WITHIN):
@@ -153,12 +151,10 @@ class ExternalServer:
         raise BrokerUnavailableError(f"there is no nats-server at {external.address}")
 
     async def _watch_settings(self, links: SystemConnections, server: str, seen: str) -> None:
-        """End this run when the server's configuration changes: then everything is checked again."""
+        """End the session when the configuration changes, so that the next one verifies it."""
         while True:
             await asyncio.sleep(LOOK_EVERY)
-            with contextlib.suppress(
-                BrokerUnavailableError
-            ):  # that it does not answer is for the life itself to notice
+            with contextlib.suppress(BrokerUnavailableError):  # the session monitor handles an unresponsive server
                 if await preflight.settings(links, server) != seen:
-                    self._over("the nats-server's configuration was changed, and is looked at anew")
+                    self._over("the nats-server configuration changed and must be verified again")
                     return

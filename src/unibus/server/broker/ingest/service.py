@@ -50,9 +50,9 @@ class IngestService:
         options: The authorization mode, the size limit and the node's name.
         policy: Decides who may write into a room.
         members: Disconnects users who flood.
-        deliveries: Handles control requests.
+        consumers: Handles control requests.
         quota: Tracks who may store no more; None if quotas are not enforced.
-        marker: Numbers the stored frames.
+        loss_detector: Numbers the stored frames.
         log: Receives the violations that `warn` mode tolerates.
     """
 
@@ -211,7 +211,7 @@ class IngestService:
         if not allowed:
             if self._enforced:
                 return admission.NOT_A_WRITER
-            self._log.warning("enforce would refuse this publish", user=frame.user, room=frame.room)
+            self._log.warning("enforce mode would reject this publish", user=frame.user, room=frame.room)
         return None
 
     async def _store(self, frame: PendingFrame) -> bytes:

@@ -1,1 +1,1 @@
-"""The nats-server that a bus runs on: its program, configuration and process. Never decides who may do what."""
+"""The nats-server executable, its configuration and its process. Makes no authorization decisions."""

@@ -1,7 +1,7 @@
-"""Generates nats-server's configuration, and the part of it that somebody else's server needs. Pure.
+"""Generates nats-server's configuration, including the part shared with external servers. No I/O.
 
-The output is JSON, which nats-server accepts: so no value can be mistaken for syntax. The daemon's logins must appear
-as public nkeys only. The only secret is the password of a cluster's routes.
+Every string is quoted and escaped, so no value can inject syntax. The daemon's logins appear only as public nkeys; the
+only secret is the route password.
 """
 
 import json
@@ -17,40 +17,45 @@ from unibus.server.broker.options import BrokerOptions
 from unibus.server.broker.tls import HANDSHAKE_FIRST
 
 MEMBERS = "BUS"
-"""The account that members are let into."""
 OPERATORS = "OPS"
-"""The account of operators, which is there if there are any."""
+"""Exists only if operators are configured."""
 LOOK = ("$JS.API.INFO", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST", "$JS.API.STREAM.INFO.*")
 CHANGE = ("$JS.API.STREAM.UPDATE.*", "$JS.API.STREAM.LEADER.STEPDOWN.*")
-"""The JetStream API that operators' tools may use; their requests reach `server.broker.auth.operators`, and not JetStream."""
+"""The JetStream API open to operators. These requests go to `auth.operators`, not to JetStream."""
 LOGIN = "member"
 """The name under which nats-server knows every member.
 
 The configuration needs a user of this name, because a reload disconnects everybody whose name it does not contain. Its
 password is an incomplete bcrypt hash that no password matches: only the auth callout admits members to BUS.
 """
-_NO_PASSWORD = "$2a$04$"  # noqa: S105 - it is none
+_NO_PASSWORD = "$2a$04$"  # noqa: S105 - matches no password
 AUTH_TIMEOUT = 2
-"""Seconds in which a client must be authorized. With 3 or more, nats-py takes a pending connection for a good one."""
+"""Seconds to authorize a client. With 3 or more, nats-py mistakes a pending connection for an accepted one."""
 UPGRADE_WITHIN = "2s"
-"""For a WebSocket's request, and as long for its TLS handshake. Without it a stranger could hold as many connections as
-there are open files, because they are counted as connections only after that."""
+"""Applies to the upgrade request and to the TLS handshake.
+
+Sockets count towards `max_connections` only afterwards, so without it anyone could exhaust the file descriptors.
+"""
 MAX_SUBSCRIPTIONS = 5_000
-"""For one connection, which is closed if it wants more: 1,000 deliveries, signals, replies, and some to spare."""
+"""Per connection, which is closed if it exceeds this. Covers 1,000 deliveries plus signals and replies."""
 MAX_CLOSED = 1
 """Closed connections that nats-server remembers, with all their subscriptions: up to 80 MB each. By default 10,000."""
 MAX_PENDING = 64 << 20
 """Bytes that may wait for a slow reader before it is disconnected. JetStream's flow control stays at half of that."""
 WRITE_DEADLINE = "10s"
-"""For one write to a client that reads nothing; then it is disconnected."""
+"""A client that blocks one write for this long is disconnected."""
 MAX_WAITING, MAX_WAITING_BYTES = 2_000, 64 << 20
-"""Messages and bytes that may wait to be stored; more are refused with 429. Everybody waits in this queue."""
+"""Limits of JetStream's write queue, which all users share. The excess is rejected with 429."""
 MAX_CONTROL_LINE = 16_384
-"""Bytes of one protocol line. The CONNECT line names the rooms that a connection uses: 500 take 13,990. Not more,
-because a stranger's line takes up to sixteen times as much memory while the daemon is asked about it."""
+"""Bytes per protocol line. A CONNECT that lists 500 rooms takes 13,990.
+
+Kept low because an unauthenticated client's line takes up to sixteen times its size in memory during the callout.
+"""
 MAX_PARTS = 16
-"""Tokens of a subscribed subject; ours have seven at most. Each takes nats-server half a kilobyte, and a line has room
-for 8,000: a few megabytes of such lines could exhaust a machine's memory."""
+"""Tokens per subscribed subject; ours have at most seven.
+
+Each costs nats-server half a kilobyte and a line fits 8,000, so a few megabytes of input could exhaust its memory.
+"""
 
 
 SHARED = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
@@ -60,12 +65,16 @@ INGESTED = (subjects.STORED, subjects.control("*", subjects.DELIVER), subjects.F
 
 
 def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()) -> dict[str, object]:
-    """The accounts, and who may connect, for the server called `node` in a cluster, or None for a single one.
+    """Return the account and authorization settings.
 
-    Members are in the account BUS, and JetStream is in CORE. nats-server does not check reply subjects against
-    permissions, so a member in JetStream's account could use the server's own answers to command JetStream. BUS reaches
-    only what CORE exports. `operators` (public nkeys) are in OPS, for the same reason; what their tools ask of
-    JetStream reaches the daemon.
+    Members are in the account BUS and JetStream is in CORE. nats-server does not check reply subjects against
+    permissions, so a member in JetStream's account could direct server responses at the JetStream API. BUS sees only
+    what CORE exports. Operators are in OPS for the same reason, and the daemon proxies their JetStream requests.
+
+    Args:
+        keys: The daemon's keys.
+        node: The server's name in a cluster; None for a single node.
+        operators: The operators' public nkeys.
     """
     exports: list[dict[str, object]] = [{"stream": subject, "accounts": [MEMBERS]} for subject in SHARED]
     if operators:
@@ -110,7 +119,7 @@ def _operators(users: Sequence[str], subject: str) -> dict[str, object]:
     allowed = {"publish": [*LOOK, *CHANGE], "subscribe": ["_INBOX.>"]}
     return {
         "users": [{"nkey": user, "permissions": allowed} for user in users],
-        # Shared, so that the daemon is told who asks.
+        # "share" makes nats-server identify the requester to the daemon.
         "imports": [{"service": {"account": "CORE", "subject": subject}, "to": "$JS.API.>", "share": True}],
     }
 
@@ -133,7 +142,7 @@ def dump_config(settings: Mapping[str, object]) -> str:
 
 
 def render(options: BrokerOptions, keys: BusKeys, port: int, ws_port: int, max_store: int) -> str:
-    """The configuration of our own server. `max_store` is how many bytes it may store."""
+    """Return the embedded server's configuration. `max_store` is its storage limit in bytes."""
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         # A member can break the route of their account with a malformed signal, so no other account may share it.

@@ -1,4 +1,4 @@
-"""The connections that members have, as nats-server tells of them (CONNZ)."""
+"""Queries nats-server for the members' connections (CONNZ)."""
 
 from datetime import datetime
 
@@ -9,7 +9,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 class Connection(BaseModel):
-    """One connection. `subscriptions_list` is empty unless the subjects were asked for, with `subscriptions`."""
+    """One connection. `subscriptions_list` is filled only with the option `subscriptions`."""
 
     cid: int
     in_msgs: int
@@ -21,7 +21,7 @@ class Connection(BaseModel):
 
 
 class Page(BaseModel):
-    """Some of `total` connections; `now` is the server's time."""
+    """One page out of `total` connections. `now` is the server's time."""
 
     now: datetime
     total: int
@@ -29,8 +29,9 @@ class Page(BaseModel):
 
 
 async def ask_connections(links: SystemConnections, server: str, **options: object) -> Page:
-    """A page of the members' connections at the server with the id `server`. Raises BrokerUnavailableError.
+    """Fetch a page of connections, with the CONNZ options `limit`, `offset`, `sort` and `subscriptions`.
 
-    `options` are those of CONNZ: `limit`, `offset`, `sort`, `subscriptions`.
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
     """
-    return await links.described("its connections", Page, f"{server}.CONNZ", {"acc": MEMBERS, **options})
+    return await links.described(Page, f"{server}.CONNZ", {"acc": MEMBERS, **options})

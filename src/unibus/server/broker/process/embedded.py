@@ -1,4 +1,4 @@
-"""The daemon's own nats-server, as a child process: configured, started, reloaded, stopped."""
+"""The backend for an embedded nats-server, which runs as a child process of the daemon."""
 
 import asyncio
 from collections.abc import Callable
@@ -26,10 +26,10 @@ from unibus.tasks import end_tasks
 
 
 class Embedded:
-    """Implements `server.broker.process.interface.Server` with a child process."""
+    """Implements `ServerBackend` with a child process."""
 
     kind = "embedded"
-    lease: int | None = None  # a child that does not obey is killed, so nobody outlives a revocation
+    lease: int | None = None  # not needed: the process is killed if a revocation fails
 
     def __init__(self, options: BrokerOptions, keys: BusKeys, log: FilteringBoundLogger) -> None:
         self._options = options
@@ -45,17 +45,17 @@ class Embedded:
         self.port, self.ws_port = options.port, options.ws_port
 
     async def prepare(self) -> None:
-        """Find nats-server, and make its directories. Raises StartupError."""
+        """Locate nats-server and create its directories."""
         self._binary = binary.find(self._options.binary)
         for directory in (self._options.run_dir, self._options.store_dir):
             try:
                 directory.mkdir(mode=0o700, exist_ok=True)
                 directory.chmod(0o700)
             except OSError as error:
-                raise StartupError(f"{directory} cannot be made: {reason_of(error)}") from error
+                raise StartupError(f"cannot create {directory}: {reason_of(error)}") from error
 
     async def start(self, over: Callable[[str], None]) -> None:
-        """Start the process. Raises BrokerUnavailableError, StartupError for a program that is no longer the right one."""
+        """Check the executable, which may have been replaced, then write the configuration and start the process."""
         await binary.check(self._binary)
         options = self._options
         self._reserve_ports()
@@ -69,8 +69,8 @@ class Embedded:
             write_new(path, config.render(options, self._keys, self.port, self.ws_port, told).encode())
         except OSError as error:
             raise BrokerUnavailableError(f"{path} cannot be written: {reason_of(error)}") from error
-        # Beside the start, which it need not delay.
-        self._digest = asyncio.create_task(binary.digest(self._binary, path, options.descriptors), name="configuration")
+        # Computed concurrently, so that it does not delay the start.
+        self._digest = asyncio.create_task(binary.digest(self._binary, path, options.descriptors), name="config digest")
         self._child = await NatsProcess.start(self._binary, path, self._log, options.descriptors, self._routes)
         self._child.ended.add_done_callback(lambda ended: None if ended.cancelled() else over(ended.result()))
 
@@ -83,15 +83,15 @@ class Embedded:
             hold(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
 
     def refused(self) -> str:
-        """A hint from its log about rejected routes, for display only."""
+        """Return a hint from the server's log about rejected routes, for display only."""
         return self._routes.trouble(asyncio.get_running_loop().time())
 
     async def digest(self) -> str | None:
-        """The digest that nats-server itself computes for the configuration it was given."""
+        """Return the digest that nats-server computes for the generated configuration."""
         return await self._digest if self._digest is not None else None
 
     async def reach(self) -> Reached:
-        """Its address, once it listens. Raises BrokerUnavailableError."""
+        """Wait until the server listens, and return its endpoint."""
         options = self._options
         if self._child is None:
             raise BrokerUnavailableError("nats-server was not started")
@@ -114,34 +114,34 @@ class Embedded:
                 await comes_to_show(reached_at(self._options.host), self.port, self._options.tls.context())
 
     def shortage(self) -> str:
-        """A disk that is full, or a write that failed."""
+        """Describe a full disk or a failed write."""
         if (short := disk.shortage(self._options.store_dir)) or not self._write_error:
             return short
-        return f"nats-server stores no more messages: {self._write_error}"
+        return f"nats-server cannot store messages: {self._write_error}"
 
     def stuck(self) -> bool:
-        """After a write that failed, once the disk has space."""
+        """Return whether a write has failed and the disk has space again."""
         return bool(self._write_error) and not disk.shortage(self._options.store_dir)
 
     async def drain(self) -> bool:
-        """Its lame duck mode, in which it also hands over what it leads in a cluster, and stores nothing more."""
+        """Enter lame duck mode, in which the server also hands over leadership and stops storing messages."""
         if self._child is not None:
             self._child.drain()
         return True
 
     async def subdue(self) -> None:
-        """Kill it."""
+        """Kill the process."""
         if self._child is not None:
             await self._child.kill()
 
     async def stop(self, grace: float) -> None:
-        """End it, politely for `grace` seconds; it is gone when this returns."""
+        """Stop the process and wait for it. It is killed after `grace` seconds."""
         self._reserved_ports.close()
         await end_tasks(self._write_monitor)
         self._write_error = ""
         if self._child is not None:
             await self._child.stop(grace)
             self._child = None
-        if self._digest is not None:  # not cancelled: it ends soon, and not before the process that it asks has
+        if self._digest is not None:  # await rather than cancel it, so that its subprocess is reaped
             await asyncio.gather(self._digest, return_exceptions=True)
             self._digest = None

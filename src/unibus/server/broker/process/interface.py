@@ -1,7 +1,4 @@
-"""The interface to a nats-server, whoever runs it.
-
-`server.broker.process.embedded` and `server.broker.external.server` implement it.
-"""
+"""The interface that the embedded and the external nats-server share."""
 
 import ssl
 from collections.abc import Callable
@@ -13,10 +10,7 @@ from unibus.server.broker.system_connections import SystemConnections
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """How the daemon connects: URL, TLS settings, and the name by which the server calls itself.
-
-    `advice` is added to the error if the server refuses the daemon.
-    """
+    """How the daemon connects to a server. `hint` is appended to the error if the login fails."""
 
     address: str
     tls: ssl.SSLContext | None
@@ -25,11 +19,13 @@ class Reached:
 
 
 class Server(Protocol):
-    """A nats-server through all its runs. Each begins with `start` and ends with `stop`.
+    """A nats-server across all sessions. Each session runs from `start` to `stop`.
 
-    `kind` is its name in `/healthz`. `lease` is how many seconds a connection may last before it is authorized again,
-    None without a limit. `port` and `ws_port` are where members connect; they stay the same in all runs, and are 0
-    before the first.
+    Attributes:
+        kind: The backend's name in `/healthz`.
+        lease: Seconds after which a connection must be authorized again; None for no limit.
+        port: The client port. It may be 0 before the first session, and is constant afterwards.
+        ws_port: The WebSocket port, likewise.
     """
 
     kind: str
@@ -38,40 +34,61 @@ class Server(Protocol):
     ws_port: int
 
     async def prepare(self) -> None:
-        """Check once what every run needs. Raises StartupError."""
+        """Do the one-time setup.
+
+        Raises:
+            StartupError: A prerequisite is missing.
+        """
 
     async def start(self, over: Callable[[str], None]) -> None:
-        """Begin a run; `over` is called with the reason if it ends by itself.
+        """Start a session.
 
-        Raises BrokerUnavailableError, or StartupError if only a person can help.
+        Args:
+            on_exit: Called with the reason if the session ends unexpectedly.
+
+        Raises:
+            BrokerUnavailableError: The start failed and may be retried.
+            StartupError: The operator has to intervene.
         """
 
     def refused(self) -> str:
-        """Why the other servers of its cluster do not let it in, and what to do; empty if nothing tells that."""
+        """Return why the other servers reject this one's routes and what to do, or "" if unknown."""
 
     async def digest(self) -> str | None:
-        """The digest of the configuration that the server was given, None if we did not give it one."""
+        """Return the digest of the configuration that the daemon wrote, or None if it wrote none."""
 
     async def reach(self) -> Reached:
-        """Where to connect, once somebody listens there. Raises BrokerUnavailableError."""
+        """Wait until the server listens, and return its endpoint.
+
+        Raises:
+            BrokerUnavailableError: The server exited, is unreachable or is unsuitable.
+        """
 
     async def vet(self, links: SystemConnections) -> None:
-        """Make sure that only this daemon admits members. Raises BrokerUnavailableError."""
+        """Ensure that only this daemon admits members, and start monitoring the server.
+
+        Raises:
+            BrokerUnavailableError: The server is misconfigured or does not respond.
+        """
 
     async def renew(self) -> None:
-        """Make it load the certificate files again; return when it shows the new one. Raises BrokerUnavailableError."""
+        """Reload the certificate files and wait until the server presents the new certificate.
+
+        Raises:
+            BrokerUnavailableError: The reload failed.
+        """
 
     def shortage(self) -> str:
-        """Why it cannot store messages, or soon cannot; empty if it can."""
+        """Return why messages cannot be stored now or soon, or "" if they can."""
 
     def stuck(self) -> bool:
-        """Whether it stores no messages although it could again, so that a restart helps."""
+        """Return whether the server has stopped storing messages and a restart would fix it."""
 
     async def drain(self) -> bool:
-        """Refuse new connections and ask members to leave, because this run is about to end; whether it can do that."""
+        """Reject new connections and tell clients to reconnect elsewhere. Return False if unsupported."""
 
     async def subdue(self) -> None:
-        """It did not obey: stop it from serving anybody, as far as we can."""
+        """Stop the server from serving, if possible, after a failed revocation."""
 
     async def stop(self, grace: float) -> None:
-        """End this run, within `grace` seconds."""
+        """End the session within `grace` seconds."""

@@ -1,7 +1,7 @@
-"""Becomes nats-server, after making sure that it will not outlive the daemon that wanted it.
+"""Executes nats-server with a parent-death signal, so that it cannot outlive the daemon.
 
-Run as `python -I -S launch.py PARENT PROGRAM ARGUMENT...`, with nothing but the standard library. It must never take a
-secret: its arguments are for all on the machine to see.
+Run as `python -I -S launch.py PARENT PROGRAM ARGUMENT...`, with only the standard library. Never pass a secret:
+arguments are visible to all local users.
 """
 
 import os
@@ -18,15 +18,15 @@ def command_prefix() -> list[str]:
 
 def main(arguments: list[str]) -> None:
     """Replace this process by the program in `arguments[1:]`; exit if `arguments[0]` is no longer the parent."""
-    import ctypes  # here: the daemon, which only wants to know where this file is, is smaller without
+    import ctypes  # only the launcher needs it, not the daemon that imports this module
 
     if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL) != 0:
-        sys.exit(f"cannot tie nats-server to its daemon: {os.strerror(ctypes.get_errno())}")
-    # A parent that died before prctl took effect sends no signal: this process was then given another parent.
+        sys.exit(f"cannot set the parent-death signal: {os.strerror(ctypes.get_errno())}")
+    # No signal is sent if the parent died before prctl; this process has then been reparented.
     if os.getppid() != int(arguments[0]):
-        sys.exit("the daemon that wanted nats-server is gone")
-    os.umask(0o077)  # all that the server writes is for this user alone
-    os.execv(arguments[1], arguments[1:])  # noqa: S606 - becoming that program is what this is for
+        sys.exit("the daemon exited before nats-server started")
+    os.umask(0o077)  # keep the server's files private
+    os.execv(arguments[1], arguments[1:])  # noqa: S606 - the launcher's purpose
 
 
 if __name__ == "__main__":

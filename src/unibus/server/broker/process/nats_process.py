@@ -23,15 +23,15 @@ from unibus.server.services.log_throttle import Refusals
 
 _LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
 _CLIENT = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
-"""What a line about a client begins with, with its address."""
+"""The prefix of a line about a client. Captures its address."""
 _POLL_INTERVAL = 0.005
 _LONGEST_LINE = 8192
 _SHOWN, _KIND = 500, 40
-"""Characters of a line that are logged, and characters, without digits, that identify a kind of line."""
+"""Lines with the same prefix, ignoring digits, share a rate limit."""
 
 
 class NatsProcess:
-    """A nats-server process. `ended` completes with a description of its exit status."""
+    """A nats-server process. `exited` completes with a description of its exit status."""
 
     def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, routes: RouteLog) -> None:
         self._process = process
@@ -52,9 +52,10 @@ class NatsProcess:
         descriptors: Collection[int] = (),
         routes: RouteLog | None = None,
     ) -> "NatsProcess":
-        """Start `binary` with `config`, in which `logtime` is off; it inherits `descriptors`.
+        """Start `binary`, which inherits `descriptors`. `config` must disable `logtime`.
 
-        Raises BrokerUnavailableError if the machine cannot now.
+        Raises:
+            BrokerUnavailableError: The process cannot be spawned.
         """
         try:
             process = await asyncio.create_subprocess_exec(
@@ -67,7 +68,7 @@ class NatsProcess:
                 stderr=asyncio.subprocess.PIPE,
                 env={},
                 pass_fds=descriptors,
-                start_new_session=True,  # a terminal's ctrl-c is for the daemon, which then ends the server itself
+                start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops the server
             )
         except OSError as error:
             raise BrokerUnavailableError(f"nats-server cannot be started: {reason_of(error)}") from error
@@ -75,10 +76,11 @@ class NatsProcess:
 
     @property
     def pid(self) -> int:
+        """The process id."""
         return self._process.pid
 
     def reload(self) -> None:
-        """Make the server load its configuration and certificates again; it does so soon."""
+        """Signal the server to reload its configuration and certificates, without waiting for it."""
         if not self.ended.done():
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGHUP)
@@ -100,22 +102,22 @@ class NatsProcess:
         self._listening = True
 
     def drain(self) -> None:
-        """Make the server refuse new connections and ask its clients to leave (lame duck mode)."""
+        """Enter lame duck mode: reject new connections and tell clients to reconnect elsewhere."""
         if not self.ended.done():
             self._draining = True
             self._tell(signal.SIGUSR2)
 
     async def stop(self, grace: float) -> None:
-        """End the server, politely first; by force after `grace` seconds."""
+        """Stop the server gracefully, and kill it after `grace` seconds."""
         try:
             if not self.ended.done():
-                self._tell(signal.SIGINT if self._draining else signal.SIGTERM)  # who drains takes no SIGTERM
+                self._tell(signal.SIGINT if self._draining else signal.SIGTERM)  # lame duck mode ignores SIGTERM
                 await asyncio.wait([self.ended], timeout=grace)
         finally:
             await self.kill()
 
     async def kill(self) -> None:
-        """End the server now, and return when it is gone."""
+        """Kill the server and wait for it to exit."""
         if not self.ended.done():
             self._tell(signal.SIGKILL)
         await asyncio.wait([self.ended])
@@ -126,8 +128,8 @@ class NatsProcess:
             os.killpg(self.pid, number)
 
     async def _listen(self) -> str:
-        """Read the server's log until it ends; the reason why it ended."""
-        assert self._process.stderr is not None  # noqa: S101 - asked for at the start; for the type checker
+        """Relay the server's log until it exits, and return the exit reason."""
+        assert self._process.stderr is not None  # noqa: S101 - narrows the type
         rest = b""
         while chunk := await self._process.stderr.read(_LONGEST_LINE):
             *lines, rest = (rest + chunk).split(b"\n")
@@ -135,7 +137,7 @@ class NatsProcess:
                 self._heard(line.decode("utf-8", "replace"))
             rest = rest[:_LONGEST_LINE]
         status = await self._process.wait()
-        how = f"was ended by signal {-status}" if status < 0 else f"ended with status {status}"
+        how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
         return f"nats-server {how}" + (f": {self._startup_error}" if self._startup_error else "")
 
     def _heard(self, line: str) -> None:
@@ -151,9 +153,9 @@ class NatsProcess:
             self._log.debug("nats-server", line=text)
 
     def _repeat(self, text: str) -> None:
-        """Log a line of the server, a limited number for each client address and for each kind of other lines.
+        """Log a line, rate limited per client address or else per kind of line.
 
-        Errors that clients cause are ERR lines too, so none of them is logged as more than a warning.
+        Clients can provoke ERR lines, so nothing is logged above warning level.
         """
         now = asyncio.get_running_loop().time()
         if client := _CLIENT.match(text):
@@ -161,4 +163,4 @@ class NatsProcess:
         else:
             left_out = self._own.note(re.sub(r"\d", "", text)[:_KIND], now)
         if left_out is not None:
-            self._log.warning("nats-server", line=text[:_SHOWN], left_out=left_out)
+            self._log.warning("nats-server", line=text[:_SHOWN], suppressed=left_out)

@@ -1,4 +1,4 @@
-"""Reads from the server what it really runs with. Must never repeat what it was configured with instead."""
+"""Reads the server's effective settings from VARZ, never from the configuration that it was given."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -62,9 +62,14 @@ class _Variables(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """The server's place in its cluster. `tls` is whether routes need certificates; `tls_until` is as in `Posture`.
+    """The server's view of its cluster.
 
-    JetStream counts `size` servers, of which most must agree. `leader` is None while there is none.
+    Attributes:
+        cluster: The cluster's name.
+        tls: Whether routes require mutual TLS.
+        tls_not_after: The route certificate's expiry in Unix seconds, if known.
+        size: The number of servers in JetStream's meta group.
+        leader: The meta leader, if there is one.
     """
 
     cluster: str
@@ -76,12 +81,17 @@ class Routes:
 
 @dataclass(frozen=True, slots=True)
 class Posture:
-    """A running server. `server` is its id (`N…`), which changes with each run; its process takes `memory` bytes.
+    """The effective settings and resource use of a running server.
 
-    `durable` is whether each write is synced to disk before it is acknowledged. It stores `stored` bytes, and
-    `most_stored` at most. `tls` is whether TLS is required, `tls_until` when the certificate expires in Unix seconds,
-    None if unknown; `websocket` is a URL or None. `digest` identifies the configuration that it loaded at the time
-    `loaded`. `routes` is None outside of a cluster.
+    Attributes:
+        server_id: Its id (`N…`), which changes at each restart.
+        memory: Its memory use, in bytes.
+        durable: Whether each write is synced to disk before it is acknowledged.
+        tls: Whether clients must use TLS.
+        tls_not_after: The certificate's expiry in Unix seconds, if known.
+        websocket: The URL of the WebSocket listener, if there is one.
+        digest: The digest of the configuration that it loaded at `loaded_at`.
+        routes: None outside a cluster.
     """
 
     server: str
@@ -102,8 +112,12 @@ class Posture:
 
 
 async def read_posture(links: SystemConnections, node: str) -> Posture:
-    """Ask the server called `node` about itself. Raises BrokerUnavailableError."""
-    found = await links.described("itself", _Variables, "PING.VARZ", {"server_name": node, "exact_match": True})
+    """Fetch the posture of the server called `node`.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
+    found = await links.described(_Variables, "PING.VARZ", {"server_name": node, "exact_match": True})
     settings, web = found.jetstream.config, found.websocket
     return Posture(
         server=found.server_id,
@@ -125,10 +139,14 @@ async def read_posture(links: SystemConnections, node: str) -> Posture:
 
 
 async def leading(links: SystemConnections, node: str) -> str:
-    """The cluster's leader, as the server called `node` knows it. Raises BrokerUnavailableError, also if there is none."""
+    """Return the cluster's meta leader, as the server called `node` sees it.
+
+    Raises:
+        BrokerUnavailableError: There is no leader, or the request failed.
+    """
     routes = (await read_posture(links, node)).routes
     if routes is None or routes.leader is None:
-        raise BrokerUnavailableError("the cluster is choosing a leader")
+        raise BrokerUnavailableError("the cluster is electing a leader")
     return routes.leader
 
 

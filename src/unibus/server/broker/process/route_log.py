@@ -8,21 +8,20 @@ import re
 from collections.abc import Collection
 
 RECENT = 15.0
-"""Seconds for which a refusal counts. Routes are tried again every second or two."""
+"""Seconds for which a hint is shown. Routes are retried every second or two."""
 _ROUTE = re.compile(r"\[?([^\s\]]+)\]?:\d+ - rid:\d+ - (.*)")
 _CAUSES = (
     (
         re.compile(r"Route Error 'Authorization Violation'|authentication error"),
-        "the other nodes have another secret: give all the same --cluster-pass-file",
+        "the cluster passwords differ: use the same --cluster-pass-file on all nodes",
     ),
     (
         re.compile(r"TLS route handshake error: .*certificate"),
-        "the route certificates of this node and the others do not fit together: "
-        "see their ends, addresses and authorities (--route-tls-cert, --route-tls-ca)",
+        "a route certificate was rejected: check expiry dates, addresses and CAs (--route-tls-cert, --route-tls-ca)",
     ),
     (
         re.compile(r"(Route Error ')?Rejecting connection, cluster name"),
-        "the other nodes are in a cluster of another name: give all the same --cluster-name",
+        "the cluster names differ: use the same --cluster-name on all nodes",
     ),
     (
         re.compile(r"Remote server has a duplicate name"),
@@ -32,14 +31,14 @@ _CAUSES = (
 
 
 class RouteLog:
-    """What was refused of late, and why. `peers` are the addresses of the other nodes."""
+    """Remembers the latest route rejection. `peers` are the addresses of the other nodes."""
 
     def __init__(self, peers: Collection[str]) -> None:
         self._peers = frozenset(peers)
         self._cause, self._at = "", 0.0
 
     def note(self, line: str, now: float) -> None:
-        """Take a line of the log, without its head. `now` is in seconds, of any clock that only goes forward."""
+        """Inspect a log line without its prefix. `now` is in seconds of a monotonic clock."""
         about = _ROUTE.fullmatch(line)
         if about is None or about[1] not in self._peers:
             return
@@ -48,5 +47,5 @@ class RouteLog:
                 self._cause, self._at = f"nats-server's log suggests that {cause}", now
 
     def trouble(self, now: float) -> str:
-        """Why routes are refused, and what to do; empty if none was refused of late."""
+        """Return why routes are rejected and what to do, or "" if none was rejected recently."""
         return self._cause if now - self._at < RECENT else ""

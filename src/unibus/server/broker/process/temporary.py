@@ -1,7 +1,6 @@
-"""A temporary nats-server for this process alone.
+"""A temporary nats-server that restores a backup's messages or reads those of a stopped daemon.
 
-It restores a backup's messages, or reads those of a daemon that is stopped. It listens on loopback, with keys that
-nobody else has.
+It listens on loopback, with keys that only this process has.
 """
 
 import asyncio
@@ -27,15 +26,15 @@ from unibus.server.broker.stream import snapshot
 from unibus.server.broker.system_connections import SystemConnections, dial_core
 from unibus.server.services.interfaces import StreamState
 
-# What fails is raised; a log would only come between the lines that a person reads.
+# Failures are raised. Log lines would only clutter the command's output.
 SILENT = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 READY_WITHIN = 30.0
 STOP_GRACE = 60.0
-"""Seconds; all that was taken in is written out meanwhile."""
+"""Long enough to flush imported messages to disk."""
 
 
 class Private:
-    """Such a server while it runs. Methods raise BrokerUnavailableError."""
+    """A running temporary server."""
 
     def __init__(self, links: SystemConnections, address: str, keys: BusKeys) -> None:
         self._address = address
@@ -43,21 +42,34 @@ class Private:
         self.links = links
 
     async def dial(self) -> Client:
-        """A new connection to the account that has JetStream, for the caller to close."""
+        """Open a connection to the JetStream account. The caller closes it.
+
+        Raises:
+            BrokerUnavailableError: The connection failed.
+        """
         return await dial_core(self._address, self._keys, SILENT, None)
 
     async def snapshot(self, path: Path) -> StreamState:
-        """Write the stream to the new file `path`. Raises OSError too, BackupInvalidError when there is no stream."""
+        """Export the stream to the new file `path`.
+
+        Raises:
+            BackupInvalidError: There is no stream.
+            BrokerUnavailableError: The request to nats-server failed.
+            OSError: The file cannot be written.
+        """
         if await snapshot.held(self.links) is None:
-            raise BackupInvalidError("there is no stream of messages in its data directory")
+            raise BackupInvalidError("the data directory has no message stream")
         return await snapshot.save(self.links, path)
 
 
 @asynccontextmanager
 async def private_server(options: BrokerOptions, run_dir: Path) -> AsyncIterator[Private]:
-    """Run a server on the messages of a bus with `options`. Its configuration is in `run_dir`, which is created.
+    """Run a server on `options.store_dir`, without syncing to disk. `run_dir` is created for its configuration.
 
-    It does not sync to disk. Raises BrokerUnavailableError, StartupError, OSError.
+    Raises:
+        StartupError: There is no suitable nats-server executable.
+        BrokerUnavailableError: The server did not start.
+        OSError: The configuration cannot be written.
     """
     program = binary.find(options.binary)
     await binary.check(program)
@@ -81,10 +93,9 @@ async def private_server(options: BrokerOptions, run_dir: Path) -> AsyncIterator
 
 
 async def restore_stream(options: BrokerOptions, path: Path, state: StreamState) -> StreamState:
-    """Restore the stream from the file `path` for a bus with `options`; what it contains then.
+    """Restore the snapshot at `path` into a new store and return the stream's state.
 
-    Nothing is synced to disk: the caller does that for everything at once. Raises BackupInvalidError, BrokerUnavailableError,
-    StorageUnavailableError, StartupError, OSError.
+    The caller syncs the result to disk. Errors are those of `temporary_server` and `snapshot.load`.
     """
     options.store_dir.mkdir(mode=0o700)
     async with private_server(options, options.run_dir) as server:

@@ -30,7 +30,7 @@ async def wait_for_write_error(links: SystemConnections, options: BrokerOptions)
     """Wait until this node's server has a write error that only a restart clears.
 
     Args:
-        links: The daemon's connections to the server.
+        conns: The daemon's connections to the server.
         options: The node's settings.
 
     Returns:
@@ -51,7 +51,7 @@ async def wait_for_write_error(links: SystemConnections, options: BrokerOptions)
         if out_of_storage.is_set() or (options.cluster is not None and disk.shortage(options.store_dir)):
             return _DISK_FULL
         with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
-            health = await links.described("its health", _Health, "PING.HEALTHZ", request)
+            health = await links.described(_Health, "PING.HEALTHZ", request)
             for entry in health.errors:
                 if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
                     return entry.error.rpartition(": ")[2]

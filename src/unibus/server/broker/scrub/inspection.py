@@ -19,6 +19,7 @@ from pydantic import BaseModel, RootModel
 
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
+from unibus.server.broker.consumers.listing import consumer_host
 from unibus.server.broker.scrub.sequences import SequenceSet
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -176,7 +177,7 @@ class _Replica:
         return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
 
     async def counters(self) -> _Counters:
-        report = await self.links.described("its streams", _Jsz, "PING.JSZ", {**self._selector, "streams": True})
+        report = await self.links.described(_Jsz, "PING.JSZ", {**self._selector, "streams": True})
         for account in report.account_details:
             for detail in account.stream_detail:
                 if detail.name == self.stream.name:
@@ -185,7 +186,7 @@ class _Replica:
 
     async def raft_node(self) -> _RaftNode:
         group = self.stream.cluster.raft_group
-        report = await self.links.described("its Raft groups", _Raftz, "PING.RAFTZ", {**self._selector, "group": group})
+        report = await self.links.described(_Raftz, "PING.RAFTZ", {**self._selector, "group": group})
         node = (report.root or {}).get(_ACCOUNT, {}).get(group)
         if node is None or not node.committed:
             raise self._unavailable("is not replicating")
@@ -278,8 +279,3 @@ class _Replica:
 
     def _hosts(self, consumer_info: dict[str, object]) -> bool:
         return not self.stream.cluster.replicas or consumer_host(consumer_info) == self.server
-
-
-def consumer_host(consumer_info: dict[str, object]) -> str:
-    """Return the name of the server whose replica feeds a consumer, or "" on a standalone server."""
-    return Group.model_validate(consumer_info.get("cluster", {})).leader

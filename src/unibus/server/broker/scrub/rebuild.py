@@ -28,7 +28,7 @@ async def evacuate(links: SystemConnections, streams: Sequence[Stream], server: 
     The caller must ensure that no other server is evacuated at the same time.
 
     Raises:
-        BrokerUnavailableError: An intact replica could not be confirmed, or JetStream refused.
+        BrokerUnavailableError: An intact replica could not be confirmed, or JetStream rejected the request.
     """
     for stream in streams:
         if stream.under_replicated or stream.cluster.desired is not None:

@@ -43,10 +43,10 @@ class _Report(BaseModel):
 
 
 class Scrubber:
-    """Looks after the replicas on one nats-server, for as long as that server runs.
+    """Verifies and repairs the replicas on one nats-server, for as long as that server runs.
 
     Args:
-        links: The daemon's connections to the server.
+        conns: The daemon's connections to the server.
         options: The node's settings.
         server: The server's name.
         peers: Returns the names of the other servers that are up.

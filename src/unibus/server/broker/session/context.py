@@ -16,11 +16,7 @@ from unibus.server.services.interfaces import BusPolicy, Decided, Scaled, Undeli
 
 @dataclass(frozen=True, slots=True)
 class SessionContext:
-    """What all runs of the server have in common: options, keys, policy, clock (Unix seconds), and so on.
-
-    `current` gives the reason why this node may not know the latest decisions, None if it does. `cut_off` is called
-    with each user who is disconnected for asking too much, and the reason.
-    """
+    """Settings and collaborators that outlive a session. `Broker` documents the clocks and callbacks."""
 
     options: BrokerOptions
     server: Server

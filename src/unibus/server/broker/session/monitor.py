@@ -13,8 +13,9 @@ from unibus.server.broker.system_connections import SystemConnections
 
 CHECK_EVERY = 5.0
 SILENT_FOR = 60.0
-"""Seconds for which a server may be too busy to describe itself, for example while thousands log in. If it hangs, its
-connections to the daemon break long before."""
+"""Seconds for which VARZ may time out, for example during a login storm. A hung server is detected much sooner,
+because its connections to the daemon break.
+"""
 _RELOAD_POLL_INTERVAL = 0.05
 
 
@@ -54,17 +55,29 @@ class ServerMonitor:
         return self.posture.memory if self.context.options.external is None else 0
 
     async def refresh(self) -> Posture:
-        """Read the posture again. Raises BrokerUnavailableError."""
+        """Fetch the posture again.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
         self.posture = await read_posture(self.links, self.name)
         return self.posture
 
     async def wait_reloaded(self, before: Posture) -> None:
-        """Wait until the server has reloaded its configuration since `before`. Raises BrokerUnavailableError."""
+        """Wait until the server has reloaded its configuration since `before`.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
+        """
         while (await self.refresh()).loaded == before.loaded:  # noqa: ASYNC110 - there is no reload event
             await asyncio.sleep(_RELOAD_POLL_INTERVAL)
 
     async def run(self, on_consumer_deleted: Callable[[str], None]) -> None:
-        """Poll until cancelled. Raises BrokerUnavailableError when the server needs a restart."""
+        """Poll until cancelled.
+
+        Raises:
+            BrokerUnavailableError: The server needs a restart.
+        """
         silent: float | None = None
         while True:
             if self.cluster is None:
@@ -74,13 +87,14 @@ class ServerMonitor:
                     await self._poll(on_consumer_deleted)
             except BrokerUnavailableError as error:
                 now = self.context.monotonic()
-                silent = now if silent is None else silent  # not since the last look: an import may have put that off
+                # Count from the first failure, not from the last success: an import may have paused polling.
+                silent = now if silent is None else silent
                 if not isinstance(error.__cause__, TimeoutError) or now - silent > SILENT_FOR:
                     raise
             else:
                 silent = None
             if self.context.server.stuck():
-                raise BrokerUnavailableError("a write had failed, and it would store nothing more")
+                raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
                 await asyncio.sleep(monitor.EVERY)
 

@@ -37,7 +37,7 @@ class SessionScope:
         self.fatal: StartupError | None = None
 
     async def start_server(self) -> None:
-        """Start the server; `close` stops it. Raises BrokerUnavailableError, StartupError."""
+        """Start the server, and register it to be stopped by `close`."""
         self.on_close(self._stop_server)
         await self._server.start(self._fail)
 
@@ -56,12 +56,16 @@ class SessionScope:
         self._cleanup.push_async_callback(end_tasks, task)
 
     def adopt(self, links: SystemConnections) -> None:
-        """Close `links` with the scope, and fail the run if one of them breaks."""
+        """Close `conns` with the scope, and fail the run if one of them breaks."""
         self.on_close(links.close)
         links.lost.add_done_callback(self._on_connection_lost)
 
     async def guard(self, work: Coroutine[object, object, T]) -> T:
-        """Await `work`. Raises BrokerUnavailableError if the run fails first, or after READY_WITHIN seconds."""
+        """Await `work` for at most `START_TIMEOUT` seconds.
+
+        Raises:
+            BrokerUnavailableError: The session failed first, or the timeout expired.
+        """
         task = asyncio.create_task(work, name="nats-server start")
         try:
             racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, self.failed]
@@ -71,21 +75,21 @@ class SessionScope:
             if not task.done():
                 raise BrokerUnavailableError(f"nats-server was not ready within {READY_WITHIN:.0f} s")
             return task.result()
-        except (nats.errors.Error, OSError) as error:  # its links have broken, of which `failed` tells a moment later
-            raise BrokerUnavailableError(f"nats-server broke off while it started: {error}") from error
+        except (nats.errors.Error, OSError) as error:  # a connection broke; `failed` is set a moment later
+            raise BrokerUnavailableError(f"lost the connection to nats-server during startup: {error}") from error
         finally:
             await end_tasks(task)
 
     async def kill_server(self, error: BrokerUnavailableError) -> None:
         """Fail the run and stop a server that did not carry out a revocation."""
-        self._fail(f"a revocation did not get through: {error.message}")
+        self._fail(f"a revocation failed: {error.message}")
         await self._server.subdue()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             if isinstance(error, StartupError):
                 self.fatal = error
-            self._fail(f"the check of nats-server failed: {error}")
+            self._fail(f"nats-server health check failed: {error}")
 
     def _on_connection_lost(self, lost: asyncio.Future[str]) -> None:
         # A dying server drops its connections first. Its exit status, a moment later, is the better reason.

@@ -92,7 +92,11 @@ class ServerSession:
             await self.members.wait_gone(DRAIN_WITHIN)
 
     async def renew_certificate(self) -> None:
-        """Make the server reload its certificates, and wait until it has. Raises BrokerUnavailableError."""
+        """Make the server reload its certificates, and wait until it has.
+
+        Raises:
+            BrokerUnavailableError: The reload failed.
+        """
         server = self.context.server
         async with self.monitor.paused:  # JetStream does not respond during a reload
             before = await self.monitor.refresh()
@@ -174,7 +178,7 @@ async def _connect(context: SessionContext, scope: SessionScope, endpoint: Reach
     cluster = None
     if options.cluster is None:
         await _prepare_stream(context, scope, links)
-    else:  # the watch prepares the stream once there is a quorum
+    else:  # the cluster monitor prepares the stream once there is a quorum
         cluster = ClusterWatch(links, options, options.cluster, context.marker, log)
         scope.on_close(cluster.close)
         scope.spawn(ensure_unique_name(links, posture.server, options.node), "node name check")

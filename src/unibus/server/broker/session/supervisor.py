@@ -12,12 +12,12 @@ from unibus.server.broker.session.services import ServerSession, open_session
 from unibus.tasks import end_tasks
 
 GIVE_UP_AFTER = 5
-"""Failed attempts to start an unsuitable program, after which the daemon ends: an upgrade is finished by then."""
+"""Attempts with an unsuitable executable before the daemon exits. An upgrade in progress is finished by then."""
 _SESSION_CLOSE_TIMEOUT = 60.0
 
 
 class ServerSupervisor:
-    """Call `start` once, and then `stop` once.
+    """Owns the current session. Call `start` once, and then `stop` once.
 
     Attributes:
         session: The latest session, which may have failed. None while the next one is being opened.
@@ -36,14 +36,18 @@ class ServerSupervisor:
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def start(self) -> None:
-        """Start nats-server and return when it accepts logins. Raises StartupError, naming what to change."""
+        """Start nats-server and wait until it accepts logins.
+
+        Raises:
+            StartupError: The server cannot start. The message says what to change.
+        """
         server, mode = self._context.server, self._context.options.mode
         await server.prepare()
         try:
             session = await self._start_session()
         except BrokerUnavailableError as error:
-            raise StartupError(f"the bus cannot start: {error.message}") from error
-        self._log.info("bus ready", version=session.monitor.posture.version, port=server.port, auth=mode.value)
+            raise StartupError(f"the broker cannot start: {error.message}") from error
+        self._log.info("broker ready", version=session.monitor.posture.version, port=server.port, auth=mode.value)
         self._task = asyncio.create_task(self._supervise(), name="nats-server supervisor")
         self._task.add_done_callback(self._on_task_done)
 
@@ -60,13 +64,21 @@ class ServerSupervisor:
         self.down_reason = "stopped"
 
     def running(self) -> ServerSession:
-        """Return the live session, whose cluster may lack a quorum. Raises BrokerUnavailableError if there is none."""
+        """Return the live session, whose cluster may lack a quorum.
+
+        Raises:
+            BrokerUnavailableError: The server is down.
+        """
         if self.session is None or self.session.scope.failed.done():
-            raise BrokerUnavailableError(f"nats-server is not there: {self.down_reason or 'it is restarting'}")
+            raise BrokerUnavailableError(f"nats-server is unavailable: {self.down_reason or 'it is restarting'}")
         return self.session
 
     def writable(self) -> ServerSession:
-        """Return the live session if it can store and delete messages. Raises BrokerUnavailableError otherwise."""
+        """Return the live session if it can store and delete messages.
+
+        Raises:
+            BrokerUnavailableError: The server is down, or the cluster has no quorum.
+        """
         session = self.running()
         if reason := session.monitor.unavailable_reason:
             raise BrokerUnavailableError(reason)
@@ -99,12 +111,12 @@ class ServerSupervisor:
             self.restarts += 1
             try:
                 await self._start_session()
-                self._log.info("nats-server is back", restarts=self.restarts)
+                self._log.info("nats-server restarted", restarts=self.restarts)
             except (BrokerUnavailableError, StartupError) as error:
                 if isinstance(error, StartupError) and backoff.failures >= GIVE_UP_AFTER:
                     raise
                 self.down_reason = error.message
-                self._log.error("nats-server does not come back", reason=error.message)
+                self._log.error("nats-server restart failed", reason=error.message)
 
     async def _close_on_failure(self, scope: SessionScope) -> None:
         self.down_reason = await asyncio.shield(scope.failed)
@@ -115,6 +127,6 @@ class ServerSupervisor:
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self.down_reason = "the bus itself failed: restart the daemon"
+            self.down_reason = "the broker supervisor failed: restart the daemon"
             if not self.failed.done():
                 self.failed.set_exception(error)

@@ -1,1 +1,1 @@
-"""The stream that keeps every room's frames, and the disk that it needs. Never sees what a frame says."""
+"""The JetStream stream that stores all rooms' encrypted frames, and its disk space."""

@@ -1,6 +1,6 @@
-"""Whether the disk that messages are on is full. nats-server does not check: it only fails.
+"""Detects a full message disk, which nats-server does not check for.
 
-After a failed write it stores nothing more, even when there is space again, until it is restarted.
+After a failed write the server stores nothing until it is restarted, even if space becomes available.
 """
 
 import os
@@ -13,10 +13,10 @@ SPACE = 16 * 2**20
 
 
 def shortage(directory: Path) -> str:
-    """What to tell people if the disk under `directory` is full; else empty."""
+    """Describe the problem if the disk under `directory` is full; otherwise return an empty string."""
     try:
         facts = os.statvfs(directory)
     except OSError as error:
-        return f"the disk for messages cannot be looked at: {reason_of(error)}"
+        return f"cannot check the disk for messages: {reason_of(error)}"
     free = facts.f_bavail * facts.f_frsize
-    return f"the disk for messages has {free >> 20} MiB left: make room on it" if free < SPACE else ""
+    return f"the disk for messages has {free >> 20} MiB left: free up disk space" if free < SPACE else ""

@@ -1,10 +1,10 @@
-"""How much disk space messages may take: what is free, less what everything else needs.
+"""Computes the storage limit for messages, which share their disk with records and blobs.
 
-By default nats-server would take three quarters of what is free when it starts, which after a restart can be less than
-it already stores. Must never let messages fill the disk, because records and blobs are on it too.
+nats-server's default is three quarters of the space free at startup, which after a restart can be less than it already
+stores.
 
-In a cluster, records are stored by nats-server as well. If it reached its own limit, no stream would have a leader any
-more. So it is given a limit out of reach, and the daemon enforces the real one (`reserve`).
+In a cluster, nats-server stores the records too, and reaching its own limit would leave every stream without a leader.
+So it gets an unreachable limit that encodes the real one, which the daemon enforces (see `reserve`).
 """
 
 import os
@@ -12,29 +12,33 @@ import shutil
 from pathlib import Path
 
 KEPT_FREE = 10
-"""One part in so many of the disk stays free."""
+"""A tenth of the disk stays free."""
 LEAST = 64 << 20
 _BEYOND = 1 << 60
 
 
 def store_limit(total: int, free: int, used: int) -> int:
-    """Bytes that messages may take on a disk of `total` bytes with `free` ones, when they take `used` now."""
+    """Return the limit for a disk with `total` and `free` bytes, on which messages take `used` bytes."""
     return max(LEAST, used + free - total // KEPT_FREE)
 
 
 def measured_limit(directory: Path) -> int:
-    """The same, for the disk of `directory`, which has the messages. Raises OSError."""
+    """Return the limit for the message store in `directory`.
+
+    Raises:
+        OSError: The directory cannot be read.
+    """
     disk = shutil.disk_usage(directory)
     return store_limit(disk.total, disk.free, _used(directory))
 
 
 def out_of_reach(most: int) -> int:
-    """The limit to give nats-server, which it never reaches, if it may really store `most` bytes."""
+    """Encode the real limit as one that nats-server never reaches."""
     return _BEYOND + most
 
 
 def meant(told: int) -> int:
-    """How many bytes a nats-server may really store that shows `told` as its limit."""
+    """Return the real limit, given the one that nats-server reports."""
     return told - _BEYOND if told >= _BEYOND else told
 
 

@@ -1,4 +1,4 @@
-"""Reads the sizes and senders of stored frames, without their payloads. Must never change a frame."""
+"""Reads the sizes and senders of stored frames, without their payloads."""
 
 import asyncio
 import math
@@ -20,9 +20,9 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 
 TURN = 5_000
-"""Frames that are read in one turn, which takes about a second; the next turn continues there."""
-_IDLE = 10.0  # seconds after which a consumer that looked through a room ends by itself
-_FIRST, _MOST = 16, 512  # frames in a request: few at first, because they may be large
+"""Reading this many takes about a second."""
+_IDLE = 10.0  # seconds after which an abandoned consumer expires
+_FIRST, _MOST = 16, 512  # start small, because frames may be large
 _AGAIN = 0.02  # seconds
 
 
@@ -35,10 +35,14 @@ class Seen(NamedTuple):
 
 
 async def frames_after(links: SystemConnections, room: str, after: int, seconds: float = math.inf) -> list[Seen]:
-    """The next frames of `room` (`*` for all rooms) after the sequence `after`, as many as are read in one turn.
+    """Read up to `MAX_SCAN_FRAMES` frames of `room` (`*` for all rooms) after the sequence `after`.
 
-    A turn ends early after so many `seconds`: nats-server reads whole frames from disk, and large ones take a while.
-    Raises BrokerUnavailableError, nats.errors.Error, TimeoutError, OSError.
+    The scan stops early after `time_limit` seconds, because nats-server reads whole frames from disk.
+
+    Raises:
+        BrokerUnavailableError: A JetStream request failed.
+        nats.errors.Error: The connection failed.
+        TimeoutError: No frames arrived in time.
     """
     found: list[Seen] = []
     until, batch = time.monotonic() + seconds, _FIRST
@@ -58,11 +62,12 @@ async def frames_after(links: SystemConnections, room: str, after: int, seconds:
 
 
 async def last_before(links: SystemConnections, room: str, moment: float) -> int:
-    """The sequence before the first frame of `room` (`*` for all rooms) from the Unix time `moment` or later.
+    """Return the sequence before the first frame of `room` (`*` for all) stored at or after a Unix `timestamp`.
 
-    Raises BrokerUnavailableError.
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
     """
-    last = (await rooms_stream.state(links)).last  # before it is looked: what comes meanwhile is not old
+    last = (await rooms_stream.state(links)).last  # read first, so that frames arriving meanwhile are excluded
     begin = ConsumerConfig(
         deliver_policy=DeliverPolicy.BY_START_TIME, opt_start_time=datetime.fromtimestamp(moment, UTC)
     )
@@ -71,18 +76,18 @@ async def last_before(links: SystemConnections, room: str, moment: float) -> int
 
 
 async def next_frames(links: SystemConnections, consumer: str, coming: Subscription, number: int) -> list[Seen]:
-    """The next so many frames of `consumer`, which arrive at the subscription `coming`."""
+    """Fetch the next `count` frames from a pull consumer."""
     found: list[Seen] = []
     while True:
         asked = {"batch": number - len(found), "no_wait": True}
         subject = f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}"
         await links.core.publish(subject, dump_json(asked), reply=coming.subject)
-        # What has a reply is a frame, whatever its headers say: they are its publisher's.
+        # Only frames have a reply subject. Headers cannot identify a status, because the publisher controls them.
         while (message := await coming.next_msg(timeout=None)).reply:
             found.append(_seen(message))
             if len(found) == number:
                 return found
-        # A status. In a cluster nobody hears a request yet for a consumer that was just made on another node.
+        # A status message. In a cluster, a consumer just created on another node may have no responder yet.
         await asyncio.sleep(_AGAIN)
 
 
@@ -94,10 +99,7 @@ def _seen(message: Msg) -> Seen:
 
 @asynccontextmanager
 async def _looking(links: SystemConnections, room: str, begin: ConsumerConfig) -> AsyncIterator[tuple[str, int, int]]:
-    """A temporary consumer of the room's frames, without their payloads, that begins as `begin` says.
-
-    Gives its name, the sequence before its first frame, and how many frames there are.
-    """
+    """Yield a temporary headers-only consumer: its name, the sequence before its first frame, and its frame count."""
     config = begin.evolve(
         filter_subject=room_messages(room),
         ack_policy=AckPolicy.NONE,
@@ -107,6 +109,6 @@ async def _looking(links: SystemConnections, room: str, begin: ConsumerConfig) -
     )
     consumer = await links.js.add_consumer(STREAM, config)
     if consumer.delivered is None or consumer.num_pending is None:
-        raise BrokerUnavailableError("nats-server's description of a consumer is not understood")
+        raise BrokerUnavailableError("invalid CONSUMER.CREATE response from nats-server")
     yield consumer.name, consumer.delivered.stream_seq, consumer.num_pending
     await links.js.delete_consumer(STREAM, consumer.name)

@@ -1,9 +1,8 @@
-"""Detects that nats-server has lost messages, by remembering on disk how many there were.
+"""Detects message loss by comparing the stream with a checkpoint file.
 
-nats-server treats a damaged store as a shorter one: it skips what it cannot read, gives the sequence numbers of lost
-messages to new ones, and reports no problem. So at each start its numbers are compared with those in this file. A loss
-must never stop the bus: it is reported until an operator has restored a backup or removed the file. On a single node
-it also adds a jump to the frame numbering, so that saved positions stay valid.
+nats-server treats a damaged store as a shorter one: it skips what it cannot read, reuses the lost sequence numbers and
+reports no problem. A loss never stops the bus. It is reported until an operator restores a backup or removes the file.
+On a single node it also adds a jump to the frame numbering, so that saved positions stay valid.
 """
 
 import asyncio
@@ -43,16 +42,16 @@ class Mark(BaseModel):
 
 
 def after(mark: Mark, held: StreamState) -> Mark:
-    """The mark for a stream that now has `held`."""
+    """Return the checkpoint for the stream's current state, recording any loss since the previous one."""
     return Mark(last=held.last, messages=held.messages, lost=_describe_loss(mark, held) or mark.lost)
 
 
 def _describe_loss(mark: Mark, held: StreamState) -> str | None:
     if held.last < mark.last:
-        return f"{_LOST}: the store ends at {held.last}, and {mark.last} was stored before"
+        return f"{_LOST}: the store ends at sequence {held.last}, expected at least {mark.last}"
     added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
     if mark.messages is not None and held.messages < mark.messages + added:
-        return f"{_LOST}: the store has {held.messages}, and had {mark.messages + added} before"
+        return f"{_LOST}: the store has {held.messages} frames, expected {mark.messages + added}"
     return None
 
 
@@ -71,13 +70,13 @@ def describe_unreadable(before: StreamState, current: StreamState, restored: Str
 
 
 class Marker:
-    """Keeps the mark in one data directory, through all runs of its server."""
+    """Maintains the checkpoint of one data directory across server restarts."""
 
     def __init__(
         self, data_dir: Path, log: FilteringBoundLogger, *, shared: bool = False, superseded: bool = False
     ) -> None:
         self._superseded = superseded  # an external server replaces messages in the data directory, as after a restore
-        self._shared = shared  # other nodes of a cluster drop messages too, and do not tell
+        self._shared = shared  # other nodes of a cluster purge messages without notice
         self._path = data_dir / MARK
         self._log = log
         self._mark = Mark()
@@ -115,25 +114,30 @@ class Marker:
         """Update the file soon after each acknowledgement, until cancelled.
 
         Raises:
-            BrokerUnavailableError: The stream was truncated. Restarting the server ends all consumers and runs `begin`.
+            BrokerUnavailableError: The stream was truncated. A server restart closes all consumers and runs
+                `check_at_start`.
         """
         while self._truncated_at is None:
             await self._outdated.wait()
             self._outdated.clear()
-            with contextlib.suppress(BrokerUnavailableError):  # the regular health check deals with a silent server
+            with contextlib.suppress(BrokerUnavailableError):  # the regular health check handles this
                 await self.note(links)
             await asyncio.sleep(MIN_SAVE_INTERVAL)
         raise BrokerUnavailableError(_TRUNCATED)
 
     @property
     def loss(self) -> str | None:
-        """What is lost and what to do about it, for people; None if nothing is known to be lost."""
+        """A description of the loss and its remedy, or None if no loss is known."""
         if self._mark.lost is None:
             return None
-        return f"{self._mark.lost}: restore a backup, or remove {self._path} to go on without them"
+        return f"{self._mark.lost}: restore a backup, or remove {self._path} to continue without them"
 
     async def begin(self, links: SystemConnections) -> None:
-        """Compare the stream with the mark, once at each start of the server. Raises BrokerUnavailableError."""
+        """Compare the stream with the checkpoint. Call this once after each server start.
+
+        Raises:
+            BrokerUnavailableError: The stream or the file cannot be read.
+        """
         async with self._looking:
             self._mark = await asyncio.to_thread(_read, self._path)
             before = self._mark.model_copy(update={"messages": None}) if self._shared else self._mark
@@ -153,7 +157,11 @@ class Marker:
             self._log.error("messages are lost", reason=self.loss)
 
     async def note(self, links: SystemConnections) -> None:
-        """Record what the stream holds now. A loss is forgotten if the file was removed. Raises BrokerUnavailableError."""
+        """Checkpoint the stream's current state. A known loss is cleared if the file was removed.
+
+        Raises:
+            BrokerUnavailableError: The stream cannot be read or was truncated.
+        """
         async with self._looking:
             held = await rooms_stream.state(links)
             self._numbering = held.numbering
@@ -166,7 +174,7 @@ class Marker:
 
     @contextlib.asynccontextmanager
     async def dropping(self) -> AsyncIterator[None]:
-        """Enter this to delete messages on purpose, so that they do not count as lost."""
+        """Wrap an intentional deletion, so that it does not count as a loss."""
         async with self._looking:
             await self._keep(self._mark.model_copy(update={"messages": None}))
             try:
@@ -184,7 +192,7 @@ class Marker:
         try:
             await asyncio.to_thread(replace, self._path, mark.model_dump_json().encode())
         except OSError as error:
-            self._log.warning("how much the bus holds could not be noted", reason=error.strerror)
+            self._log.warning("cannot save the message checkpoint", reason=error.strerror)
 
 
 def _read(path: Path) -> Mark:
@@ -194,5 +202,5 @@ def _read(path: Path) -> Mark:
         return Mark()
     except (OSError, ValidationError) as error:
         raise BrokerUnavailableError(
-            f"{path} cannot be read: remove it, and see that no messages are missing"
+            f"{path} cannot be read: remove it, and check that no messages are missing"
         ) from error

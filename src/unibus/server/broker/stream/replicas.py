@@ -1,4 +1,4 @@
-"""The state of a stream's replicas, as JetStream describes it. Pure."""
+"""Summarizes the state of a stream's replicas."""
 
 from dataclasses import dataclass
 
@@ -7,9 +7,13 @@ from nats.js.api import ClusterInfo, StreamInfo
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """How many replicas a stream should have, which server leads it, and which other servers are `behind`.
+    """The state of a stream's replication.
 
-    `lag` is how many writes the slowest one lacks. Without a leader nobody knows, and all count as behind.
+    Attributes:
+        replicas: The configured replica count.
+        leader: The leading server, if there is one.
+        behind: The followers that are not current; all of them if there is no leader.
+        lag: The number of writes that the slowest follower lacks.
     """
 
     replicas: int

@@ -1,10 +1,9 @@
-"""Reserves disk space for records: messages and blobs share their disks, and a revocation must always be stored.
+"""Reserves disk space for records, so that a revocation can be stored even when messages and blobs fill the disk.
 
-The messages' stream gets a limit (`max_bytes`): everything that may be stored, less the reserve, less what records and
-blobs take already. nats-server enforces it, however fast messages come, and rejects new ones instead of deleting old
-ones. nats-server's own limit for the whole store cannot be used: a stream's `max_bytes` counts fully against it, and
-once it is reached nothing can be changed any more. So that one is set out of reach (`disk_limit`). Must never delete
-a message, nor change another setting.
+The message stream's `max_bytes` is set to the capacity minus the reserve and the size of records and blobs. nats-server
+enforces it at any message rate, by rejecting new messages. The server-wide limit cannot do this job: a stream's
+`max_bytes` counts fully against it, and nothing can be changed once it is reached (see `disk_limit`). No message is
+deleted and no other setting is changed.
 """
 
 import asyncio
@@ -21,24 +20,25 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.stream.disk_limit import meant
 from unibus.server.broker.system_connections import SystemConnections
 
-TAKEN = "messages and blobs have taken their room, and the rest is for records: let rooms keep less, or raise the limit"
+TAKEN = (
+    "storage for messages and blobs is full (the rest is reserved for records): shorten retention or raise the limit"
+)
 KEPT = 10
-"""One part in so many of what a server may store is reserved for records."""
+"""A tenth of a server's capacity is reserved for records."""
 LEAST = 64 << 20
 STEP = 1 << 20
 """Bytes by which the limit must change before the stream is updated."""
 LAST = 2 << 20
-"""The stream counts as full when no more than these bytes are left: a large message with its overhead."""
+"""The stream is full below this many free bytes: one large message with its overhead."""
 AGAIN = 8 << 20
-"""Bytes that must be free before it no longer counts as full, so that this does not flap."""
+"""Free bytes at which the stream stops being full. The gap prevents flapping."""
 EVERY = 1.0
-"""Seconds between two looks."""
 _ACCOUNT = "CORE"
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """Bytes that a server stores besides messages (`others`), and may store in total (`most`)."""
+    """The bytes that a server stores apart from messages, and its total capacity."""
 
     others: int
     most: int
@@ -50,27 +50,27 @@ class Stored:
 
 
 def share(servers: Sequence[Stored], replicas: int) -> int:
-    """How many bytes messages may take; below 0 when records and blobs already use the reserve.
+    """Return the bytes available to messages; negative if records and blobs already use the reserve.
 
-    It fits on a majority of `servers`, so that one full disk stops nobody; with a single replica, on the first of them.
+    The result fits on a majority of `servers`, so that one full disk blocks nobody. With one replica, it fits on the
+    first.
     """
     each = [one.most - one.kept - one.others for one in servers]
     return each[0] if replicas == 1 else sorted(each)[(len(each) - 1) // 2]
 
 
 def is_sure(answered: int, asked: int, replicas: int) -> bool:
-    """Whether the limit may be raised, given that `answered` of `asked` servers told what they store.
+    """Return whether enough servers reported their usage to raise the limit.
 
-    After all servers have restarted, the leader knows only a few others, and none of them may be the one with less
-    room.
+    After a full restart the leader knows only some servers, which may exclude the one with the least space.
     """
     return answered == asked and answered > replicas // 2
 
 
 def most_bytes(room: int, most: int, *, sure: bool) -> int:
-    """The new `max_bytes` of a stream that may take `room` bytes and has the limit `most` now, -1 for none.
+    """Return the stream's new `max_bytes`, given its current `limit` (-1 for none).
 
-    The limit is raised only if that is `sure` (`is_sure`). It is at least 1, because 0 means no limit.
+    The result is at least 1, because 0 means unlimited.
     """
     room = max(room, 1)
     if most <= 0:
@@ -79,14 +79,14 @@ def most_bytes(room: int, most: int, *, sure: bool) -> int:
 
 
 def is_taken(left: int, *, before: bool) -> bool:
-    """Whether the stream counts as full with `left` bytes; `before` is whether it did at the last look."""
+    """Return whether the stream counts as full with `free` bytes left."""
     return left < (AGAIN if before else LAST)
 
 
 class Reserve:
-    """Updates the limit every second; `closed` is whether the stream is full.
+    """Keeps the stream's limit up to date. `full` is whether the limit is reached.
 
-    `name` is our own server's, `peers` gives the names of the other servers that are up.
+    `name` is this node's server, and `peers` returns the names of the other servers that are up.
     """
 
     def __init__(
@@ -99,12 +99,12 @@ class Reserve:
         self.closed = False
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Poll until cancelled."""
         while True:
             try:
                 await self._look()
             except BrokerUnavailableError as error:
-                self._log.debug("the room for records was not looked at", reason=error.message)
+                self._log.debug("cannot update the record reserve", reason=error.message)
             await asyncio.sleep(EVERY)
 
     async def _look(self) -> None:
@@ -113,20 +113,19 @@ class Reserve:
             return
         most = info.config.max_bytes or -1
         try:
-            if info.cluster is None or info.cluster.leader == self._name:  # else another node says
+            if info.cluster is None or info.cluster.leader == self._name:  # only the stream leader sets the limit
                 most = await self._give(info.config, most)
-        finally:  # what it holds counts also while it takes no change
+        finally:  # track usage even if the update fails
             self._note(most, info.state.bytes)
 
     def _note(self, most: int, held: int) -> None:
         before, self.closed = self.closed, most > 0 and is_taken(most - held, before=self.closed)
         if self.closed != before:
             self._log.warning(
-                "messages have taken their room" if self.closed else "messages have room", left=most - held
+                "message storage full" if self.closed else "message storage available", free_bytes=most - held
             )
 
     async def _give(self, config: StreamConfig, most: int) -> int:
-        """Update the stream's limit, if it is not `most` any more; the new limit."""
         servers, asked = await self._stored()
         replicas = config.num_replicas or 1
         wanted = most_bytes(share(servers, replicas), most, sure=is_sure(len(servers), asked, replicas))
@@ -135,14 +134,14 @@ class Reserve:
         return wanted
 
     async def _set(self, most: int) -> None:
-        """Change the limit. An update names all settings, so the current ones are read again just before."""
+        """Set `max_bytes`. An update replaces all settings, so read them immediately before."""
         config = await self._links.js.stream_config(STREAM)
         if config is None:
             raise BrokerUnavailableError(f"stream {STREAM} does not exist")
         await self._links.js.update_stream({**config, "max_bytes": most})
 
     async def _stored(self) -> tuple[list[Stored], int]:
-        """What our server stores, then what each other server that answers does, and how many were asked."""
+        """Return the usage of each responding server, ours first, and the number of servers queried."""
         found = await asyncio.gather(self._ask(self._name), *map(self._try, self._peers()))
         return [one for one in found if one is not None], len(found)
 
@@ -153,7 +152,7 @@ class Reserve:
 
     async def _ask(self, name: str) -> Stored:
         request = {"server_name": name, "exact_match": True, "account": _ACCOUNT, "streams": True}
-        found = await self._links.described("its store", _JetStream, "PING.JSZ", request)
+        found = await self._links.described(_JetStream, "PING.JSZ", request)
         streams = [stream for account in found.account_details for stream in account.stream_detail]
         others = sum(stream.state.bytes for stream in streams if stream.name != STREAM)
         return Stored(others, meant(found.config.max_storage))

@@ -1,8 +1,7 @@
-"""Deletes the frames that a room no longer keeps: those older than an age, and the oldest above a size.
+"""Applies a room's age and size limits by purging its oldest frames.
 
-It purges by the room's subjects, so it never touches another room. Each frame is read only twice: when it adds to the
-size of its room, and when it is deleted. Must never delete too much: what is remembered of a room counts only as long
-as its oldest frame is the one remembered.
+Purges are filtered by subject, so they never affect another room. Each frame is read only twice: when it is counted and
+when it is deleted. To avoid deleting too much, a cached size is used only while the room's oldest frame is unchanged.
 """
 
 import asyncio
@@ -28,17 +27,17 @@ class Tally:
     size: int = 0
 
     def add(self, frames: Sequence[Seen]) -> "Tally":
-        """With the frames that follow."""
+        """Return the usage with newer frames added."""
         if not frames:
             return self
         size = self.size + sum(frame.size for frame in frames)
         return Tally(self.first or frames[0].sequence, frames[-1].sequence, size)
 
     def drop(self, oldest: Sequence[Seen], most: int, end: int) -> "Tally | None":
-        """Without the frames up to `end` and the oldest ones above `most` bytes. The newest frame always stays.
+        """Return the usage without the frames up to `end` and the oldest ones beyond `max_bytes`.
 
-        `oldest` are the room's oldest frames, as far as they were read; only those can be dropped now. None if they are
-        not the ones that were counted.
+        Only frames in `oldest` can be dropped, and the newest frame always stays. The result is None if `oldest` does
+        not match the frames that were counted.
         """
         if not oldest or oldest[0].sequence != self.first:
             return None
@@ -51,7 +50,7 @@ class Tally:
 
 
 class Retention:
-    """What is known of the rooms' sizes in one run of the server. `dropping` is entered around each purge."""
+    """Applies retention and caches room sizes for one session. Each purge runs inside `purging`."""
 
     def __init__(self, links: SystemConnections, dropping: Callable[[], AbstractAsyncContextManager[None]]) -> None:
         self._links = links
@@ -60,10 +59,12 @@ class Retention:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def retain(self, room: str, seconds: int | None, most: int | None, now: float) -> None:
-        """Delete the room's frames older than `seconds` at the Unix time `now`, and the oldest above `most` bytes.
+        """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
 
-        If many frames of the room were not read yet, its size is known, and limited, only some turns later. Raises
-        BrokerUnavailableError.
+        If the room has many uncounted frames, the size limit takes several calls to apply.
+
+        Raises:
+            BrokerUnavailableError: The request to nats-server failed.
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
             try:
@@ -71,20 +72,20 @@ class Retention:
                 if most is not None:
                     end = max(end, await self._above(room, most, end))
             except (nats.errors.Error, TimeoutError, OSError) as error:
-                raise BrokerUnavailableError(f"a room's retention could not be looked at: {error}") from error
+                raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
             if end:
                 async with self._dropping():
                     await self._links.js.purge(STREAM, room_messages(room), before=end + 1)
 
     async def _above(self, room: str, most: int, end: int) -> int:
-        """The sequence up to which frames must go to fit `most` bytes, if those up to `end` go anyway."""
+        """Return the last sequence to purge to fit `max_bytes`, given that frames up to `end` are purged anyway."""
         tally = self._tallies.get(room, Tally())
         if tally.last <= end:
             tally = Tally(last=end)
         tally = tally.add(await frames_after(self._links, room, tally.last))
         goes = 0
         if tally.first and (tally.first <= end or tally.size > most):
-            # None of those that were seen: somebody else dropped some, and all is counted anew.
+            # None means that frames were purged elsewhere, so counting starts over.
             tally = tally.drop(await frames_after(self._links, room, 0), most, end) or Tally()
             goes = max(0, tally.first - 1)
         self._tallies[room] = tally
@@ -92,5 +93,9 @@ class Retention:
 
 
 async def drop(links: SystemConnections, room: str) -> int:
-    """Delete all frames of a room; how many there were. Raises BrokerUnavailableError."""
+    """Delete all frames of a room and return their number.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     return await links.js.purge(STREAM, room_messages(room))

@@ -1,4 +1,4 @@
-"""The JetStream stream that stores the frames of all rooms. Must never delete anything."""
+"""Configures and inspects the JetStream stream that stores all rooms' frames. Never deletes anything."""
 
 import json
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
 IDS_KEPT = 600
-"""Seconds during which a message with the id of another one is a duplicate."""
+"""Seconds for which JetStream deduplicates messages by id."""
 _JUMPS_KEY = "unibus-jumps"
 _SECOND = 1_000_000_000
 _MOST_CONSUMERS = 1_000_000
@@ -21,11 +21,11 @@ _MOST_CONSUMERS = 1_000_000
 
 
 def wanted(max_payload: int, replicas: int = 1) -> dict[str, object]:
-    """The stream's configuration for JetStream's API; `max_payload` is the largest frame in bytes.
+    """Return the stream's configuration. `max_payload` is the largest frame, in bytes.
 
-    Members read only through consumers that the daemon makes, so direct reads are off, and so is everything that would
-    let a message's header affect other messages (roll-up, time to live, schedules, counters). Two frames with the same
-    id within ten minutes are one: a client that missed an acknowledgement sends again.
+    Members read only through the daemon's consumers, so direct reads are off. So is every feature that lets a header
+    affect other messages (roll-up, TTL, schedules, counters). Deduplication lets a client retry after a lost
+    acknowledgement.
     """
     return {
         "name": STREAM,
@@ -55,15 +55,21 @@ def wanted(max_payload: int, replicas: int = 1) -> dict[str, object]:
 
 
 def differs(found: Mapping[str, object], settings: Mapping[str, object]) -> bool:
-    """Whether a stream's configuration differs from `settings`; JetStream leaves out what is false."""
+    """Return whether `config` differs from `settings`. JetStream omits false values."""
     return any(found.get(name, False) != value for name, value in settings.items())
 
 
 async def ensure(links: SystemConnections, max_payload: int, replicas: int = 1, *, bounded: bool) -> None:
-    """Create the stream, or update an existing one to these settings. Raises BrokerUnavailableError.
+    """Create the stream, or update its settings.
 
-    `replicas` counts only for a new one, because operators may have raised it. `bounded` says that something else sets
-    how many bytes it may hold: `reserve`, or the operator of an external server.
+    Args:
+        conns: The daemon's connections to the server.
+        max_payload: The largest frame, in bytes.
+        replicas: Applies only to a new stream, because operators may have raised it since.
+        bounded: Preserve `max_bytes`, which `reserve` or an external server's operator manages.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
     """
     found = await links.js.stream_config(STREAM)
     if found is None:
@@ -83,7 +89,11 @@ def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str,
 
 
 async def set_numbering(links: SystemConnections, numbering: Numbering) -> None:
-    """Store `numbering` in the stream's configuration. Raises BrokerUnavailableError."""
+    """Store `numbering` in the stream's configuration.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     info = await links.js.request(f"STREAM.INFO.{STREAM}")
     await links.js.update_stream(with_numbering(info["config"], numbering))
 
@@ -98,15 +108,16 @@ def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
 
 
 async def state(links: SystemConnections) -> StreamState:
-    """What the stream holds, as its leader says. Raises BrokerUnavailableError.
+    """Fetch the stream's state from its leader. A follower's may be older than what readers have seen.
 
-    Without a leader a server answers from what it has itself, which may be less than what readers have seen.
+    Raises:
+        BrokerUnavailableError: The stream is missing or has no leader, or the request failed.
     """
     info = await links.js.stream_info(STREAM)
     if info is None:
-        raise BrokerUnavailableError("the stream of messages is gone: restore the data directory")
+        raise BrokerUnavailableError("the message stream is missing: restore a backup")
     if info.cluster is None or not info.cluster.leader:
-        raise BrokerUnavailableError("the cluster is choosing who leads the messages' stream: try again")
+        raise BrokerUnavailableError("the message stream is electing a leader: try again")
     return state_of(info)
 
 
@@ -123,15 +134,23 @@ def state_of(info: StreamInfo) -> StreamState:
 
 
 def read_state(answer: Mapping[str, object] | None) -> StreamState:
-    """What a stream holds according to a STREAM.SNAPSHOT response. Raises BrokerUnavailableError."""
+    """Extract the stream's state from a STREAM.SNAPSHOT response.
+
+    Raises:
+        BrokerUnavailableError: The response is malformed.
+    """
     match answer:
         case {
-            "state": {"messages": int(m), "bytes": int(b), "first_seq": int(first), "last_seq": int(last)},
+            "state": {"messages": int(count), "bytes": int(size), "first_seq": int(first), "last_seq": int(last)},
             "config": dict(config),
         }:
-            # A stream that never held a message begins at 0 or at 1, as it likes.
+            # An unused stream reports either 0 or 1 as its first sequence.
             return StreamState(
-                messages=m, bytes=b, first=max(1, first), last=last, numbering=_read_numbering(config.get("metadata"))
+                messages=count,
+                bytes=size,
+                first=max(1, first),
+                last=last,
+                numbering=_read_numbering(config.get("metadata")),
             )
         case _:
-            raise BrokerUnavailableError("nats-server's description of the stream is not understood")
+            raise BrokerUnavailableError("invalid STREAM.SNAPSHOT response from nats-server")

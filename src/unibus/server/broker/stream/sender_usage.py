@@ -1,7 +1,7 @@
-"""Counts how many bytes of the stored messages each user has sent lately, a little with each call.
+"""Incrementally counts the bytes that each user has stored recently.
 
-nats-server counts a sender's frames, but not their bytes, so the size of each frame is read. Must never hold against
-anybody what was deleted, or stored long ago.
+nats-server counts frames per subject but not bytes, so each frame's size is read. Old and deleted frames never count
+against a user.
 """
 
 from collections import Counter
@@ -15,15 +15,15 @@ RECENT = 7 * 86_400
 """Seconds for which a frame counts."""
 _DAY = 86_400
 _TURN = 0.25
-"""Seconds of each call that are spent on old frames: reading them keeps the disk busy."""
+"""Seconds per call spent reading old frames, which keeps the disk busy."""
 _BESIDE = 128
 """Bytes that nats-server stores with each frame."""
 
 
 class _Count:
-    """The bytes that each user has `stored` in frames after the sequence `after`, as far as these were read.
+    """One pass that sums each user's frames after the sequence `after`.
 
-    It began at the Unix time `began`, when the stream was in `state`, and is given all frames that came later.
+    `backfill` reads the frames that existed in `state`; the caller passes later ones to `add`.
     """
 
     def __init__(self, after: int, state: StreamState, began: float) -> None:
@@ -34,7 +34,7 @@ class _Count:
 
     @property
     def whole(self) -> bool:
-        """Whether all frames from before the beginning were read."""
+        """Whether the backfill has finished."""
         return self._read >= self._end
 
     def add(self, frames: Iterable[Seen]) -> None:
@@ -49,7 +49,7 @@ class _Count:
             self._read = seen[-1].sequence if seen else self._end
 
     def deleted(self, held: int) -> int:
-        """How many bytes were deleted since the beginning, if the stream holds so many now."""
+        """Return the bytes deleted since the scan started, given the stream's current size."""
         return max(0, self._held - held)
 
     def _add(self, frames: Iterable[Seen]) -> int:
@@ -61,23 +61,22 @@ class _Count:
 
 
 class Senders:
-    """What each user has stored within `RECENT` seconds. `clock` gives Unix seconds."""
+    """Each user's usage within `USAGE_WINDOW`. `clock` returns Unix seconds."""
 
     def __init__(self, links: SystemConnections, clock: Callable[[], float]) -> None:
         self._links = links
         self._clock = clock
-        self._counts: list[_Count] = []  # the one that is valid, and one that will replace it once it is whole
-        self._last = 0  # the newest frame that they were given
+        self._counts: list[_Count] = []  # the current scan, and its replacement while that is incomplete
+        self._last = 0  # the newest sequence passed to them
 
     def forget(self) -> None:
-        """Begin anew with the next call."""
+        """Discard the counts."""
         self._counts = []
 
     async def stored(self, state: StreamState, much: int) -> Mapping[str, int]:
-        """The bytes that each user has stored at least, given what the stream holds now.
+        """Advance the scan and return a lower bound on each user's stored bytes.
 
-        All is counted again each day, and once as `much` was deleted. Raises BrokerUnavailableError, nats.errors.Error,
-        TimeoutError, OSError.
+        Counting starts over daily, and when more than `rescan_bytes` were deleted. Errors are those of `frames_after`.
         """
         if not self._counts:
             await self._begin(state)
@@ -95,7 +94,7 @@ class Senders:
         settled = count.whole and len(self._counts) == 1 and self._last == state.last
         if settled and (deleted > much or self._clock() - count.began > _DAY):
             await self._begin(state)
-        # Whose frames were deleted is not known until all are counted again.
+        # The senders of deleted frames are unknown until the next scan, so credit every user.
         return {user: size - deleted for user, size in count.stored.items()}
 
     async def _begin(self, state: StreamState) -> None:

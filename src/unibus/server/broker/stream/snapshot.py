@@ -1,7 +1,6 @@
-"""Exports the stream of frames to a file and imports it, with JetStream's own snapshots, which keep sequence numbers.
+"""Exports and imports the message stream as a JetStream snapshot, which preserves sequence numbers.
 
-Memory does not depend on the size: JetStream sends the next chunk when one is acknowledged, which is once it is
-written.
+Memory use is constant, because each chunk is acknowledged only after it is written.
 """
 
 import asyncio
@@ -23,20 +22,25 @@ CHUNK = 128 * 1024
 STALLED = 60.0
 """Seconds to wait for a chunk, or for its acknowledgement."""
 DIGESTED = 3600.0
-"""Seconds that the server may take to build a stream from what it was sent."""
+"""Seconds that the server has to build the stream from the uploaded snapshot."""
 SETTLED = 5.0
-"""Seconds until a new stream shows everything that it contains."""
+"""Seconds until a new stream reports its full contents."""
 _LOOK = 0.1
 _TOO_LARGE = 10047
-"""JetStream's error code when it may not take as much as the messages need."""
+"""JetStream's error code when the snapshot exceeds its storage limit."""
 _FULL = re.compile("no space left|quota exceeded|file too large")
-"""The system's words, for which JetStream has no code, when the disk does not take them."""
+"""Operating system errors, for which JetStream has no code."""
 _WHOLE = (None, "204")
-"""The status of the empty message that ends a complete snapshot; any other tells what went wrong."""
+"""The status of the empty message that ends a complete snapshot. Any other is an error."""
 
 
 async def save(links: SystemConnections, path: Path) -> StreamState:
-    """Write the stream, without its consumers, to the new file `path`. Raises BrokerUnavailableError, OSError."""
+    """Export the stream, without its consumers, to the new file `path` and return its state.
+
+    Raises:
+        BrokerUnavailableError: The export was interrupted.
+        OSError: The file cannot be written.
+    """
     inbox = links.core.new_inbox()
     try:
         chunks = await links.core.subscribe(inbox)
@@ -46,26 +50,31 @@ async def save(links: SystemConnections, path: Path) -> StreamState:
             with path.open("xb") as file:
                 while (chunk := await chunks.next_msg(timeout=STALLED)).data:
                     await asyncio.to_thread(file.write, chunk.data)
-                    if chunk.reply:  # not every chunk wants to be acknowledged
+                    if chunk.reply:  # only some chunks need an acknowledgement
                         await links.core.publish(chunk.reply)
         finally:
             await chunks.unsubscribe()
     except (nats.errors.Error, TimeoutError) as error:
-        raise BrokerUnavailableError("nats-server broke off while the messages were copied: try again") from error
+        raise BrokerUnavailableError("the message export from nats-server was interrupted: try again") from error
     status = (chunk.headers or {}).get("Status")
     if status not in _WHOLE:
-        raise BrokerUnavailableError(f"nats-server broke off while the messages were copied ({status}): try again")
+        raise BrokerUnavailableError(
+            f"the message export from nats-server was interrupted (status {status}): try again"
+        )
     return state
 
 
 async def load(
     links: SystemConnections, path: Path, state: StreamState, max_payload: int, replicas: int = 1
 ) -> StreamState:
-    """Create the stream, with so many `replicas`, from the file `path`; what it contains then.
+    """Create the stream from a snapshot and return its state. The settings in the snapshot are ignored.
 
-    The settings are ours, whatever the file says. `state` is what the stream held when `save` began. Only messages that
-    were deleted since then may be missing. Raises BackupInvalidError if others are, or if nats-server cannot read the file,
-    StorageUnavailableError when there is too little room for them, and BrokerUnavailableError.
+    `state` is the stream's state when `save` started. Only messages deleted since then may be missing.
+
+    Raises:
+        BackupInvalidError: The snapshot is unreadable or does not match `state`.
+        StorageUnavailableError: There is not enough disk space.
+        BrokerUnavailableError: The import was interrupted.
     """
     request = {
         "config": rooms_stream.with_numbering(rooms_stream.wanted(max_payload, replicas), state.numbering),
@@ -76,30 +85,32 @@ async def load(
         case {"deliver_subject": str(target)}:
             pass
         case _:
-            raise BrokerUnavailableError("nats-server takes no snapshot")
+            raise BrokerUnavailableError("invalid STREAM.RESTORE response from nats-server")
     with path.open("rb") as file:
         made = await _send(links, target, file)
     match made:
         case {"error": {"err_code": code, "description": str(why)}} if code == _TOO_LARGE or _FULL.search(why):
-            raise StorageUnavailableError(
-                "nats-server's disk has too little room for the messages: make more, and try again"
-            )
+            raise StorageUnavailableError("not enough disk space for the messages: free up space and try again")
         case {"error": _}:
-            raise BackupInvalidError("nats-server cannot read its messages")
+            raise BackupInvalidError("nats-server cannot read the message snapshot")
     found = await _settled(links, state)
     if found is None or found.last != state.last or found.messages > state.messages or found.first < state.first:
-        raise BackupInvalidError("it holds other messages than its manifest says")
+        raise BackupInvalidError("the message snapshot does not match the manifest")
     return found
 
 
 async def held(links: SystemConnections) -> StreamState | None:
-    """What the stream holds, None without a stream. Raises BrokerUnavailableError."""
+    """Return the stream's state, or None if it does not exist.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
     info = await links.js.stream_info(STREAM)
     return None if info is None else rooms_stream.state_of(info)
 
 
 async def _settled(links: SystemConnections, state: StreamState) -> StreamState | None:
-    """What the stream holds once that is `state`, or after a while: in a cluster it needs a leader first."""
+    """Poll until the stream reports `state` or the timeout expires. In a cluster it needs a leader first."""
     found = await held(links)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(SETTLED):
@@ -114,17 +125,21 @@ async def _send(links: SystemConnections, target: str, file: BinaryIO) -> dict[s
     try:
         while chunk := await asyncio.to_thread(file.read, CHUNK):
             if await hand_over(links, target, chunk, STALLED):
-                raise BackupInvalidError("nats-server cannot read its messages")
+                raise BackupInvalidError("nats-server cannot read the message snapshot")
         made = json.loads(await hand_over(links, target, b"", DIGESTED))
     except (nats.errors.Error, TimeoutError, ValueError) as error:
-        raise BrokerUnavailableError("nats-server broke off while it took the messages in") from error
+        raise BrokerUnavailableError("the message import into nats-server was interrupted") from error
     return made if isinstance(made, dict) else {}
 
 
 async def hand_over(links: SystemConnections, target: str, chunk: bytes, within: float) -> bytes:
-    """The answer to `chunk` from whoever takes it at the subject `target`. Raises NatsError, TimeoutError.
+    """Send a chunk to the subject `target` and return the reply.
 
-    Another node of a cluster says where it will take chunks, and may be heard a moment before it can be reached there.
+    "No responders" is retried, because another node may announce the subject before its subscription has propagated.
+
+    Raises:
+        nats.errors.Error: The request failed.
+        TimeoutError: The connection broke, or no reply arrived in time.
     """
     now = asyncio.get_running_loop().time
     until = now() + SETTLED

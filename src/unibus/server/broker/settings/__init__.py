@@ -1,0 +1,1 @@
+"""Broker settings as plain values: options, cluster routes, keys and TLS files."""

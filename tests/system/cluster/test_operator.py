@@ -89,7 +89,7 @@ async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_
             await reading.until(MESSAGES)
             each_once_and_in_order(acknowledged, reading)
             found = await tool.stream_info(BLOBS)
-            with pytest.raises(APIError, match="kept on 3 nodes now"):
+            with pytest.raises(APIError, match="cannot lower the replica count from 3"):
                 await tool.update_stream(found.config, num_replicas=1)
             asked = await stack.enter_async_context(made.enter("ada", "n2", only=True))
             trail = [one for one in (await context_of(asked).api.audit(0, 0)).entries if one.action == "bus.scale"]

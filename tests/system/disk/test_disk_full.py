@@ -98,15 +98,17 @@ async def test_a_full_disk_is_named_and_passes(daemon: Daemon) -> None:
     await begin(daemon)
     filler = fill(daemon)
     (reason,) = (await health(daemon))["reasons"]
-    assert reason == "the disk for messages has 1 MiB left: make room on it"
+    assert reason == "the disk for messages has 1 MiB left: free up disk space"
     stored = await send_until_refused(Place(daemon.url, daemon.data_dir))
     assert stored < 3
     (reason,) = (await health(daemon))["reasons"]
-    assert reason == "the disk for messages has 0 MiB left: make room on it"
+    assert reason == "the disk for messages has 0 MiB left: free up disk space"
     told = [str(entry["line"]) for entry in daemon.log if "no space left on device" in str(entry.get("line"))]
     assert told
     filler.unlink()
-    shown = await health_where(daemon, lambda found: not well(found) and "a write had failed" in found["reasons"][0])
+    shown = await health_where(
+        daemon, lambda found: not well(found) and "recover from a failed write" in found["reasons"][0]
+    )
     assert not shown["broker"]["ready"]
     await health_where(daemon, well)
     await serves(daemon)

@@ -71,7 +71,7 @@ async def test_warn_lets_a_stranger_in_and_says_who_it_was(start_daemon: StartDa
         allow_reconnect=False,
     )
     await client.close()
-    entry = await daemon.heard("enforce would refuse this connection")
+    entry = await daemon.heard("enforce mode would reject this connection")
     assert (entry["user"], entry["code"]) == (stranger.user, "unknown-user")
 
 

@@ -196,7 +196,7 @@ async def test_a_restarted_server_shows_the_certificate_that_was_checked(daemon:
     before = await on_all_listeners(daemon, trust)
     (authority.home / "server.key").write_text("half written")
     kill_nats_server(daemon.data_dir)
-    await daemon.heard("nats-server is back")
+    await daemon.heard("nats-server restarted")
     assert await on_all_listeners(daemon, trust) == before
 
 

@@ -139,7 +139,7 @@ async def test_without_the_block_the_start_is_refused_in_one_line(tmp_path: Path
         status, said = await refused(data_dir, "--nats-url", server.url, **NO_BIND)
     assert status == 1
     assert "Traceback" not in said
-    assert "lets everybody in: put what unibus nats-config prints" in said.splitlines()[-1]
+    assert "does not require authentication: include the output of `unibus nats-config`" in said.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -160,8 +160,8 @@ async def test_tls_all_the_way(tmp_path: Path, data_dir: Path) -> None:
                 [f"tls://localhost:{server.port}", "--nats-ca", str(authority.ca)],
                 "; connect with a host name or address listed in the certificate",
             ),
-            ([url, "--nats-ca", key], "holds no usable authorities"),
-            ([server.url], "wants tls: write tls://"),
+            ([url, "--nats-ca", key], "cannot load CA certificates"),
+            ([server.url], "requires TLS: use tls://"),
         ):
             _, said = await refused(data_dir, "--nats-url", *wrong, **NO_BIND)
             assert told in said.splitlines()[-1]

@@ -162,7 +162,7 @@ async def test_stock_clients_connect_in_either_way(safe: Safe, first: bool) -> N
 async def test_the_log_is_silent_about_how_asyncio_ends_tls(safe: Safe) -> None:
     (server,) = nats_servers(safe.daemon.data_dir)
     os.kill(server, signal.SIGTERM)
-    await safe.daemon.heard("nats-server is back")
+    await safe.daemon.heard("nats-server restarted")
     assert [entry for entry in safe.daemon.log if entry["logger"] == "asyncio"] == []
 
 

@@ -28,8 +28,8 @@ async def test_killed(start_daemon: StartDaemon) -> None:
     await begin(daemon)
     kill_nats_server(daemon.data_dir)
     told = await daemon.heard("nats-server is down")
-    assert (told["reason"], told["level"]) == ("nats-server was ended by signal 9", "error")
-    assert (await daemon.heard("nats-server is back"))["restarts"] == 1
+    assert (told["reason"], told["level"]) == ("nats-server was killed by signal 9", "error")
+    assert (await daemon.heard("nats-server restarted"))["restarts"] == 1
     assert (await health_where(daemon, well))["broker"]["restarts"] == 1
     await serves(daemon)
 
@@ -41,7 +41,7 @@ async def test_hung(start_daemon: StartDaemon) -> None:
     (pid,) = nats_servers(daemon.data_dir)
     os.kill(pid, signal.SIGSTOP)
     shown = await health_where(daemon, down, 30)
-    assert "nats-server does not answer its daemon" in shown["reasons"][0]
+    assert "nats-server is not responding" in shown["reasons"][0]
     await daemon.heard("nats-server is down")
     await health_where(daemon, well)
     assert pid not in nats_servers(daemon.data_dir)
@@ -95,7 +95,7 @@ async def test_a_wrong_program_in_its_place_is_given_up_with_what_to_do(
     assert last.startswith(f"unibus-membershipd: {path} {words.get(given, 'is not a nats-server')}")
     assert last.endswith("--nats-server")
     assert "Traceback" not in daemon.said
-    refused = [entry for entry in daemon.log if entry["event"] == "nats-server does not come back"]
+    refused = [entry for entry in daemon.log if entry["event"] == "nats-server restart failed"]
     assert len(refused) > 2, "the daemon should retry before it exits"
 
 
@@ -105,7 +105,7 @@ async def test_a_program_that_is_replaced_is_waited_for(start_daemon: StartDaemo
     await begin(daemon)
     script(path, "echo half of it")
     kill_nats_server(daemon.data_dir)
-    assert "is not a nats-server" in str((await daemon.heard("nats-server does not come back"))["reason"])
+    assert "is not a nats-server" in str((await daemon.heard("nats-server restart failed"))["reason"])
     real_server(path)
     await health_where(daemon, well)
     await serves(daemon)
@@ -118,11 +118,11 @@ async def test_its_port_taken(start_daemon: StartDaemon) -> None:
         squatter.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         kills = 1
         while not await taken(daemon, squatter, kills):
-            await daemon.heard("nats-server is back", kills)
+            await daemon.heard("nats-server restarted", kills)
             kills += 1
         shown = await health_where(daemon, lambda found: down(found) and "already in use" in found["reasons"][0])
         assert shown["reasons"][0].startswith("the broker is down: ")
-        assert "address already in use" in str((await daemon.heard("nats-server does not come back"))["reason"])
+        assert "address already in use" in str((await daemon.heard("nats-server restart failed"))["reason"])
     await health_where(daemon, well)
     await serves(daemon)
 

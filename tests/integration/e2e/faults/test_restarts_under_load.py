@@ -49,7 +49,7 @@ async def all_of(reading: Tail, count: int) -> Written:
 async def killed_again_and_again(daemon: Daemon, kills: int) -> None:
     for times in range(1, kills + 1):
         kill_nats_server(daemon.data_dir)
-        await daemon.heard("nats-server is back", times)
+        await daemon.heard("nats-server restarted", times)
         await asyncio.sleep(EVERY)
 
 
@@ -77,7 +77,7 @@ async def every_message_survives(daemon: Daemon, kills: int) -> None:
             assert own == sorted(own), "each writer's messages must stay in order"
     assert len(expected) > 100 * kills
     down = [entry for entry in daemon.log if entry["event"] == "nats-server is down"]
-    assert [entry["reason"] for entry in down] == ["nats-server was ended by signal 9"] * kills
+    assert [entry["reason"] for entry in down] == ["nats-server was killed by signal 9"] * kills
 
 
 async def test_messages_survive_two_kills(start_daemon: StartDaemon) -> None:

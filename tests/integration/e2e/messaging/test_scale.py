@@ -64,9 +64,7 @@ async def test_a_connection_costs_what_it_carries_and_the_limit_is_refused(membe
     assert "Authorization Violation" in await login_error(member, member.rooms[: CARRIED + 1])
     # Stock clients request no rooms. Adding their user to many rooms must not lock them out.
     assert await login_error(member, None) == ""
-    refused = [
-        line for line in (tmp_path / "daemon.log").read_text().splitlines() if "a connection was refused" in line
-    ]
+    refused = [line for line in (tmp_path / "daemon.log").read_text().splitlines() if "login rejected" in line]
     assert ['"code": "limit-reached"' in line for line in refused] == [True]
 
 

@@ -46,5 +46,5 @@ def test_a_missing_or_unusable_file_is_refused(tmp_path: Path) -> None:
     plain = tmp_path / "plain"
     plain.write_text("")
     for named in (tmp_path / "missing", plain, tmp_path):
-        with pytest.raises(StartupError, match="there is no nats-server to run"):
+        with pytest.raises(StartupError, match="no nats-server executable"):
             binary.find(named)

@@ -43,7 +43,7 @@ async def test_both_ways_to_write_a_signature_are_taken(
 async def test_a_stranger_with_a_good_signature_is_refused(stage: Stage) -> None:
     stranger = Member()
     assert await shake_hands(stage.plane.client_port, login_of(stranger)) == REFUSED
-    await stage.log.heard("a connection was refused", code="unknown-user", user=stranger.user)
+    await stage.log.heard("login rejected", code="unknown-user", user=stranger.user)
 
 
 def _attempts(alice: Member, mallory: Member) -> Mapping[str, Callable[[str], Mapping[str, object]]]:
@@ -105,14 +105,14 @@ async def test_a_policy_that_fails_lets_nobody_in_and_others_later(stage: Stage)
     assert not await can_connect(stage, alice)
     stage.policy.failure = None
     assert await can_connect(stage, alice)
-    await stage.log.heard("a connection could not be decided")
+    await stage.log.heard("login authorization failed")
 
 
 async def test_a_policy_that_hangs_lets_nobody_in(stage: Stage) -> None:
     alice = stage.member(ROOM)
     stage.policy.gate.clear()
     assert await shake_hands(stage.plane.client_port, login_of(alice)) == REFUSED
-    await stage.log.heard("a connection was refused", code="server-timeout")
+    await stage.log.heard("login rejected", code="server-timeout")
     stage.policy.gate.set()
     assert await can_connect(stage, alice)
 

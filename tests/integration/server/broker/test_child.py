@@ -64,8 +64,8 @@ async def test_a_killed_server_comes_back_with_its_frames_and_its_callout(stage:
         os.kill(_server_pid(tmp_path), signal.SIGKILL)
         await a.closed.wait()
     told = await stage.log.heard("nats-server is down")
-    assert told["reason"] == "nats-server was ended by signal 9"
-    await stage.log.heard("nats-server is back", restarts=1)
+    assert told["reason"] == "nats-server was killed by signal 9"
+    await stage.log.heard("nats-server restarted", restarts=1)
     assert stage.plane.client_port == port
     assert stage.plane.status().ready is True
     async with stage.connect(alice) as again:
@@ -97,8 +97,8 @@ async def test_a_server_that_dies_while_it_starts_is_started_again(tmp_path: Pat
     await plane.start()
     try:
         os.kill(_server_pid(tmp_path), signal.SIGKILL)
-        await log.heard("nats-server does not come back")
-        await log.heard("nats-server is back", restarts=2)
+        await log.heard("nats-server restart failed")
+        await log.heard("nats-server restarted", restarts=2)
         assert not plane.supervisor.failed.done()
     finally:
         await plane.stop()
@@ -128,7 +128,7 @@ async def test_while_the_server_is_down_the_status_says_why_and_effects_pass(sta
             await eventually(partial(_is_gone, pid))
             if _taken(squatter, stage.plane.client_port):
                 break
-        told = await stage.log.heard("nats-server does not come back")
+        told = await stage.log.heard("nats-server restart failed")
         assert "address already in use" in str(told["reason"])
         status = stage.plane.status()
         assert (status.ready, status.jetstream, status.listen) == (False, False, None)
@@ -136,7 +136,7 @@ async def test_while_the_server_is_down_the_status_says_why_and_effects_pass(sta
         await stage.plane.cut(Member().user)
         await stage.plane.withdraw(Member().user, ROOM)
         await stage.plane.announce({Member().user}, read_record(Story().records[0]), {})
-    await stage.log.heard("nats-server is back")
+    await stage.log.heard("nats-server restarted")
 
 
 async def test_a_server_that_does_not_obey_a_revocation_is_killed(stage: Stage, tmp_path: Path) -> None:
@@ -148,7 +148,7 @@ async def test_a_server_that_does_not_obey_a_revocation_is_killed(stage: Stage, 
         await stage.plane.cut(alice.user)
         assert not _is_there(pid)
         await a.closed.wait()
-    await stage.log.heard("nats-server is back")
+    await stage.log.heard("nats-server restarted")
     assert not await can_connect(stage, alice)
 
 
@@ -159,7 +159,7 @@ async def test_a_revocation_that_a_dead_server_did_not_answer_spares_the_next(st
         cutting = asyncio.create_task(stage.plane.cut(a.member.user))
         await asyncio.sleep(0)  # it has asked
         os.kill(pid, signal.SIGKILL)
-        await stage.log.heard("nats-server is back")
+        await stage.log.heard("nats-server restarted")
         assert cutting.done()
     assert stage.plane.status().restarts == 1
 
@@ -185,8 +185,8 @@ async def test_a_server_that_is_busy_for_seconds_is_not_given_up(tmp_path: Path)
 async def test_a_frozen_server_is_noticed_and_replaced(stage: Stage, tmp_path: Path) -> None:
     frozen = _server_pid(tmp_path)
     freeze(frozen)
-    await stage.log.heard("nats-server is down", within=30, reason="nats-server does not answer its daemon")
-    await stage.log.heard("nats-server is back")
+    await stage.log.heard("nats-server is down", within=30, reason="nats-server is not responding")
+    await stage.log.heard("nats-server restarted")
     assert not _is_there(frozen)
     assert await can_connect(stage, stage.member(ROOM))
 
@@ -230,7 +230,7 @@ async def test_no_directory_name_breaks_out_of_the_configuration(tmp_path: Path)
 
 async def test_a_data_directory_that_cannot_be_used_refuses_the_start(tmp_path: Path) -> None:
     (tmp_path / "run").write_text("in the way")
-    with pytest.raises(StartupError, match=r"run cannot be made: file exists"):
+    with pytest.raises(StartupError, match=r"cannot create .*run: file exists"):
         await Broker(BrokerOptions(tmp_path, port=0), TablePolicy(), Logbook().logger).start()
 
 
@@ -317,4 +317,4 @@ async def test_launch_refuses_when_its_daemon_is_gone() -> None:
         *(sys.executable, "-I", "-S", launch.__file__, "1", "/bin/true"), stderr=asyncio.subprocess.PIPE
     )
     _, said = await launcher.communicate()
-    assert (launcher.returncode, said) == (1, b"the daemon that wanted nats-server is gone\n")
+    assert (launcher.returncode, said) == (1, b"the daemon exited before nats-server started\n")

@@ -96,7 +96,7 @@ async def test_what_is_sent_on_one_node_is_read_on_the_others(tmp_path: Path) ->
         await eventually(lambda: all(stage.plane.status().connections == 1 for stage in (one, two, three)))
         for stage in (one, two, three):
             assert stage.plane.status().consumers == 1
-            assert "a callout request was not understood" not in {entry["event"] for entry in stage.log.entries}
+            assert "invalid callout request" not in {entry["event"] for entry in stage.log.entries}
         assert cluster.policy.asked.qsize() == 3 + 2 * 3  # three connections, and each delivery before and after
         await one.plane.announce({alice.user}, read_record(Story().records[0]), {})
         for plane in (one.plane, three.plane):
@@ -179,7 +179,7 @@ async def test_without_a_quorum_a_node_waits_and_serves_again_with_it(tmp_path: 
             await cluster.start(name)
         await cluster.all_ready()
         assert one.plane.status().restarts == 0
-        await one.log.heard("the cluster serves")
+        await one.log.heard("cluster available")
         await until_told(lambda: can_connect(one, mallory))
         assert reading.token not in str(await consumers(one.plane))
         back = await stack.enter_async_context(one.connect(mallory))

@@ -27,7 +27,7 @@ def test_what_is_missing_is_said() -> None:
     assert hindrance(ROUTES, [], 3) == "waiting for the cluster: 1 of 3 nodes"
     assert hindrance(replace(ROUTES, size=5), [TWO], 3) == "waiting for the cluster: 2 of 5 nodes"
     assert hindrance(replace(ROUTES, size=0, leader=None), [], 3) == "waiting for the cluster: 1 of 3 nodes"
-    assert "choosing a leader" in hindrance(replace(ROUTES, leader=None), [TWO], 3)
+    assert "electing a leader" in hindrance(replace(ROUTES, leader=None), [TWO], 3)
 
 
 def test_a_leader_that_has_lost_the_others_does_not_count() -> None:
@@ -36,7 +36,7 @@ def test_a_leader_that_has_lost_the_others_does_not_count() -> None:
 
 def test_messages_need_a_stream_with_a_leader() -> None:
     assert unkept(KEPT) == ""
-    assert "no stream" in unkept(None)
+    assert "does not exist" in unkept(None)
     assert "too few of the 3" in unkept(replace(KEPT, leader=None))
 
 

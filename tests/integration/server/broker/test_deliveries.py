@@ -236,4 +236,4 @@ async def test_an_event_that_comes_as_the_server_ends_leaves_no_work(stage: Stag
         reading = await a.read()
     await stage.plane.stop()
     session.deliveries.gone(reading.token)
-    await eventually(lambda: "deliveries to end" not in {task.get_name() for task in asyncio.all_tasks()})
+    await eventually(lambda: "consumer deletion retry" not in {task.get_name() for task in asyncio.all_tasks()})

@@ -37,7 +37,7 @@ from unibus.server.broker.options import BrokerOptions, BusAuth, External
 pytestmark = pytest.mark.slow
 
 LOST = "nats-server is down"
-BACK = "nats-server is back"
+BACK = "nats-server restarted"
 
 
 async def refusal(tmp_path: Path, port: int, keys: BusKeys, mode: BusAuth = BusAuth.ENFORCE, **more: object) -> str:
@@ -161,33 +161,33 @@ def _map_in_core(block: Block) -> None:
 
 OTHER = BusKeys.generate(os.urandom)
 SPOILT: list[tuple[Callable[[Block], object], str]] = [
-    (lambda block: block["accounts"]["CORE"].pop("jetstream"), "has no jetstream in its account CORE"),
-    (lambda block: block["accounts"]["BUS"].update(jetstream="enabled"), "has its members beside jetstream"),
-    (_share_the_api, "shares other subjects of CORE"),
-    (_share_with_all, "shares other subjects of CORE"),
-    (_let_members_kick, "brings other subjects into BUS"),
-    (_bring_into_core, "brings other subjects into CORE"),
-    (_share_the_callout, "shares subjects of AUTH"),
-    (_map_in_members, "maps subjects of its account BUS to others"),
-    (_map_in_core, "maps subjects of its account CORE to others"),
+    (lambda block: block["accounts"]["CORE"].pop("jetstream"), "has JetStream disabled in the account CORE"),
+    (lambda block: block["accounts"]["BUS"].update(jetstream="enabled"), "enabled in the members' account"),
+    (_share_the_api, "exports the wrong subjects from the account CORE"),
+    (_share_with_all, "exports the wrong subjects from the account CORE"),
+    (_let_members_kick, "imports the wrong subjects into the account BUS"),
+    (_bring_into_core, "imports the wrong subjects into the account CORE"),
+    (_share_the_callout, "exports subjects from the account AUTH"),
+    (_map_in_members, "has subject mappings in the account BUS"),
+    (_map_in_core, "has subject mappings in the account CORE"),
     (lambda block: block.update(leafnodes={"listen": "127.0.0.1:-1"}), "listens for leafnodes"),
     (lambda block: block.update(mqtt={"listen": "127.0.0.1:-1"}, server_name="here"), "listens for mqtt"),
-    (lambda block: block["accounts"]["BUS"]["imports"].pop(), "brings other subjects into BUS"),
-    (_cross_imports, "brings other subjects into BUS"),
-    (_no_callout, "does not ask this daemon who may connect"),
-    (_let_nobody_in_as_somebody, "lets everybody in"),
+    (lambda block: block["accounts"]["BUS"]["imports"].pop(), "imports the wrong subjects into the account BUS"),
+    (_cross_imports, "imports the wrong subjects into the account BUS"),
+    (_no_callout, "does not send this daemon auth callout requests"),
+    (_let_nobody_in_as_somebody, "does not require authentication"),
     (_move_ingest_into_core, "has the daemon's login for BUS in the account CORE"),
     (_swap_logins, "has the daemon's login for CORE in the account AUTH"),
-    (lambda block: block["authorization"]["auth_callout"].update(issuer=OTHER.issuer.public), "meant for another"),
+    (lambda block: block["authorization"]["auth_callout"].update(issuer=OTHER.issuer.public), "wrong audience"),
     (
         lambda block: block["authorization"]["auth_callout"].update(xkey=OTHER.curve_public),
-        "was not encrypted for this",
+        "is not encrypted for this",
     ),
-    (lambda block: block["authorization"]["auth_callout"].pop("xkey"), "the request is not encrypted"),
-    (lambda block: block["authorization"]["auth_callout"].update(account="CORE"), "does not ask this daemon"),
-    (lambda block: block["authorization"].update(timeout=5), "gives 5 seconds to be let in, and not 2"),
-    (lambda block: block.update(max_payload=65536), "takes messages of 65536 bytes, and not of 1048576"),
-    (lambda block: block.update(max_control_line=4096), "takes lines of 4096 bytes, and not of 16384"),
+    (lambda block: block["authorization"]["auth_callout"].pop("xkey"), "request is not encrypted)"),
+    (lambda block: block["authorization"]["auth_callout"].update(account="CORE"), "does not send this daemon"),
+    (lambda block: block["authorization"].update(timeout=5), "timeout of 5 s, but at most 2 s"),
+    (lambda block: block.update(max_payload=65536), "max_payload 65536, but at least 1048576"),
+    (lambda block: block.update(max_control_line=4096), "max_control_line 4096, but at least 16384"),
 ]
 
 
@@ -204,8 +204,8 @@ async def test_one_that_is_set_up_otherwise_is_refused(
 @pytest.mark.parametrize(
     ("configuration", "told"),
     [
-        (jetstream, "lets everybody in: put what unibus nats-config prints"),
-        (lambda home: printed(home, OTHER), r"does not let its daemon in"),
+        (jetstream, "does not require authentication: include the output of `unibus nats-config`"),
+        (lambda home: printed(home, OTHER), "the daemon cannot log in"),
     ],
 )
 async def test_one_without_the_block_is_refused_in_every_mode(
@@ -222,7 +222,7 @@ async def test_one_without_jetstream_is_refused(tmp_path: Path) -> None:
     keys, home = BusKeys.generate(os.urandom), tmp_path / "operator"
     block = spoilt(home, keys, lambda block: block["accounts"]["CORE"].pop("jetstream"))
     async with nats_server(home, block.partition("\n")[2]) as server:
-        assert "has no jetstream: put jetstream" in await refusal(tmp_path, server.port, keys)
+        assert "has JetStream disabled: add jetstream" in await refusal(tmp_path, server.port, keys)
 
 
 async def test_where_nobody_listens_is_told(tmp_path: Path) -> None:
@@ -244,9 +244,9 @@ async def test_where_nobody_listens_is_told(tmp_path: Path) -> None:
         (b'INFO {"server_id":"N","server_name":"n","version":"odd"}\r\n', "is version odd, but"),
         (
             b'INFO {"server_id":"N","server_name":"n","version":"2.15.1","tls_required":true}\r\n',
-            "wants tls: write tls://",
+            "requires TLS: use tls://",
         ),
-        (b'INFO {"server_id":"N","server_name":"n","version":"2.15.1"}\r\n', "lets everybody in"),
+        (b'INFO {"server_id":"N","server_name":"n","version":"2.15.1"}\r\n', "does not require authentication"),
     ],
 )
 async def test_what_greets_otherwise_is_refused(tmp_path: Path, greeting: bytes, told: str) -> None:
@@ -267,7 +267,7 @@ async def test_its_loss_shows_nobody_gets_in_and_its_return_goes_on(tmp_path: Pa
             await server.kill()
             await a.closed.wait()
         await stage.log.heard(LOST)
-        await stage.log.heard("nats-server does not come back")
+        await stage.log.heard("nats-server restart failed")
         status = stage.plane.status()
         assert (status.ready, status.jetstream) == (False, False)
         assert "cannot be reached" in str(status.reason)
@@ -288,7 +288,7 @@ async def test_a_revocation_that_does_not_get_through_comes_first_when_it_obeys_
             freeze(server.pid)
             del stage.policy.rooms[alice.user]
             await stage.plane.cut(alice.user)
-            await stage.log.heard("a revocation waits until the nats-server obeys again")
+            await stage.log.heard("revocation delayed until nats-server responds")
             await stage.log.heard(LOST)
             assert stage.plane.status().ready is False
             server.send(signal.SIGCONT)
@@ -341,8 +341,8 @@ async def test_a_configuration_that_changes_is_looked_at_anew(tmp_path: Path) ->
     async with external_stage(tmp_path, keys) as (stage, server):
         server.configure(spoilt(server.home, keys, lambda block: block["accounts"]["BUS"].update(jetstream="enabled")))
         server.send(signal.SIGHUP)
-        await stage.log.heard("nats-server does not come back", within=20)
-        assert "beside jetstream" in str(stage.plane.status().reason)
+        await stage.log.heard("nats-server restart failed", within=20)
+        assert "enabled in the members' account" in str(stage.plane.status().reason)
         assert await shake_hands(server.port, login_of(stage.member(ROOM))) != "PONG"
 
 

@@ -165,7 +165,7 @@ async def test_who_never_asks_for_a_websocket_does_not_keep_a_connection(tmp_pat
 async def test_nobody_is_let_in_under_a_name_that_fills_the_daemons_lists(stage: Stage) -> None:
     alice = stage.member(ROOM)
     assert "Authorization" in await shake_hands(stage.plane.client_port, login_of(alice, name=LONGEST))
-    await stage.log.heard("a callout request was too long")
+    await stage.log.heard("callout request too large")
     assert await shake_hands(stage.plane.client_port, login_of(alice, name="a" * 1000)) == "PONG"
 
 
@@ -175,7 +175,7 @@ async def test_who_is_refused_does_not_fill_the_log(stage: Stage) -> None:
         await asyncio.gather(*(shake_hands(port, lambda _: claim) for _ in range(50)))
     lines = [entry for entry in stage.log.entries if entry["level"] != "debug"]
     assert max(len(str(entry)) for entry in lines) < 1000
-    refused = [entry for entry in lines if entry["event"] == "a connection was refused"]
+    refused = [entry for entry in lines if entry["event"] == "login rejected"]
     assert STRANGERS_AT_ONCE <= len(refused) < 150
     assert len(lines) < 400
 
@@ -187,6 +187,6 @@ async def test_nor_does_what_members_send_that_cannot_be_read(stage: Stage) -> N
         for _ in range(100):
             await raw.publish(block, subject=control)
         await m.ask({})  # answered after all of these
-    told = [entry for entry in stage.log.entries if entry["event"] == "the daemon's connection to nats-server reports"]
+    told = [entry for entry in stage.log.entries if entry["event"] == "nats-server connection error"]
     assert 0 < len(told) < 100
     assert max(len(str(entry)) for entry in told) < 1000

@@ -181,7 +181,7 @@ async def flood_until_banned(stage: Stage, reply: bytes) -> None:
     mallory = stage.member(ROOM)
     async with raw_member(stage.plane.client_port, mallory) as raw:
         raw.write(b"PUB %b %b 0\r\n\r\n" % (mallory.sender().encode(), reply) * 2 * FLOOD_BURST)
-        await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
+        await stage.log.heard("user temporarily banned", user=mallory.user)
     assert not await can_connect(stage, mallory)
 
 

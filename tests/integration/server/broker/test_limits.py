@@ -81,7 +81,7 @@ async def test_who_floods_the_bus_is_cut_off_and_others_are_served(stage: Stage)
     async with asyncio.timeout(2 * WAIT), stage.connect(stage.member(OTHER_ROOM)) as b, asyncio.TaskGroup() as group:
         group.create_task(store(b))
         await flood(stage.plane.client_port, mallory)
-        await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
+        await stage.log.heard("user temporarily banned", user=mallory.user)
         assert not await can_connect(stage, mallory)
         await store(b)
 
@@ -198,11 +198,11 @@ async def test_one_user_cannot_have_all_connections_nor_send_a_little_over_each(
         with pytest.raises(ConnectionRefusedError, match="Authorization"):
             await log_in(port, mallory)
         assert await can_connect(stage, bob)
-        await stage.log.heard("a connection was refused", user=mallory.user, code="limit-reached")
+        await stage.log.heard("login rejected", user=mallory.user, code="limit-reached")
         little = b"PUB %s 0\r\n\r\n" % room_signals(ROOM, mallory.user).encode()
         for _, writer in held:
             writer.write(little * (2 * MESSAGES_AT_ONCE // MAX_CONNECTIONS_PER_USER))
-        await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
+        await stage.log.heard("user temporarily banned", user=mallory.user)
         async with asyncio.timeout(10):
             await asyncio.gather(*(reader.read() for reader, _ in held), return_exceptions=True)
     finally:

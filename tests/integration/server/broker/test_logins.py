@@ -110,7 +110,7 @@ async def test_who_is_refused_often_hides_nobody_else_in_the_log(tmp_path: Path)
     log, now = Logbook(), 100.0
 
     def left_out(host: str) -> list[object]:
-        return [entry["left_out"] for entry in log.entries if entry.get("host") == host]
+        return [entry["suppressed"] for entry in log.entries if entry.get("host") == host]
 
     async with answering(tmp_path, TablePolicy(), lambda: now, log) as ask:
         for cid in range(ACTOR_AT_ONCE + 30):

@@ -27,10 +27,10 @@ def held(last: int, messages: int) -> StreamState:
         (Mark(last=7, messages=7), held(7, 7), None),
         (Mark(last=7, messages=7), held(9, 9), None),
         (Mark(last=7, messages=None), held(7, 2), None),
-        (Mark(last=7, messages=7), held(6, 6), "the store ends at 6, and 7 was stored before"),
-        (Mark(last=7, messages=None), held(0, 0), "the store ends at 0, and 7 was stored before"),
-        (Mark(last=7, messages=7), held(7, 3), "the store has 3, and had 7 before"),
-        (Mark(last=7, messages=7), held(20, 19), "the store has 19, and had 20 before"),
+        (Mark(last=7, messages=7), held(6, 6), "the store ends at sequence 6, expected at least 7"),
+        (Mark(last=7, messages=None), held(0, 0), "the store ends at sequence 0, expected at least 7"),
+        (Mark(last=7, messages=7), held(7, 3), "the store has 3 frames, expected 7"),
+        (Mark(last=7, messages=7), held(20, 19), "the store has 19 frames, expected 20"),
         (Mark(last=0, messages=0), held(20, 5), None),
         (Mark(last=2, messages=2, lost="long ago"), held(9, 9), "long ago"),
     ],
@@ -56,7 +56,7 @@ async def test_what_a_room_no_longer_keeps_is_no_loss(stage: Stage, tmp_path: Pa
         await stage.plane.retain(ROOM, None, 5000)
         (pid,) = nats_servers(tmp_path)
         os.kill(pid, signal.SIGKILL)
-        await stage.log.heard("nats-server is back")
+        await stage.log.heard("nats-server restarted")
     assert stage.plane.status().data_loss is None
 
 
@@ -79,7 +79,7 @@ async def test_a_mark_that_cannot_be_read_is_named_and_not_taken_for_none(tmp_pa
 
 def test_a_disk_that_has_space_is_no_shortage_and_one_that_is_not_there_is(tmp_path: Path) -> None:
     assert shortage(tmp_path) == ""
-    assert shortage(tmp_path / "nowhere") == "the disk for messages cannot be looked at: no such file or directory"
+    assert shortage(tmp_path / "nowhere") == "cannot check the disk for messages: no such file or directory"
 
 
 def test_no_frame_is_acknowledged_once_a_sequence_is_reused(tmp_path: Path) -> None:

@@ -41,7 +41,7 @@ async def test_what_waits_and_what_is_subscribed_to_has_a_limit(stage: Stage) ->
         async with asyncio.timeout(10), stage.connect(bob) as b:
             while await can_connect(stage, mallory):
                 await b.client.publish(room_signals(ROOM, bob.user), bytes(1_000_000))
-            await stage.log.heard("a member asks too much of the bus and is kept out for a while", user=mallory.user)
+            await stage.log.heard("user temporarily banned", user=mallory.user)
             assert not b.closed.is_set()
     finally:
         for _, writer in held:

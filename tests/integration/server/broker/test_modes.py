@@ -57,12 +57,14 @@ async def test_warn_names_what_enforce_would_refuse(start_stage: StartStage) -> 
     stage = await start_stage(BusAuth.WARN)
     member, stranger = stage.member(ROOM), Member()
     await _exchange(stage, member)
-    await stage.log.heard("enforce would refuse this delivery", user=member.user, room=OTHER_ROOM, code="not-found")
-    await stage.log.heard("enforce would refuse this publish", user=member.user, room=OTHER_ROOM)
+    await stage.log.heard(
+        "enforce mode would reject this delivery", user=member.user, room=OTHER_ROOM, code="not-found"
+    )
+    await stage.log.heard("enforce mode would reject this publish", user=member.user, room=OTHER_ROOM)
     await _exchange(stage, stranger)
-    await stage.log.heard("enforce would refuse this connection", user=stranger.user, code="unknown-user")
-    await stage.log.heard("enforce would refuse this delivery", user=stranger.user, code="unknown-user")
-    await stage.log.heard("enforce would refuse this publish", user=stranger.user)
+    await stage.log.heard("enforce mode would reject this connection", user=stranger.user, code="unknown-user")
+    await stage.log.heard("enforce mode would reject this delivery", user=stranger.user, code="unknown-user")
+    await stage.log.heard("enforce mode would reject this publish", user=stranger.user)
 
 
 async def test_warn_names_subscriptions_that_enforce_would_refuse(start_stage: StartStage) -> None:
@@ -73,9 +75,9 @@ async def test_warn_names_subscriptions_that_enforce_would_refuse(start_stage: S
         await c.client.subscribe(subjects.events(other.user))
         await c.client.subscribe("room.*.sig.>")
         await stage.log.heard(
-            "enforce would refuse this subscription", user=member.user, subject=subjects.events(other.user)
+            "enforce mode would reject this subscription", user=member.user, subject=subjects.events(other.user)
         )
-        await stage.log.heard("enforce would refuse this subscription", subject="room.*.sig.>")
+        await stage.log.heard("enforce mode would reject this subscription", subject="room.*.sig.>")
     told = [entry["subject"] for entry in stage.log.entries if "subscription" in str(entry["event"])]
     assert sorted(map(str, told)) == sorted([subjects.events(other.user), "room.*.sig.>"])
 
@@ -129,7 +131,7 @@ async def test_warn_is_silent_about_what_enforce_would_allow(start_stage: StartS
         await reading.next()
         await c.client.publish(f"room.{ROOM}.msg.somebody", b"")
         # The tap sees publishes in order, so by then it has seen the first.
-        await stage.log.heard("enforce would refuse this publish", user="somebody")
+        await stage.log.heard("enforce mode would reject this publish", user="somebody")
     told = [entry for entry in stage.log.entries if str(entry["event"]).startswith("enforce")]
     assert len(told) == 1
 

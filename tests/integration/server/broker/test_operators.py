@@ -131,7 +131,7 @@ def test_replicas_are_raised_and_nothing_else_changes(said: Mapping[str, object]
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        ({"subjects": ["room.>"]}, "subjects is the daemon's to choose"),
+        ({"subjects": ["room.>"]}, "cannot change subjects"),
         ({"republish": {"src": ">", "dest": "_INBOX.x.>"}}, "republish"),
         ({"sources": [{"name": "KV_unibus"}]}, "sources"),
         ({"mirror": {"name": "KV_unibus"}}, "mirror"),
@@ -145,11 +145,11 @@ def test_replicas_are_raised_and_nothing_else_changes(said: Mapping[str, object]
         ({"metadata": {"mine": "1"}}, "metadata"),
         ({"placement": {"tags": ["slow"]}}, "placement"),
         ({"unheard_of": {"by": "us"}}, "unheard_of"),
-        ({"num_replicas": 2}, "on 1, 3 or 5 nodes, not on 2"),
-        ({"num_replicas": None}, "not on null"),
-        ({"num_replicas": "3"}, "not on"),
-        ({"num_replicas": 3.0}, "not on"),
-        ({"num_replicas": True}, "not on true"),
+        ({"num_replicas": 2}, "must be 1, 3 or 5, not 2"),
+        ({"num_replicas": None}, "or 5, not null"),
+        ({"num_replicas": "3"}, "or 5, not"),
+        ({"num_replicas": 3.0}, "or 5, not"),
+        ({"num_replicas": True}, "or 5, not true"),
     ],
 )
 def test_any_other_change_is_refused(said: Mapping[str, object], told: str) -> None:
@@ -158,7 +158,7 @@ def test_any_other_change_is_refused(said: Mapping[str, object], told: str) -> N
 
 
 def test_replicas_are_not_lowered() -> None:
-    with pytest.raises(Refused, match="kept on 3 nodes now"):
+    with pytest.raises(Refused, match="cannot lower the replica count from 3"):
         raised({**FOUND, "num_replicas": 3}, dump_json({"num_replicas": 1}))
 
 

@@ -112,7 +112,7 @@ async def test_a_silent_node_is_waited_for_again_once_it_has_answered(meeting: M
     _, two = await meeting.come("two")
     assert WITHIN - SOON < await took(one, 1) < WITHIN + END_WITHIN + SOON
     assert await took(one, 2) < END_WITHIN + SOON
-    await meeting.log.heard("a node does not say that a removal has taken effect there", node="two")
+    await meeting.log.heard("node did not confirm a removal", node="two")
     await two.end(1)
     async with asyncio.timeout(2 * WITHIN):
         while await took(one, 2) < END_WITHIN + SOON:

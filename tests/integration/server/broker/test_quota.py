@@ -58,7 +58,7 @@ async def bus(data: Path, policy: TablePolicy, store: int, clock: Clock | None =
     log = Logbook()
 
     def cut_off(user: str, error: UnibusError) -> None:
-        log.logger.info("cut off", user=user, code=error.code)
+        log.logger.info("limit exceeded", user=user, code=error.code)
 
     options = BrokerOptions(data, port=0, max_store=store)
     plane = Broker(options, policy, log.logger, cut_off=cut_off, clock=clock or Clock())
@@ -96,14 +96,14 @@ async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_d
         await store(stage, bob, OTHER_ROOM, 14 * MIB)
         assert stage.plane.status().reasons == []
     async with bus(tmp_path, policy, STORE) as stage:
-        await stage.log.heard("cut off", user=mallory.user, code="quota-exceeded")
+        await stage.log.heard("limit exceeded", user=mallory.user, code="quota-exceeded")
         assert stage.plane.status().reasons == [EXCEEDED]
         await is_refused(stage, mallory)
         async with stage.connect(bob) as b:
             assert "seq" in await b.publish()
         async with stage.connect(mallory) as m:
             assert await stage.plane.messages.drop(ROOM) > 20 * MIB // MESSAGE  # by which there is still little room
-            await stage.log.heard("a member may store messages again", user=mallory.user)
+            await stage.log.heard("message quota no longer exceeded", user=mallory.user)
             assert "seq" in await m.publish()
         assert stage.plane.status().reasons == []
 
@@ -117,11 +117,11 @@ async def test_what_was_deleted_is_held_against_nobody(tmp_path: Path) -> None:
                 await connection.client.publish(carol.sender(OTHER_ROOM), os.urandom(8))
             await connection.publish(OTHER_ROOM)
             await store(stage, bob, ROOM, STORE // 2 + MIB)
-            await stage.log.heard("cut off", user=bob.user)
+            await stage.log.heard("limit exceeded", user=bob.user)
             await stage.plane.messages.drop(ROOM)
-            await stage.log.heard("a member may store messages again", user=bob.user)
+            await stage.log.heard("message quota no longer exceeded", user=bob.user)
             await store(stage, mallory, OTHER_ROOM, STORE // 2 + MIB)
-            await stage.log.heard("cut off", user=mallory.user)
+            await stage.log.heard("limit exceeded", user=mallory.user)
         async with stage.connect(bob) as b:
             assert "seq" in await b.publish()
 
@@ -132,9 +132,9 @@ async def test_what_was_stored_long_ago_is_held_against_nobody(tmp_path: Path) -
         bob = stage.member(ROOM)
         async with stage.connect(stage.member(ROOM)):  # or the daemon looks less often
             await store(stage, bob, ROOM, STORE // 2 + MIB)
-            await stage.log.heard("cut off", user=bob.user)
+            await stage.log.heard("limit exceeded", user=bob.user)
             clock.now = time.time() + RECENT
-            await stage.log.heard("a member may store messages again", user=bob.user)
+            await stage.log.heard("message quota no longer exceeded", user=bob.user)
         clock.now = None  # a login has to be of now
         async with stage.connect(bob) as b:
             assert "seq" in await b.publish()
@@ -147,8 +147,8 @@ async def test_who_is_revoked_is_no_more_trouble(tmp_path: Path) -> None:
         await store(stage, mallory, ROOM, STORE // 2)
         async with stage.connect(mallory) as m:
             await m.client.publish(mallory.sender(), os.urandom(MESSAGE))
-            await stage.log.heard("cut off", user=mallory.user)
+            await stage.log.heard("limit exceeded", user=mallory.user)
         del policy.rooms[mallory.user]
         await eventually(lambda: stage.plane.status().reasons == [])
         await store(stage, stage.member(ROOM), ROOM, MIB)  # by when it would be in the log
-        assert "a member may store messages again" not in [entry["event"] for entry in stage.log.entries]
+        assert "message quota no longer exceeded" not in [entry["event"] for entry in stage.log.entries]

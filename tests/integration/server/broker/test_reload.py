@@ -131,5 +131,5 @@ async def test_what_the_daemon_asks_while_the_server_reloads_is_answered(stage: 
         done.set()
         await asking
         assert not c.closed.is_set()
-    assert [entry for entry in stage.log.entries if entry["event"] == "a room's old messages were not dropped"] == []
+    assert [entry for entry in stage.log.entries if entry["event"] == "cannot apply room retention"] == []
     assert stage.plane.status().restarts == 0

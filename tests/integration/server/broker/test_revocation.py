@@ -90,7 +90,7 @@ async def test_a_cut_during_the_decision_wins(stage: Stage) -> None:
     await stage.plane.cut(alice.user)
     stage.policy.gate.set()
     assert await entering != "PONG"
-    await stage.log.heard("a connection was refused", user=alice.user, code="unknown-user")
+    await stage.log.heard("login rejected", user=alice.user, code="unknown-user")
     assert stage.plane.status().connections == 0
 
 
@@ -159,7 +159,7 @@ async def test_a_delivery_that_is_just_being_replaced_is_taken_away_too(stage: S
         freeze(pid)
         stage.policy.rooms[a.member.user] = set()
         taking = asyncio.create_task(stage.plane.withdraw(a.member.user, ROOM))
-        late = "a delivery could not be ended yet"
+        late = "cannot delete consumer yet"
         await eventually(lambda: sum(entry["event"] == late for entry in stage.log.entries) == 2)
         os.kill(pid, signal.SIGCONT)
         await a.closed.wait()

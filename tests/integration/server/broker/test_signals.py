@@ -138,7 +138,7 @@ async def test_a_reader_removed_while_it_connects_does_not_come_in(stage: Stage)
     await stage.plane.withdraw(rex.user, ROOM)
     stage.policy.gate.set()
     assert await entering != "PONG"
-    await stage.log.heard("a connection was refused", user=rex.user, code="unknown-user")
+    await stage.log.heard("login rejected", user=rex.user, code="unknown-user")
 
 
 async def test_a_reply_subject_does_not_make_the_server_signal_for_another(stage: Stage) -> None:

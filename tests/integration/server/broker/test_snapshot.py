@@ -84,7 +84,7 @@ async def test_a_file_that_is_no_snapshot_is_refused(stage: Stage, tmp_path: Pat
     altered = bytearray((tmp_path / "snapshot").read_bytes())
     altered[len(altered) // 2] ^= 1
     (tmp_path / "snapshot").write_bytes(altered)
-    with pytest.raises(BackupInvalidError, match="cannot read its messages"):
+    with pytest.raises(BackupInvalidError, match="cannot read the message snapshot"):
         await restored(tmp_path, state)
 
 
@@ -94,7 +94,7 @@ async def test_a_disk_that_does_not_take_the_messages_is_no_fault_of_the_file(st
     usual = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (2**20, usual[1]))
     try:
-        with pytest.raises(StorageUnavailableError, match="too little room for the messages"):
+        with pytest.raises(StorageUnavailableError, match="not enough disk space for the messages"):
             await restored(tmp_path, state)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, usual)
@@ -109,7 +109,7 @@ async def test_a_bus_that_is_down_says_so(stage: Stage, tmp_path: Path) -> None:
 async def test_a_connection_that_breaks_before_a_snapshot_begins_is_the_buss_trouble(tmp_path: Path) -> None:
     async with private_server(BrokerOptions(tmp_path, port=0), tmp_path / "run") as server:
         await server.links.core.close()
-        with pytest.raises(BrokerUnavailableError, match="broke off while the messages were copied: try again"):
+        with pytest.raises(BrokerUnavailableError, match="export from nats-server was interrupted: try again"):
             await save(server.links, tmp_path / "copy")
 
 

@@ -38,13 +38,13 @@ async def test_members_are_sent_away_and_come_back_when_the_node_is_current(tmp_
             now += 1000.0
             assert (await a.publish())["seq"] == 1
             reason = "the cluster has no quorum now"
-            told = await log.heard("a node is not current: its members stay for a moment")
+            told = await log.heard("node is stale: members stay connected for now")
             assert told["reason"] == reason
             assert (await a.publish())["seq"] == 2
             now += AWAY_AFTER
             await a.closed.wait()
             await b.closed.wait()
-        await log.heard("members are sent away until this node is current again", reason=reason, members=2)
+        await log.heard("node is stale: disconnected all members", reason=reason, members=2)
         assert [entry["event"] for entry in log.entries].count(told["event"]) == 1
         reason = None
         assert await can_connect(stage, alice)

@@ -17,7 +17,7 @@ async def fail_a_write(stage: Stage, pid: int) -> None:
     async with stage.connect(stage.member(ROOM)) as sender:
         await sender.client.publish(sender.member.sender(), bytes(2 * MAX_FILE_BYTES), reply=sender.client.new_inbox())
         assert "write" in str((await stage.log.heard("nats-server is down"))["reason"])
-    await stage.log.heard("nats-server is back")
+    await stage.log.heard("nats-server restarted")
 
 
 async def test_a_single_node_recovers(stage: Stage, tmp_path: Path) -> None:

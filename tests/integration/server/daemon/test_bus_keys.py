@@ -60,7 +60,7 @@ def _link(path: Path) -> None:
     [
         (_link, "cannot keep"),
         (lambda path: path.mkdir(), "cannot keep"),
-        (lambda path: os.mkfifo(path, 0o600), "not a file of yours"),
+        (lambda path: os.mkfifo(path, 0o600), "not a regular file owned by you"),
     ],
 )
 def test_what_is_no_file_is_refused(tmp_path: Path, put: Callable[[Path], object], told: str) -> None:
@@ -85,7 +85,7 @@ def test_what_does_not_hold_keys_is_refused_without_being_shown(tmp_path: Path) 
         content.replace("core", "xore"),
     ):
         path.write_text(wrong)
-        with pytest.raises(KeyStoreError, match="does not hold a bus's keys") as told:
+        with pytest.raises(KeyStoreError, match="is not a valid key file") as told:
             bus_keys(tmp_path, os.urandom)
         assert seed[2:20] not in repr(told.value)
         assert told.value.__cause__ is None

@@ -1,12 +1,12 @@
-"""unibus: an end-to-end encrypted message bus, served from hosts that need not be trusted.
+"""An end-to-end encrypted message bus that can run on untrusted hosts.
 
-What programs import is here, with all errors in `unibus.errors`; docs/library.md shows how it is used. Names are loaded
-on first use, so that importing the package costs nothing.
+This package exports the public API; exceptions are in `unibus.errors`. Exports are imported on first use, so that the
+daemon and `unibus --help` do not load the client.
 """
 
 from importlib import import_module
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False  # as type checkers know it: loading `typing` takes as long as Python's start
 if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob

@@ -1,1 +1,1 @@
-"""The library that people import. Trusts no server: verifies every record and frame itself."""
+"""The client library. It does not trust the server, and verifies every record and frame itself."""

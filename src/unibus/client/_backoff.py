@@ -1,19 +1,19 @@
-"""How long to wait before the next try: growing, bounded, and different for every client: no storm builds up."""
+"""Exponential backoff with jitter."""
 
 import logging
 import random
 from collections.abc import Callable, Generator
 
 waits = logging.getLogger("unibus.client.waits")
-"""Is told, as INFO, what is waited for where that takes longer than people expect."""
+"""Logs, at INFO level, why an operation is taking longer than usual."""
 PASSING = frozenset({429, 503, 504})
-"""HTTP statuses of errors that may pass by themselves. No `VerificationError` error has one of them."""
+"""HTTP statuses that are worth a retry. No `VerificationError` has one of them."""
 
 
 def delays(
     first: float = 0.1, cap: float = 5.0, spread: Callable[[float, float], float] = random.uniform
 ) -> Generator[float, None, None]:
-    """Seconds to wait before each next try: between half and all of 0.1, 0.2, 0.4 … up to `cap`."""
+    """Yield retry delays in seconds, each between 50 and 100% of a limit that doubles up to `cap`."""
     top = first
     while True:
         yield spread(top / 2, top)

@@ -84,19 +84,19 @@ class ClientContext:
         if view.nats_tls:
             return f"tls://{place}", self.api.tls or make_context()
         if node.scheme == "https" and not self._allow_plaintext_nats:
-            raise TlsDowngradedError(f"the node is reached over tls but wants messages sent to {place} without")
+            raise TlsDowngradedError(f"the node uses https but offers NATS at {place} without TLS")
         return f"nats://{place}", None
 
     def _left(self, node: URL) -> None:
         if node == self._linked_by:
-            self.link.doubt()  # what does not serve the one plane may not serve the other
+            self.link.doubt()  # if the node's HTTP API failed, its broker may have failed too
 
     def _leave(self) -> int:
         self.api.nodes.leave(self._linked_by)
         return len(self.api.nodes)
 
     def may_hear(self, room: str) -> bool:
-        """Whether this identity is in `room`, and the room is not archived, as far as this client knows."""
+        """Return whether the local logs have this identity in `room`, and the room is not archived."""
         state = self.replica.rooms.get(room)
         return state is not None and not state.archived and state.role(self.user, self.directory) is not None
 

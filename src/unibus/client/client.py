@@ -1,7 +1,4 @@
-"""The client's entry point: `async with connect(url, identity) as bus`.
-
-The NATS connection is made when the first message is sent or read.
-"""
+"""The library's entry point: `async with connect(url, identity) as client`."""
 
 import asyncio
 import contextlib
@@ -51,7 +48,15 @@ INVITE_SECONDS = 3600
 
 
 class Client:
-    """A bus, as one identity sees it. Made by `connect`. `id` is the bus's own, for `connect` to compare."""
+    """A connection to a bus as one identity. Create it with `connect`.
+
+    Any method that contacts the server can raise `UnreachableError`, `UnknownUserError` after a revocation, and
+    `VerificationError` if the server's data is invalid.
+
+    Attributes:
+        id: The bus id. Pass it to `connect` as `bus` to pin it.
+        identity: The identity that this client acts as.
+    """
 
     def __init__(self, context: ClientContext, sessions: dict[str, RoomSession]) -> None:
         self.id = context.bus_id
@@ -67,7 +72,7 @@ class Client:
 
     @property
     def directory(self) -> Directory:
-        """The verified directory, up to the last announcement that was followed."""
+        """The verified directory, as of the last sync or announcement."""
         return self._context.replica.directory
 
     def find_user(self, handle: str) -> User:
@@ -76,44 +81,102 @@ class Client:
         Args:
             handle: The user's handle or public nkey.
 
+        Returns:
+            The user.
+
         Raises:
             NotFoundError: There is no such active user.
         """
         return find_user(self.directory, handle)
 
     async def users(self) -> list[User]:
-        """All active users, by handle."""
+        """Fetch the directory.
+
+        Returns:
+            All active users, sorted by handle.
+        """
         directory = await self._context.replica.sync_directory()
         return sorted((u for u in directory.users.values() if u.revoked is None), key=lambda user: user.handle)
 
     async def add_user(self, handle: str, card: str, role: Role = "member") -> None:
-        """Let the identity behind `card` onto the bus as `handle`. Raises Forbidden, ConstraintError, InvalidInputError."""
-        card = card.strip()  # a file with one ends in a newline
-        read_card(card)  # says what is wrong with it in words for a person
+        """Add a user to the bus. Requires the admin role.
+
+        Args:
+            handle: The new user's handle.
+            card: The user's public keys, from `Identity.card`.
+            role: "member" or "admin".
+
+        Raises:
+            ForbiddenError: This identity is not an admin.
+            ConstraintError: The handle is taken, or the identity is already in the directory.
+            InvalidInputError: The handle, card or role is invalid.
+        """
+        card = card.strip()  # a card file ends in a newline
+        read_card(card)  # gives a clearer error than the record's validation
         await self._change(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
 
     async def revoke_user(self, handle: str) -> None:
-        """Take a user off the bus for good. Rooms they were in change their key before the next message."""
+        """Revoke a user permanently. Their rooms rotate their keys before the next message.
+
+        Args:
+            handle: The user to revoke.
+
+        Raises:
+            NotFoundError: There is no such active user.
+            ForbiddenError: This identity may not revoke that user.
+            ConstraintError: The user is the last admin.
+        """
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRevoke(user=user()))
 
     async def set_role(self, handle: str, role: Role) -> None:
-        """Make a user an admin or a plain member. Raises Forbidden, ConstraintError."""
+        """Change a user's role on the bus. Requires the admin role.
+
+        Args:
+            handle: The user.
+            role: "member" or "admin".
+
+        Raises:
+            NotFoundError: There is no such active user.
+            ForbiddenError: This identity is not an admin.
+            ConstraintError: The change is not allowed, such as demoting the last admin.
+        """
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRole(user=user(), role=role))
 
     async def rename_user(self, handle: str, new: str) -> None:
-        """Give a user another handle; one's own, or as an admin anybody's. Raises Forbidden, ConstraintError."""
+        """Change a user's handle. Renaming another user requires the admin role.
+
+        Args:
+            handle: The current handle.
+            new: The new handle.
+
+        Raises:
+            NotFoundError: There is no such active user.
+            ForbiddenError: This identity may not rename that user.
+            ConstraintError: The new handle is taken.
+        """
         user = pin_user(self.directory, handle)
         await self._change(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
         self, role: Role = "member", *, ttl: int = INVITE_SECONDS, handle: str | None = None, url: str | None = None
     ) -> InviteToken:
-        """An invite that is good once, for `ttl` seconds; its token is for the newcomer's eyes only.
+        """Create a single-use invite. Requires the admin role.
 
-        `url` is the daemon's address as the newcomer sees it, else those that this client was given.
-        Raises Forbidden, ConstraintError, InvalidInputError.
+        Args:
+            role: The new user's role.
+            ttl: Seconds until the invite expires.
+            handle: The new user's handle. By default they choose their own.
+            url: Node URLs that the new user can reach. Defaults to those passed to `connect`.
+
+        Returns:
+            The token. It is a secret: anyone who has it can join.
+
+        Raises:
+            ForbiddenError: This identity is not an admin.
+            ConstraintError: The directory's rules do not allow this invite.
+            InvalidInputError: An argument is invalid.
         """
         nodes = self._context.api.nodes.given if url is None else parse_urls(url)
         key = SigningKey.from_seed(secrets.token_bytes(32))
@@ -123,21 +186,27 @@ class Client:
         return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes))
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
-        """Take back what `invite` gave, or the invite with that public key, if nobody has used it yet.
+        """Withdraw an unused invite. Requires the admin role.
 
-        Raises the Invite errors.
+        Args:
+            invite: The token or its public key.
+
+        Raises:
+            InviteUnknownError: There is no such invite.
+            InviteUsedError: It has been used.
+            InviteRevokedError: It has already been withdrawn.
         """
         key = invite.key.public if isinstance(invite, InviteToken) else invite
 
         def withdraw() -> InviteWithdraw:
-            if key not in self.directory.invites:  # which is not repeated: it may be a token's secret text
+            if key not in self.directory.invites:  # keep `key` out of the error: it may be a secret token
                 raise InviteUnknownError("there is no such invite: see unibus user invites")
             return InviteWithdraw(invite=key)
 
         await self._change(withdraw)
 
     async def _change(self, body: Callable[[], Strict]) -> None:
-        """Append a record to the directory, whose `body` is made after fetching the newest head."""
+        """Append a directory record. `body` is called after each sync."""
 
         async def build() -> Change:
             return self._context.writer.signer().in_directory(self.directory, body())
@@ -145,10 +214,18 @@ class Client:
         await self._context.writer.append(build)
 
     async def create_room(self, name: str, history: History = "shared", *, unique: bool = False) -> Room:
-        """Create a room, with this identity as its owner. Raises InvalidInputError for an invalid name.
+        """Create a room that this identity owns.
 
-        Several rooms can have the same name. `unique` refuses a name that one of this identity's rooms has, which takes
-        a look at all of them.
+        Args:
+            name: The room's name. Names need not be unique.
+            history: "shared" lets new members read earlier messages; "since-join" does not.
+            unique: Reject a name that one of this identity's active rooms has. This fetches all of them.
+
+        Returns:
+            The new room.
+
+        Raises:
+            InvalidInputError: The name is invalid, or `unique` is set and it is in use.
         """
         if unique:
             await self._context.resolver.check_unused(name)
@@ -164,23 +241,43 @@ class Client:
         return self._open_room(made[-1])
 
     async def rooms(self, *, on_missing: Missing | None = None) -> list[Room]:
-        """The rooms that this identity is in, verified, by name; archived ones too, as `state.archived` says.
+        """Fetch the rooms that this identity is in.
 
-        `on_missing` is called for each room that the server no longer shows although nothing says that this identity
-        left it. By default that is logged.
+        Args:
+            on_missing: Called for each known room that the server no longer has, although this identity never left it.
+                The default logs a warning.
+
+        Returns:
+            The rooms, including archived ones, sorted by name.
         """
         return [self._open_room(room.id) for room in await self._context.resolver.fetch_all(on_missing)]
 
     async def room(self, name: str) -> Room:
-        """The room with the id `name`, or else with that name: an archived one only if no other room has it.
+        """Open a room by name or id.
 
-        Raises NotFoundError. Ids, and names that were used before, are found at once. For any other name, all rooms of this
-        identity are looked at.
+        The first use of a name fetches all of this identity's rooms and pins the name, so that it cannot silently
+        switch to another room. An archived room matches only if no active room has the name.
+
+        Args:
+            name: The room's name or id.
+
+        Returns:
+            The room.
+
+        Raises:
+            NotFoundError: This identity is in no such room, or the name is ambiguous or has passed to another room.
         """
         return self._open_room((await self._context.resolver.resolve(name)).id)
 
     async def resolvable_by_name(self, rooms: Sequence[Room]) -> set[str]:
-        """The ids of those `rooms` (from `rooms()`) that `room` finds by their names; the others need their ids."""
+        """Determine which rooms can be opened by name.
+
+        Args:
+            rooms: The result of `rooms`.
+
+        Returns:
+            The ids of the rooms that `room` finds by name. The others must be opened by id.
+        """
         states = [room.state for room in rooms]
         return await resolvable_by_name(states, self._context.keeper.memory.called, self._context.resolver.fetch)
 
@@ -195,7 +292,7 @@ class Client:
             The entries, oldest first. `directory` is updated so that it includes the users they mention.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
         """
         page = await self._context.api.audit(after, wait)
         if page.entries:
@@ -222,7 +319,7 @@ class Client:
             The file's size in bytes.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
             DataDamagedError: The node's data failed verification.
             InvalidInputError: `path` exists or cannot be written.
             LimitReachedError: Another backup or verification is running.
@@ -241,7 +338,7 @@ class Client:
             The damaged items.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
             StorageUnavailableError: The node could not complete the check.
             LimitReachedError: Another backup or verification is running.
         """
@@ -254,7 +351,7 @@ class Client:
             room_id: The room's id, as shown in the audit log.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
             NotFoundError: There is no abandoned room with this id.
         """
         await self._context.api.remove(URL(f"/v1/rooms/{check_room_id(room_id)}/content"))
@@ -266,7 +363,7 @@ class Client:
             replicas: 1, 3 or 5. The count is never lowered.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
             ConstraintError: The cluster cannot change to this count.
         """
         await self._context.api.keep_on(replicas)
@@ -278,7 +375,7 @@ class Client:
             node: The node's name.
 
         Raises:
-            Forbidden: This identity is not an admin.
+            ForbiddenError: This identity is not an admin.
             NotFoundError: The cluster has no such node.
             ConstraintError: The node is still running.
         """
@@ -305,30 +402,41 @@ async def connect(
     ca: Path | str | None = None,
     allow_plaintext_nats: bool = False,
 ) -> AsyncIterator[Client]:
-    """Connect to the bus that the daemon at `url` serves, as `identity`.
+    """Connect to a bus. The NATS connection is opened when the first message is sent or read.
 
-    `url` may be several addresses with commas between them, of nodes of one bus: what one does not serve, another does.
+    Args:
+        url: A node's URL, or several separated by commas for failover.
+        identity: The identity to act as.
+        bus: The expected bus id. By default the first id seen is trusted and pinned in `state`.
+        state: A file for the pinned bus id, verified log heads and replay state. Without it, rollbacks and replays are
+            detected only within this connection.
+        timeout: Seconds per control plane call, including retries.
+        on_first_contact: Called with the bus id when it is trusted on first use.
+        tls: A custom TLS context, for example with a client certificate. Cannot be combined with `ca`.
+        ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
+        allow_plaintext_nats: Allow NATS without TLS on an https node. Otherwise sending or reading through such a node
+            raises `TlsDowngradedError`.
 
-    `bus` is the bus's id, if it is known beforehand; else the first one seen is taken and remembered in `state`, a file
-    that also remembers the heads of verified logs (None: only as long as this lasts), and `on_first_contact` is told.
-    `timeout` is in seconds, for each control-plane call.
+    Yields:
+        The client. Leaving the block closes it and fails any messages that are still queued.
 
-    With TLS (an https address), the system's authorities are trusted; with `ca`, only those in that PEM file; `tls` is
-    a context of one's own, for a client certificate, say. A node that is reached by https must have TLS on the bus too,
-    else no message is sent or read (TlsDowngradedError), unless `allow_plaintext_nats`.
-
-    Raises Unreachable, WrongBusError, UnknownUserError, NotFoundError when the bus has no users yet, and Untrusted errors, such as
-    CertificateRejectedError.
+    Raises:
+        UnreachableError: No node responded in time.
+        WrongBusError: The node serves another bus than expected.
+        NotFoundError: The bus is not initialized.
+        UnknownUserError: The identity is not an active user.
+        VerificationError: The node's certificate or directory is invalid.
+        KeyStoreError: The state file or CA file cannot be used.
     """
     if not isinstance(identity, Identity):
-        raise InvalidInputError(f"an identity is what load_identity gives, not {type(identity).__name__}")
+        raise InvalidInputError(f"identity must be an Identity (see load_identity), not {type(identity).__name__}")
     api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
     await api.open()
     try:
         memory = TrustStore(state)
         expected = bus or memory.bus
         if expected is not None and api.nodes.several:
-            api.bus = expected  # a node of another bus is then passed over, and named if there is no other
+            api.bus = expected  # lets failover skip nodes of another bus
         view = await api.bus_view()
         served = served_bus(view)
         if bus is not None and bus != served:

@@ -1,4 +1,4 @@
-"""The values that applications get: messages, positions, and reports of refused frames."""
+"""Values that the library returns: messages, positions and reports of rejected frames."""
 
 import logging
 import re
@@ -14,9 +14,11 @@ log = logging.getLogger("unibus.client")
 
 
 class Position(NamedTuple):
-    """A place in a room's history: the bus's number of the frame, and the message's offset in it. Sortable.
+    """A sortable position in a room's history. Save it with `str` and restore it with `parse_position`.
 
-    Reading `since` a position gives what comes after it.
+    Attributes:
+        sequence: The frame's stream sequence.
+        offset: The message's index within the frame.
     """
 
     sequence: int
@@ -31,29 +33,52 @@ _NUMBER = re.compile(r"[0-9]{1,16}")
 
 
 def parse_position(text: str) -> Position:
-    """The position behind its text, such as `17.0`. Raises InvalidInputError."""
-    if not isinstance(text, str):  # a position that was made JSON comes back as a list
-        raise InvalidInputError(f"a position looks like 17.0 and is text, not {text!r}")
+    """Parse the string form of a position.
+
+    Args:
+        text: A position such as "17.0".
+
+    Returns:
+        The position.
+
+    Raises:
+        InvalidInputError: `text` is not a valid position.
+    """
+    if not isinstance(text, str):  # a JSON round trip turns a Position into a list
+        raise InvalidInputError(f"invalid position {text!r}: expected a string such as 17.0")
     sequence, _, offset = text.strip().partition(".")
     if _NUMBER.fullmatch(sequence) and _NUMBER.fullmatch(offset) and int(sequence) <= MAX_NUMBER:
         return Position(int(sequence), int(offset))
-    raise InvalidInputError(f"a position looks like 17.0, not {text!r}; reading can also begin at start, or now")
+    raise InvalidInputError(f"invalid position {text!r}: expected a value such as 17.0 (or read from start or now)")
 
 
 def to_bytes(data: str | bytes) -> bytes:
-    """What is sent of `data`. Raises InvalidInputError for anything but text and bytes."""
+    """Validate a payload and convert it to bytes, encoding text as UTF-8."""
     if isinstance(data, str):
         try:
             return data.encode()
-        except UnicodeEncodeError as error:  # half a character, as it comes out of others' JSON
-            raise InvalidInputError(f"this text has no form in utf-8: {error.reason} at {error.start}") from error
+        except UnicodeEncodeError as error:  # a lone surrogate, which JSON can contain
+            raise InvalidInputError(
+                f"cannot encode the text as utf-8: {error.reason} at index {error.start}"
+            ) from error
     if not isinstance(data, bytes | bytearray | memoryview):
-        raise InvalidInputError(f"text or bytes can be sent, not {type(data).__name__}: make it JSON, say")
+        raise InvalidInputError(
+            f"data must be text or bytes, not {type(data).__name__}; serialize it first, for example as JSON"
+        )
     return bytes(data)
 
 
 class Message(NamedTuple):
-    """One verified message: `sender` is a member's public nkey, `handle` their name, `data` what they sent."""
+    """A decrypted and verified message, as yielded by `Room.messages`.
+
+    Attributes:
+        room: The room id.
+        sender: The sender's public nkey.
+        handle: The sender's handle.
+        data: The payload.
+        sent_at: When it was sent, by the sender's clock.
+        position: Pass this to `Room.messages` to resume after this message.
+    """
 
     room: str
     sender: str
@@ -64,23 +89,20 @@ class Message(NamedTuple):
 
     @property
     def text(self) -> str:
-        """`data` as UTF-8 text; what is not UTF-8 is replaced."""
+        """The payload decoded as UTF-8, with invalid bytes replaced."""
         return self.data.decode(errors="replace")
 
 
 def messages_of_frame(
     room: str, sender: str, handle: str, sent_at: datetime, sequence: int, data: Sequence[bytes], first: int
 ) -> Iterator[Message]:
-    """The messages of the frame with the number `sequence`, from the offset `first` on.
-
-    Each is made when it is asked for: thousands alive at once cost more in garbage collection than in making.
-    """
+    """Yield a frame's messages lazily, because thousands of live objects slow down garbage collection."""
     for offset in range(first, len(data)):
         yield Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset))
 
 
 def from_unix_ms(value: int) -> datetime:
-    """A sender's clock as a time; what no calendar can show becomes the epoch's beginning."""
+    """Convert an untrusted timestamp. Values out of range become the Unix epoch."""
     try:
         return datetime.fromtimestamp(value / 1000, UTC)
     except (OverflowError, ValueError, OSError):
@@ -89,10 +111,14 @@ def from_unix_ms(value: int) -> datetime:
 
 @dataclass(frozen=True, slots=True)
 class RejectedFrame:
-    """A frame that was not accepted: where it stood in the room's stream, who it says sent it, and why.
+    """A report of a rejected or missing frame, passed to `on_rejected` callbacks.
 
-    `sequence` is 0 for a signal or a blob, which stand nowhere in it. With FrameMissingError it is the frame before which
-    others are missing, and that one is not refused.
+    Attributes:
+        room: The room id.
+        sequence: The frame's stream sequence, or 0 for a signal, blob or key. With `FrameMissingError` this is the
+            frame after the gap, which is not itself rejected.
+        sender: The claimed sender's public nkey, if known.
+        error: The reason.
     """
 
     room: str
@@ -102,12 +128,12 @@ class RejectedFrame:
 
     @property
     def what(self) -> str:
-        """What is amiss with which frame, in a few words."""
+        """A short description of what happened to which frame."""
         if isinstance(self.error, FrameMissingError):
-            return f"something is missing before frame {self.sequence}"
+            return f"frames are missing before frame {self.sequence}"
         if isinstance(self.error, HistoryUnreadableError) and self.sequence:
             return f"skipped unreadable history starting at frame {self.sequence}"
-        return f"refused frame {self.sequence}" if self.sequence else "refused what is no stored frame"
+        return f"rejected frame {self.sequence}" if self.sequence else "rejected a signal, blob or key"
 
 
 def log_refusal(refusal: RejectedFrame) -> None:

@@ -1,4 +1,4 @@
-"""A room, for applications: send and read messages, store files, manage members."""
+"""The public `Room` class: messages, signals, members and files."""
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
@@ -29,9 +29,13 @@ Since = Position | str
 
 
 class Room:
-    """A room on a bus. Made by `Bus.room` and `Bus.create_room`; everything it shows is verified.
+    """An end-to-end encrypted room. Get one from `Client.room` or `Client.create_room`.
 
-    `id` stays the same whatever the room is called.
+    In addition to the errors described for `Client`, methods raise `NotFoundError` once this identity is no longer a
+    member.
+
+    Attributes:
+        id: The room's permanent id.
     """
 
     def __init__(self, context: ClientContext, session: RoomSession) -> None:
@@ -48,60 +52,90 @@ class Room:
 
     @property
     def state(self) -> RoomState:
-        """The state after the room's log, up to the last announcement that was followed; `archived` is part of it."""
+        """The verified state of the room's log, as of the last sync or announcement."""
         return self._log.state
 
     @property
     def name(self) -> str:
+        """The room's current name."""
         return self.state.name
 
     @property
     def members(self) -> dict[str, RoomRole]:
-        """Who is in the room now, by handle."""
+        """The roles of the current members, by handle."""
         directory = self._context.directory
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
 
     async def send(self, data: str | bytes) -> Position:
-        """Send one message; returns its position once the bus has stored it.
+        """Send a message and wait until it is stored.
 
-        Raises Forbidden, NotFoundError when this identity may not write here (any more), TooLargeError, QuotaExceededError when it has
-        stored more than the bus has room left, BrokerUnavailableError when the bus did not take it within the timeout.
+        Args:
+            data: The payload. Text is encoded as UTF-8.
+
+        Returns:
+            The message's position.
+
+        Raises:
+            ForbiddenError: This identity is only a reader, or the room is archived.
+            TooLargeError: The payload does not fit in a frame; use `put_blob`.
+            QuotaExceededError: This identity has used up its share of storage.
+            BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored.
         """
         await self._outbox.room_to_post()
         return await self.send_nowait(data)
 
     def send_nowait(self, data: str | bytes) -> PublishFuture:
-        """Queue one message without waiting. Await the result for its position, or for the error.
+        """Queue a message without waiting. Queued messages are batched into frames.
 
-        Messages that are queued while others are being sent share a frame. In a long loop, await `wait_writable` from
-        time to time.
+        Await `wait_writable` regularly in a long loop, and `flush` at the end.
+
+        Args:
+            data: The payload. Text is encoded as UTF-8.
+
+        Returns:
+            An awaitable with the same result and errors as `send`. Awaiting it is optional.
+
+        Raises:
+            TooLargeError: The payload does not fit in a frame.
+            BrokerUnavailableError: The client is closed.
         """
         return self._outbox.post(to_bytes(data))
 
     async def wait_writable(self) -> None:
-        """Wait while the queue is full. Raises as `flush`, so that a program that posts without end hears of it."""
+        """Wait until the send queue has free space.
+
+        Raises:
+            UnibusError: An earlier message failed; see `flush`.
+        """
         await self._outbox.room_to_post()
         self._outbox.check()
 
     async def flush(self) -> None:
-        """Wait until everything that was queued is stored or has failed.
+        """Wait until all queued messages are stored or have failed.
 
-        Raises the first error since the last call, except those that were raised where a message was awaited.
+        Raises:
+            UnibusError: The first failure since the last call, among the messages that were not being awaited.
         """
         await self._outbox.drain()
 
     async def messages(
         self, since: Since = "now", *, follow: bool = True, on_rejected: Callable[[RejectedFrame], None] | None = None
     ) -> AsyncGenerator[Message, None]:
-        """Messages after `since`, without end: each once, in the bus's order, whatever happens in between.
+        """Read messages in order, each exactly once, resuming automatically after reconnects.
 
-        `since` is "start", "now", or a position, also as the text that it is shown as.
+        Args:
+            since: "start", "now", or the position to read after (a `Position` or its string form).
+            follow: Keep waiting for new messages. If false, stop at the current end, as reported by the server.
+            on_rejected: Called for each invalid frame and each gap. The default logs a warning.
 
-        Without `follow` it ends after those that are stored by now; where that is, the server says.
+        Yields:
+            Decrypted and verified messages.
 
-        `on_rejected` hears of frames that do not verify; by default they go to the log as warnings. Raises NotFoundError
-        when this identity is removed, UnknownUserError when it is revoked, Untrusted errors when the server's logs do not hold,
-        KeyStoreError when the `state` file cannot be written.
+        Raises:
+            NotFoundError: This identity was removed from the room.
+            UnknownUserError: This identity was revoked.
+            VerificationError: The server's logs are invalid.
+            KeyStoreError: The state file cannot be written.
         """
         if since == "now":
             start = None
@@ -123,20 +157,32 @@ class Room:
             self._session.readers.discard(reader)
 
     async def signal(self, data: str | bytes) -> None:
-        """Send what is not stored to the members who listen now, such as that one is typing. At most 64 KiB.
+        """Send an ephemeral message, such as a typing indicator, to the members who are listening.
 
-        Nothing says whether it arrived. Raises Forbidden, NotFoundError when this identity may not write here, TooLargeError,
-        BrokerUnavailableError.
+        Args:
+            data: Payload, at most 64 KiB. It is neither stored nor acknowledged.
+
+        Raises:
+            ForbiddenError: This identity is only a reader, or the room is archived.
+            TooLargeError: The payload is too large.
+            BrokerUnavailableError: The signal could not be sent in time.
         """
         await self._signals.signal(to_bytes(data))
 
     async def signals(
         self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
     ) -> AsyncGenerator[EphemeralMessage, None]:
-        """The other members' signals from now on, without end. Who takes them too slowly gets the newest.
+        """Receive other members' signals. If the consumer falls behind, the oldest signals are dropped.
 
-        `on_rejected` hears of those that do not verify, by default the log does. Raises as `messages`, and Forbidden
-        when the room is archived.
+        Args:
+            on_rejected: Called for each invalid signal. The default logs a warning.
+
+        Yields:
+            Decrypted and verified signals.
+
+        Raises:
+            ForbiddenError: The room is archived.
+            LimitReachedError: The client is listening in too many rooms.
         """
         with self._signals.hearing(on_rejected or log_refusal) as heard:
             await self._signals.listen(write=False)
@@ -144,16 +190,29 @@ class Room:
                 yield await heard.get()
 
     async def request(self, handle: str, data: str | bytes, *, timeout: float = 2.0) -> bytes:
-        """The answer of the member called `handle`, who alone can read the question. Nothing of it is stored.
+        """Send a request to one member and wait for the reply. Other members cannot decrypt either.
 
-        `timeout` is in seconds. Raises Unanswered when it is over, NoRespondersError when they do not listen, Declined when
-        they do not answer, NotFoundError, Forbidden when they or this identity may not write here, TooLargeError, BrokerUnavailableError.
+        Args:
+            handle: The member who should reply.
+            data: Payload, at most 64 KiB. It is not stored.
+            timeout: Seconds to wait.
+
+        Returns:
+            The reply's payload, decrypted and verified.
+
+        Raises:
+            ReplyTimeoutError: No reply arrived in time.
+            NoRespondersError: The member is not listening.
+            RequestDeclinedError: The member declined, or does not handle requests.
+            NotFoundError: The room has no such member.
+            ForbiddenError: Either side lacks write access.
+            TooLargeError: The payload is too large.
+            BrokerUnavailableError: The request could not be sent.
         """
         return await self._signals.ask(partial(self._member, handle), handle, to_bytes(data), timeout)
 
     async def _member(self, handle: str) -> str:
-        """The current member called `handle`. Raises NotFoundError."""
-        if self._context.link.up(self.id) is not None:  # else nothing was heard of who is called what
+        if self._context.link.up(self.id) is not None:  # otherwise a rename may have been missed
             with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self.state.roles).user
         await self._log.catch_up()
@@ -162,41 +221,81 @@ class Room:
     async def requests(
         self, *, on_rejected: Callable[[RejectedFrame], None] | None = None
     ) -> AsyncGenerator[Request, None]:
-        """Questions to this identity from now on, without end; reply with `respond`. As `signals` otherwise."""
+        """Receive requests to this identity. If the consumer falls behind, the oldest requests are dropped.
+
+        Args:
+            on_rejected: Called for each invalid request. The default logs a warning.
+
+        Yields:
+            Verified requests. Call `respond` or `decline` on each.
+
+        Raises:
+            ForbiddenError: This identity is only a reader, or the room is archived.
+            LimitReachedError: The client is listening in too many rooms.
+        """
         with self._signals.answering(on_rejected or log_refusal) as asked:
             await self._signals.listen(write=True)
             while True:
                 yield await asked.get()
 
     async def listen(self) -> None:
-        """Return once signals come in, so that nothing sent from here on is missed. `signals` begins with it, too.
+        """Wait until running `signals` and `requests` iterators are subscribed, so they miss nothing sent later.
 
-        And questions, where `requests` is being gone through.
+        Raises:
+            ForbiddenError: The room is archived.
+            LimitReachedError: The client is listening in too many rooms.
         """
         await self._signals.listen(write=self._signals.answers)
 
     @property
     def signals_dropped(self) -> int:
-        """How many signals and questions were lost here because they were not taken fast enough."""
+        """The number of signals and requests dropped because the consumer fell behind."""
         return self._signals.dropped
 
     async def add(self, handle: str, role: RoomRole = "member") -> None:
-        """Add the user called `handle`. Raises NotFoundError, Forbidden, ConstraintError."""
+        """Add a user to the room. Requires the owner role.
+
+        Args:
+            handle: The user to add.
+            role: "owner", "member" or "reader".
+
+        Raises:
+            NotFoundError: There is no such active user.
+            ForbiddenError: This identity is not an owner.
+            ConstraintError: The user is already a member, or the room is full.
+        """
         await self._log.add(pin_user(self._context.directory, handle), role)
 
     async def remove(self, handle: str) -> None:
-        """Remove a member: cut off at once, and everything from now on is under a key that they never get.
+        """Remove a member, disconnect them from the room and rotate its key. Requires the owner role.
 
-        Oneself: as `leave`.
+        Args:
+            handle: The member to remove. Removing yourself is the same as `leave`.
+
+        Raises:
+            NotFoundError: The room has no such member.
+            ForbiddenError: This identity is not an owner.
         """
         await self._log.remove(pin_user(self._context.directory, handle, among=self.state.roles))
 
     async def rotate(self) -> None:
-        """Start a new epoch, with a new key for the current members."""
+        """Start a new epoch, with a new key for the current members.
+
+        Raises:
+            ForbiddenError: This identity may not rotate the room's key.
+        """
         await self._log.rotate()
 
     async def leave(self, successor: str | None = None) -> None:
-        """Leave the room. Its last owner names a successor by handle, or archives the room. Raises ConstraintError."""
+        """Leave the room.
+
+        Args:
+            successor: The handle of the member who becomes owner. The last owner must name one, or archive the room
+                instead.
+
+        Raises:
+            ConstraintError: The room would be left without an owner.
+        """
         heir = (
             pin_user(self._context.directory, successor, among=self.state.roles)
             if successor is not None
@@ -205,12 +304,31 @@ class Room:
         await self._log.append(lambda: RoomLeave(successor=heir()))
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
-        """Change a member's role; a reader's right to write ends at once. Raises Forbidden, ConstraintError."""
+        """Change a member's role, with immediate effect. Requires the owner role.
+
+        Args:
+            handle: The member.
+            role: "owner", "member" or "reader".
+
+        Raises:
+            NotFoundError: The room has no such member.
+            ForbiddenError: This identity is not an owner.
+            ConstraintError: The change is not allowed, such as demoting the last owner.
+        """
         user = pin_user(self._context.directory, handle, among=self.state.roles)
         await self._log.append(lambda: RoomSetRole(user=user(), role=role))
 
     async def rename(self, name: str, *, unique: bool = False) -> None:
-        """Give the room another name. Raises Forbidden, InvalidInputError; `unique` is as in `Bus.create_room`."""
+        """Rename the room. Requires the owner role.
+
+        Args:
+            name: The new name.
+            unique: Reject a name that another of this identity's active rooms has.
+
+        Raises:
+            ForbiddenError: This identity is not an owner.
+            InvalidInputError: The name is invalid, or `unique` is set and it is in use.
+        """
         if unique and name != self.name:
             await self._context.resolver.check_unused(name)
         renamed = RoomRename(name=check_room_name(name))
@@ -218,20 +336,30 @@ class Room:
         await self._context.resolver.pin(renamed.name, self.id)
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
-        """Keep messages for at most `max_age` seconds, and at most `max_bytes` of them; None is no limit.
+        """Limit how much history the server keeps. Requires the owner role.
 
-        Raises Forbidden, InvalidInputError.
+        Args:
+            max_age: Maximum age of a message in seconds, or None for no limit.
+            max_bytes: Maximum total size of the messages, or None for no limit.
+
+        Raises:
+            ForbiddenError: This identity is not an owner.
+            InvalidInputError: A limit is out of range.
         """
         try:
             limits = RoomRetention(seconds=max_age, bytes=max_bytes)
         except ValidationError as error:
             raise InvalidInputError(
-                "a room keeps 1 minute to 136 years of messages, and 64K to 1024T of them"
+                "retention is out of range: the age must be 1 minute to 136 years, and the size 64K to 1024T"
             ) from error
         await self._log.append(lambda: limits)
 
     async def archive(self) -> None:
-        """Close the room for good: it stays readable for its members, and nothing is added. Raises Forbidden."""
+        """Make the room permanently read-only. Requires the owner role.
+
+        Raises:
+            ForbiddenError: This identity is not an owner.
+        """
         await self._log.append(RoomArchive)
 
     async def put_blob(
@@ -243,32 +371,80 @@ class Room:
         resume: Path | str | None = None,
         progress: Progress = silent,
     ) -> str:
-        """Store the file at a path, or all that a stream gives, encrypted; returns the blob's id.
+        """Encrypt and upload a file.
 
-        `name` is what members see, without slashes, and `media_type` is such as image/png.
+        Args:
+            source: A path, or a binary stream that is read to its end.
+            name: The file name that members see, without slashes.
+            media_type: A media type such as "image/png".
+            resume: A private directory for the state of unfinished uploads, including their keys. With it, uploading
+                the same path again resumes where it stopped.
+            progress: Called with the bytes uploaded and the total.
 
-        `resume` is a directory (0700) that keeps the key of an unfinished upload, so that storing the same file again
-        goes on where it was cut. `progress` is told how many bytes are done, and of how many. Raises Forbidden,
-        QuotaExceededError, TooLargeError, StorageUnavailableError, Unreachable; InvalidInputError, also when the file changes meanwhile.
+        Returns:
+            The blob id.
+
+        Raises:
+            ForbiddenError: This identity has no write access.
+            InvalidInputError: An argument is invalid, or the file is unreadable or changed during the upload.
+            TooLargeError: The file exceeds the server's size limit.
+            QuotaExceededError: The storage quota is used up.
+            StorageUnavailableError: The server cannot store the file now.
         """
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
     async def get_blob(self, blob: Blob | str, path: Path | str, *, progress: Progress = silent) -> Blob:
-        """Fetch `blob`, or the one with that id, into a new file at `path`, which is there once all of it was verified.
+        """Download and decrypt a file. An interrupted download resumes on the next call.
 
-        Raises NotFoundError, InvalidInputError when there is something at `path`, BlobInvalidError and other Untrusted errors,
-        Unreachable.
+        Args:
+            blob: The blob or its id.
+            path: The file to create. It appears only after the whole blob is verified.
+            progress: Called with the bytes downloaded and the total.
+
+        Returns:
+            The blob's metadata.
+
+        Raises:
+            NotFoundError: The room has no such blob.
+            InvalidInputError: `path` exists or cannot be written.
+            BlobInvalidError: The blob failed verification.
         """
         return await self._blobs.get(blob, Path(path), progress)
 
     async def blobs(self, *, on_rejected: Callable[[RejectedFrame], None] | None = None) -> list[Blob]:
-        """The room's blobs, by name. `on_rejected` hears of those that do not verify; by default the log does."""
+        """List the room's files.
+
+        Args:
+            on_rejected: Called for each blob whose manifest is invalid. The default logs a warning.
+
+        Returns:
+            The blobs that this identity can decrypt, sorted by name.
+        """
         return await self._blobs.list(on_rejected or log_refusal)
 
     async def blob(self, blob: str) -> Blob:
-        """What is known of the blob with the id `blob`. Raises NotFoundError, Untrusted errors."""
+        """Fetch a file's metadata.
+
+        Args:
+            blob: The blob id.
+
+        Returns:
+            The verified metadata.
+
+        Raises:
+            NotFoundError: The room has no such blob.
+            BlobInvalidError: Its manifest failed verification.
+        """
         return await self._blobs.find(blob)
 
     async def delete_blob(self, blob: Blob | str) -> None:
-        """Delete `blob`, or the one with that id: one's own, or any as an owner. Raises NotFoundError, Forbidden."""
+        """Delete a file. Deleting another member's file requires the owner role.
+
+        Args:
+            blob: The blob or its id.
+
+        Raises:
+            NotFoundError: The room has no such blob.
+            ForbiddenError: This identity may not delete it.
+        """
         await self._blobs.delete(blob)

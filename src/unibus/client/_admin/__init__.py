@@ -1,1 +1,1 @@
-"""A bus on its way from one node into a cluster."""
+"""Administrative operations: backup, storage verification and migration."""

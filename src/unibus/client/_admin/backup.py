@@ -1,7 +1,7 @@
-"""Fetches a backup of the whole bus, for admins: streamed to a file, and signed by whoever fetched it.
+"""Downloads and signs backups, and requests storage verification.
 
-The signature confirms that an admin got exactly these bytes. Whoever stores the file can then neither change it nor
-remove its end, for example a revocation. `unibus restore` verifies the contents.
+The signature attests that an admin received exactly these bytes, so whoever stores the file can neither modify nor
+truncate it (to drop a revocation, for example). `unibus restore` verifies the contents.
 """
 
 import asyncio
@@ -24,11 +24,11 @@ from unibus.model.damage import Damage, ProgressHandler, VerifyEvent
 
 READ = 2**20
 _PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
-"""Before its first byte the daemon puts copies aside, which takes as long as its disk takes to write them."""
+"""The daemon writes a snapshot to disk before it sends the first byte, which can take a long time."""
 
 
 async def verify_node(context: ClientContext, progress: ProgressHandler) -> list[Damage]:
-    """Implement `Bus.verify_storage`."""
+    """Implement `Client.verify_storage`."""
     findings = []
     async with context.api.exchange("POST", URL("/v1/verify"), patience=_PATIENCE) as response:
         try:
@@ -55,9 +55,9 @@ async def fetch_backup(
     allow_message_loss: bool = False,
     check: Callable[[Path], Awaitable[None]] | None = None,
 ) -> int:
-    """Implement `Bus.backup`."""
+    """Implement `Client.backup`."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
-    partial = path.with_name(f".{path.name[:50]}.part")  # a character may take 4 of a name's 255 bytes
+    partial = path.with_name(f".{path.name[:50]}.part")  # file names have 255 bytes, a character up to 4
     descriptor = _open(path, partial)
     try:
         with os.fdopen(descriptor, "wb") as file:
@@ -69,17 +69,17 @@ async def fetch_backup(
     except OSError as error:
         raise _cannot_write(path, error) from error
     finally:
-        partial.unlink(missing_ok=True)  # what is whole has its own name by then
+        partial.unlink(missing_ok=True)
     return size
 
 
 def _open(path: Path, partial: Path) -> int:
     if os.path.lexists(path):
-        raise InvalidInputError(f"there is a {path} already: it is kept; name another file")
+        raise InvalidInputError(f"{path} already exists; choose another path")
     try:
         return os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError as error:
-        raise InvalidInputError(f"there is a {partial} of another attempt: remove it if that has ended") from error
+        raise InvalidInputError(f"{partial} already exists; remove it unless another backup is running") from error
     except OSError as error:
         raise _cannot_write(path, error) from error
 
@@ -96,17 +96,17 @@ async def _receive(
     async with context.api.exchange("GET", url, patience=_PATIENCE) as response:
         size = response.content_length or 0
         async for block in response.content.iter_chunked(READ):
-            # The end of the file is held back: the signature goes before it.
+            # Hold back the end-of-archive marker, because the signature goes before it.
             data, held = (held + block)[: -len(END)], (held + block)[-len(END) :]
             try:
                 await asyncio.to_thread(file.write, data)
-            except OSError as error:  # here, or it would pass for a fault of the connection
+            except OSError as error:  # otherwise it would be reported as a connection error
                 raise _cannot_write(path, error) from error
             await asyncio.to_thread(hasher.update, data)
             done += len(block)
             progress(done, size)
     if held != END or done != size:
-        raise VerificationError("what the server sent is no backup")
+        raise VerificationError("the server's response is not a complete backup")
     seal = write_seal(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
     for block in (member(SIGNATURE, len(seal)), seal, padding(len(seal)), END):
         file.write(block)

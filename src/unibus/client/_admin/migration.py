@@ -1,8 +1,8 @@
-"""Moves a stopped bus into a cluster, part by part. What is there already is skipped.
+"""Migrates a stopped single-node bus into a cluster.
 
-The order: the manifest; the records, which the node verifies first; blobs; messages; and a last step after which the
-cluster serves the bus. An interrupted move can be continued. Must never leave two nodes that could both serve the bus:
-the old one is marked as moved before anything counts in the new one.
+The steps are manifest, records (which the target verifies first), blobs, messages, and a commit after which the cluster
+serves the bus. Completed steps are skipped, so an interrupted migration can resume. The source is marked before
+anything is uploaded, so that two installations never serve the same bus.
 """
 
 import asyncio
@@ -21,59 +21,77 @@ from unibus.model.migration import Totals
 from unibus.tasks import end_tasks, for_each
 
 AT_ONCE = 4
-"""Blobs that are on their way at the same time."""
 TRIES = 2
 SERVED_WITHIN = 30.0
-"""Seconds in which the node takes up a bus that is all there."""
+"""Seconds to wait for the target to start serving the imported bus."""
 _LOOK = 0.25
 Progress = Callable[[str, int, int | None], object]
-"""Told what is being done, how far it is, and of how much where that is known."""
+"""Called with the current stage, the units done, and the total if it is known."""
 
 
 class Source(Protocol):
-    """The bus that is moved; `unibus.server.backup.migration_source.Source` is one."""
+    """The bus to migrate. Implemented in `unibus.server.backup.migration_source`."""
 
     @property
-    def bus(self) -> str: ...
+    def bus(self) -> str:
+        """The bus id."""
+
     @property
-    def manifest(self) -> Path: ...
+    def manifest(self) -> Path:
+        """The snapshot's manifest file."""
+
     @property
-    def records(self) -> Path: ...
+    def records(self) -> Path:
+        """The snapshot's records file."""
+
     @property
-    def messages(self) -> Path: ...
+    def messages(self) -> Path:
+        """The snapshot's messages file."""
+
     @property
-    def digest(self) -> str: ...
+    def digest(self) -> str:
+        """A digest of the snapshot, used to detect changes between attempts."""
 
     async def copy(self, progress: Progress) -> Totals:
-        """Put copies aside and verify them; how much there is."""
+        """Take a snapshot, verify it, and return its totals."""
 
     def blobs(self) -> Sequence[StoredBlob]:
-        """All blobs."""
+        """Return all blobs in the snapshot."""
 
     def read(self, blob: StoredBlob, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """A part of a blob."""
+        """Stream a byte range of a blob."""
 
     def note(self, to: str, *, done: bool) -> None:
-        """Note where the bus goes, so that no daemon serves it here any more."""
+        """Write the migration marker, which prevents a daemon from serving the source."""
 
     def forget(self) -> None:
-        """Take the note away, because nothing has come of it."""
+        """Remove the migration marker after an attempt that uploaded nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How much was moved, or with a dry run would be, and whether an earlier attempt had begun."""
+    """How much was migrated (or would be, in a dry run), and whether an earlier attempt was resumed."""
 
     totals: Totals
     resumed: bool
 
 
 async def move(source: Source, target: MoveTarget, progress: Progress, *, dry_run: bool = False) -> Outcome | None:
-    """Move `source` to `target`; None if that serves the bus already.
+    """Migrate a bus into a cluster.
 
-    With `dry_run` everything is verified and looked at, and nothing changed anywhere.
+    Args:
+        source: The stopped bus.
+        target: The cluster node that imports it.
+        progress: Progress callback.
+        dry_run: Run all checks, but change nothing.
 
-    Raises ConstraintError when there is another bus, BootstrapTokenError, BackupInvalidError when the source does not hold.
+    Returns:
+        The result, or None if the target already serves this bus.
+
+    Raises:
+        ConstraintError: The target has another bus, or the source changed since an earlier attempt.
+        BootstrapTokenError: The target rejected the token.
+        BackupInvalidError: The source failed verification.
     """
     to = str(target.url).rstrip("/")
     served = await target.bus()
@@ -82,15 +100,15 @@ async def move(source: Source, target: MoveTarget, progress: Progress, *, dry_ru
             source.note(to, done=True)
         return None
     if served is not None:
-        raise ConstraintError(f"{to} holds another bus, {served}: it stays as it is; move into a cluster that has none")
+        raise ConstraintError(f"{to} already serves another bus ({served}); migrate to an empty cluster")
     view = await target.look()
     resumed = view.stage == "begun"
     if resumed and view.bus != source.bus:
-        raise ConstraintError(f"the bus {view.bus} is being moved to {to}: finish that first")
+        raise ConstraintError(f"bus {view.bus} is being migrated to {to}; finish that migration first")
     totals = await source.copy(progress)
     if resumed and view.source != source.digest:
         raise ConstraintError(
-            "this bus is not as it was when its move began: wipe the data directories of the cluster, and begin again"
+            "the source changed since the migration started; wipe the cluster's data directories and start again"
         )
     if dry_run:
         return Outcome(totals, resumed)
@@ -115,7 +133,7 @@ async def _forget_if_nothing_came(source: Source, target: MoveTarget) -> None:
         if (await target.look()).stage == "none":
             source.forget()
     except UnibusError:
-        return  # nobody knows: then the note stays
+        return  # the target's state is unknown, so keep the marker
 
 
 async def _send(target: MoveTarget, what: str, path: Path, progress: Progress) -> None:
@@ -125,11 +143,11 @@ async def _send(target: MoveTarget, what: str, path: Path, progress: Progress) -
 
 
 async def _with_progress(target: MoveTarget, work: Coroutine[Any, Any, object], progress: Progress) -> None:
-    """Do `work`, and tell meanwhile how far the node says it is."""
-    task = asyncio.create_task(work, name="move")
+    """Run `operation` while polling the target for progress."""
+    task = asyncio.create_task(work, name="migration")
     try:
         while not (await asyncio.wait([task], timeout=_LOOK))[0]:
-            with contextlib.suppress(UnibusError):  # what is wrong, the work itself tells
+            with contextlib.suppress(UnibusError):  # the operation itself reports failures
                 view = await target.look()
                 if view.activity:
                     progress(view.activity, view.done, view.total or None)
@@ -160,12 +178,12 @@ async def _send_blob(source: Source, target: MoveTarget, blob: StoredBlob, sent:
                 async with aclosing(source.read(blob, start, min(blob.size, start + MAX_PART))) as blocks:
                     view = await target.upload(blob.room, blob.id, start, blocks)
                 if view.offset <= start and not view.stored:
-                    raise VerificationError(f"the node does not take the blob {blob.id}")
+                    raise VerificationError(f"the upload of blob {blob.id} makes no progress")
                 sent(view.offset - counted)
                 counted = view.offset
         except RateLimitedError as error:
             await asyncio.sleep(float(str(error.extra.get("retry_after", 1))))
-        except UnreachableError:  # whoever is told to wait in the middle of sending may not hear why
+        except UnreachableError:  # a rate limit in the middle of an upload can look like a closed connection
             tries += 1
             if tries > TRIES:
                 raise
@@ -178,9 +196,9 @@ async def _send_blob(source: Source, target: MoveTarget, blob: StoredBlob, sent:
 async def _until_served(source: Source, target: MoveTarget) -> None:
     try:
         async with asyncio.timeout(SERVED_WITHIN):
-            while await target.bus() != source.bus:  # noqa: ASYNC110 - a node tells nobody
+            while await target.bus() != source.bus:  # noqa: ASYNC110 - polls a remote node
                 await asyncio.sleep(_LOOK)
     except TimeoutError as error:
         raise UnreachableError(
-            "the bus is moved, but the node does not serve it yet: see unibus health there"
+            "the migration finished, but the target does not serve the bus yet; run `unibus health` there"
         ) from error

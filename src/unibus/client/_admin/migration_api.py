@@ -1,7 +1,7 @@
-"""The client of the node through which a bus is moved into a cluster, with the bootstrap token.
+"""HTTP client for a node's migration endpoints, authenticated with the bootstrap token.
 
-The records name everybody on the bus. So they are never sent unencrypted to another machine, nor to one whose
-certificate was signed by just any authority. Each call is tried once; a later one continues where it ended.
+The records identify every user, so a remote target requires TLS and an explicit CA. Requests are not retried; running
+the migration again resumes it.
 """
 
 import ssl
@@ -24,34 +24,36 @@ from unibus.model.wire import BusView, UploadView
 
 READ = 2**20
 _PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
-"""The node verifies and copies all there is before it answers."""
+"""The node verifies and copies all data before it responds."""
 Model = TypeVar("Model", bound=Strict)
 
 
 def target_url(url: str, ca: Path | None) -> URL:
-    """The one node in `url`. Raises InvalidInputError when what is moved would travel in the clear, or to who knows whom."""
+    """Parse the URL of the target node.
+
+    Raises:
+        InvalidInputError: There are several URLs, or the node is remote and lacks https or an explicit CA.
+    """
     nodes = parse_urls(url)
     if len(nodes) > 1:
-        raise InvalidInputError(
-            "a bus is moved into a cluster through one of its nodes: name the one whose token you have"
-        )
+        raise InvalidInputError("a migration takes one target URL; use the node whose bootstrap token you have")
     (node,) = nodes
     if is_loopback(node.host or ""):
         return node
     if node.scheme != "https":
         raise InvalidInputError(
-            f"handles, roles and keys would travel to {node.host} in the clear: give its node a certificate, and say "
+            f"cannot send handles, roles and keys to {node.host} unencrypted; enable TLS on that node and use "
             "https:// and --ca"
         )
     if ca is None:
         raise InvalidInputError(
-            f"say with --ca whose certificate to take for {node.host}: it is sent handles, roles and keys of everybody"
+            f"--ca is required for {node.host}, because it receives the handles, roles and keys of all users"
         )
     return node
 
 
 class MoveTarget:
-    """The node at `url`, as `target_url` allowed it; `token` gives its bootstrap token when it is needed."""
+    """The node that imports a bus. `get_token` is called only when the bootstrap token is needed."""
 
     def __init__(self, url: URL, token: Callable[[], str], session: aiohttp.ClientSession) -> None:
         self.url = url
@@ -59,18 +61,18 @@ class MoveTarget:
         self._session = session
 
     async def bus(self) -> str | None:
-        """The bus that the node serves, None if it serves none, or none yet."""
+        """Return the id of the bus that the node serves, if any."""
         try:
             return (await self._ask(BusView, "GET", URL("/v1/bus"), token=False)).bus
         except StorageUnavailableError:
             return None
 
     async def look(self) -> MoveView:
-        """How far a move is. Raises BootstrapTokenError, and whatever keeps a bus from being moved there."""
+        """Fetch the migration's status. Fails if the token is wrong or the node cannot import a bus."""
         return await self._ask(MoveView, "GET", URL("/v1/migration"))
 
     async def send(self, what: str, path: Path, progress: Callable[[int], object]) -> MoveView:
-        """Send the manifest, the records or the messages; `progress` is told how many bytes are out."""
+        """Upload the manifest, records or messages, calling `progress` with the bytes sent."""
         with path.open("rb") as file:
 
             async def blocks() -> AsyncIterator[bytes]:
@@ -81,7 +83,7 @@ class MoveTarget:
             return await self._ask(MoveView, "PUT", URL("/v1/migration") / what, blocks())
 
     async def uploaded(self, room: str, blob: str) -> UploadView:
-        """How much of a blob is there."""
+        """Fetch how much of a blob has been uploaded."""
         return await self._ask(UploadView, "GET", _blob(room, blob))
 
     async def upload(self, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]) -> UploadView:
@@ -89,7 +91,7 @@ class MoveTarget:
         return await self._ask(UploadView, "PUT", _blob(room, blob).with_query(offset=offset), blocks)
 
     async def finish(self) -> MoveView:
-        """Have all records copied and compared, and the bus served."""
+        """Commit the migration: the node copies and compares all records, then starts serving the bus."""
         return await self._ask(MoveView, "POST", URL("/v1/migration"))
 
     async def _ask(
@@ -112,11 +114,11 @@ class MoveTarget:
                     raise refusal(response, answer)
                 return model.model_validate_json(answer)
         except TimeoutError as error:
-            raise UnreachableError(f"{self.url} does not answer: repeat the command to go on") from error
+            raise UnreachableError(f"request to {self.url} timed out; run the command again to resume") from error
         except (aiohttp.ClientError, OSError) as error:
             raise unreachable(self.url, error) from error
         except ValidationError as error:
-            raise VerificationError(f"{url} does not answer as a unibus node does") from error
+            raise VerificationError(f"unexpected response from {url}; is it a unibus node?") from error
 
 
 def _blob(room: str, blob: str) -> URL:
@@ -125,6 +127,6 @@ def _blob(room: str, blob: str) -> URL:
 
 @asynccontextmanager
 async def reach_target(url: URL, token: Callable[[], str], tls: ssl.SSLContext | None) -> AsyncIterator[MoveTarget]:
-    """The node at `url`; `tls` says which certificates are taken over https, None the system's."""
+    """Open an HTTP session to the target. Without `tls`, the system's CAs are trusted."""
     async with new_session(tls, _PATIENCE) as session:
         yield MoveTarget(url, token, session)

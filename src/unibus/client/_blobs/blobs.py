@@ -1,7 +1,7 @@
-"""The blobs of a room: put, get, list, delete.
+"""Uploads, downloads, lists and deletes the blobs of a room.
 
-A blob's key is generated here, and leaves the client only inside the encrypted manifest. That is made after the last
-part was sent, under the room's current key, so that somebody who was removed during a long upload cannot read it.
+A blob's key leaves the client only inside the encrypted manifest. The manifest is created after the last part is
+uploaded, with the room's current key, so a member who is removed during a long upload cannot read the blob.
 """
 
 import asyncio
@@ -33,11 +33,11 @@ from unibus.model.wire import BlobComplete, BlobsPage, BlobView
 
 
 def silent(_done: int, _all: int) -> None:
-    """A `Progress` that nobody follows."""
+    """Discard progress updates."""
 
 
 class RoomBlobs:
-    """What `Room`'s methods about blobs do."""
+    """Implements the blob methods of `Room`."""
 
     def __init__(self, context: ClientContext, room: RoomLog) -> None:
         self._context = context
@@ -52,21 +52,19 @@ class RoomBlobs:
         resume: Path | str | None = None,
         progress: Progress = silent,
     ) -> str:
-        """Store a file, or all that a stream gives; see `Room.put_blob`."""
+        """Implement `Room.put_blob`."""
         check_blob_name(name)
         if media_type is not None:
             check_media_type(media_type)
         source = Path(source) if isinstance(source, str) else source
         if not isinstance(source, Path) and not isinstance(getattr(source, "read", str)(0), bytes):
             what = type(source).__name__
-            raise InvalidInputError(
-                f"a blob is made from a path, or a stream of bytes such as io.BytesIO(data), not {what}"
-            )
+            raise InvalidInputError(f"source must be a path or a binary stream such as io.BytesIO(data), not {what}")
         notes = KeptNotes(Path(resume), self._room.id, source) if resume and isinstance(source, Path) else Notes()
         async with _opened(source, notes.key) as opened:
             parts = Parts(opened, notes)
             if not await asyncio.to_thread(parts.recall):
-                # The file has changed since: its key has sealed what was there before, and must seal nothing else.
+                # The file changed since the last attempt. Its key must never encrypt different content.
                 notes.forget()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
             blob = parts.id
@@ -78,21 +76,21 @@ class RoomBlobs:
         return blob
 
     async def get(self, blob: Blob | str, path: Path, progress: Progress = silent) -> Blob:
-        """Fetch a blob into a new file; see `Room.get_blob`."""
+        """Implement `Room.get_blob`."""
         found = await self.find(blob)
         await fetch(self._context.api, self._room.id, found, path, _as_opened(progress))
         return found
 
     async def find(self, blob: Blob | str) -> Blob:
-        """One blob's verified facts. Raises NotFoundError, Untrusted errors."""
+        """Implement `Room.blob`."""
         wanted = _id_of(blob)
         view = await self._context.api.call(BlobView, "GET", blob_path(self._room.id, wanted, "/info"))
         if view.id != wanted:
-            raise VerificationError("the server shows another blob than it was asked for")
+            raise VerificationError(f"requested blob {wanted}, but the server returned a different one")
         return await self._verified(view)
 
     async def list(self, on_rejected: Callable[[RejectedFrame], None]) -> list[Blob]:
-        """All blobs whose manifests hold and can be opened, by name; of the others `on_rejected` is told."""
+        """Implement `Room.blobs`."""
         found, after = [], ""
         while True:
             target = URL(f"/v1/rooms/{self._room.id}/blobs") % ({"after": after} if after else {})
@@ -104,21 +102,20 @@ class RoomBlobs:
                 except NotFoundError:
                     if self._room.state.departure(self._context.user):
                         raise
-                    continue  # from before this identity joined, in a room whose history is not shared
+                    continue  # uploaded before this identity joined, and history is not shared
                 except VerificationError as error:
                     on_rejected(RejectedFrame(self._room.id, 0, view.uploader, error))
             if page.next is None:
                 return sorted(found, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:
-                raise VerificationError("the server's list of blobs goes round in circles, or on with nothing in it")
+                raise VerificationError("invalid blob listing from the server: pagination does not advance")
             after = page.next
 
     async def delete(self, blob: Blob | str) -> None:
-        """Delete a blob; see `Room.delete_blob`."""
+        """Implement `Room.delete_blob`."""
         await self._context.api.remove(blob_path(self._room.id, _id_of(blob)))
 
     async def _stored(self, blob: str) -> bool:
-        """Whether an upload that an earlier process noted to its end has become a blob."""
         try:
             await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob, "/info"))
         except NotFoundError:
@@ -132,9 +129,9 @@ class RoomBlobs:
             await self._room.catch_up()
             state = self._room.state
             if not state.may_write(context.user, context.directory):
-                raise ForbiddenError("you may fetch blobs from this room, not store any")
+                raise ForbiddenError("cannot upload a blob: you have read-only access to this room")
             key = await self._room.current_key()
-            while state.rotation_due(context.directory):  # asked last: nothing changes between this and the key's use
+            while state.rotation_due(context.directory):  # checked last, with no await before the key is used
                 await self._room.rotate(due=True)
                 key = await self._room.current_key()
             sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
@@ -144,7 +141,8 @@ class RoomBlobs:
                 async with context.api.exchange("POST", target, body, JSON, patience=PART_SECONDS):
                     return
             except UnibusError as error:
-                # Repeated it is answered as the first time. A refusal is not: a full disk has taken the upload along.
+                # Completion is idempotent, but retrying a rejection would hide its cause: a full disk discards the
+                # upload.
                 if not context.api.may_go_on(error):
                     raise
                 await context.api.call(BlobView, "POST", target, body)
@@ -152,12 +150,12 @@ class RoomBlobs:
         await until_first(attempt)
 
     async def _verified(self, view: BlobView, came: float | None = None) -> Blob:
-        """What `view` shows, which came at `came`, see `client._reading.decryptor`."""
         epoch, opener = manifest_epoch(view), Opener(self._context, self._room.id)
         room = await opener.know_epoch(epoch, came)
         if epoch not in room.epochs:
             frame = unb64u(view.manifest)
-            await opener.unseal(frame, read_envelope(frame), manifest_purpose(view.id), came)  # says what that means
+            # raises the specific error
+            await opener.unseal(frame, read_envelope(frame), manifest_purpose(view.id), came)
         try:
             content = open_manifest(view, await self._context.keyring.key(room, epoch), room)
         except OtherKey as error:
@@ -167,7 +165,7 @@ class RoomBlobs:
 
 
 def _as_opened(progress: Progress) -> Progress:
-    """`progress`, told of sealed bytes, in the bytes of the file itself: those are what people know."""
+    """Wrap `progress` so that it receives plaintext sizes instead of ciphertext sizes."""
     return lambda done, size: progress(opened_size(done), opened_size(size))
 
 

@@ -1,7 +1,7 @@
-"""Downloads a blob to a file, decrypting it chunk by chunk. An interrupted download can continue.
+"""Resumable blob downloads, decrypted chunk by chunk.
 
-Until it is complete and verified, the file is beside its final place, with a name that begins with a dot. If it was
-changed meanwhile, the hash differs. Must never overwrite an existing file.
+Data goes to a hidden partial file next to the destination until it is complete and verified. The final hash detects any
+change to that file between attempts. An existing destination is never overwritten.
 """
 
 import asyncio
@@ -25,14 +25,14 @@ from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, reas
 from unibus.file_streaming import OneAhead, start_writing
 
 _STEP = 8 * CHUNK
-"""Bytes that are opened, and so many or nearly twice as many written, at once: a processor still has them at hand."""
+"""Bytes decrypted at a time: few enough to stay in the CPU cache until they are written."""
 _CACHED = 16 * 2**20
-"""Bytes before the last that the system may have in memory: it gets new memory for a file much slower than this."""
+"""Written bytes to leave in the page cache. Reusing pages is much faster than allocating new ones."""
 _STREAM_SECONDS = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 
 
 class Download:
-    """What has come of one blob: `position` is how many sealed bytes. Blocks: call it in a thread."""
+    """Decrypts one blob into a file. `position` counts ciphertext bytes. The synchronous methods block."""
 
     def __init__(self, blob: Blob, descriptor: int) -> None:
         self._blob = blob
@@ -45,7 +45,7 @@ class Download:
         self._plain = memoryview(bytearray(2 * _STEP + CHUNK))
 
     def take_up(self) -> None:
-        """Go on after the whole chunks that an earlier attempt left: sealed again, they give the same bytes to hash."""
+        """Resume after the whole chunks of an earlier attempt, encrypting them again to restore the hash."""
         there = os.fstat(self._descriptor).st_size
         kept = min(there, max(0, self._blob.size - 1)) // CHUNK
         os.ftruncate(self._descriptor, kept * CHUNK)
@@ -59,11 +59,16 @@ class Download:
         self._opener = Opener(self._blob.key, kept)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
-        """Take the next sealed bytes. Raises BlobInvalidError, InvalidInputError when the disk does not take them."""
+        """Hash, decrypt and write the next ciphertext.
+
+        Raises:
+            BlobInvalidError: The data fails verification.
+            InvalidInputError: The file cannot be written.
+        """
         self.position += sum(map(len, pieces))
         if self.position > self.size:
-            raise BlobInvalidError("the server sends more than the blob: it was extended")
-        # Both threads are outside of the interpreter nearly all the time, and both end before either is heard.
+            raise BlobInvalidError(f"the server sent more than the blob's {self.size} bytes")
+        # Both threads release the GIL, so they run in parallel. Wait for both before raising.
         steps = (asyncio.to_thread(step, pieces) for step in (self._hash, self._open))
         for error in await asyncio.gather(*steps, return_exceptions=True):
             if error is not None:
@@ -84,16 +89,16 @@ class Download:
                 filled += self._opener.update(view[:_STEP], self._plain[filled:])
                 view = view[_STEP:]
         self._write(self._plain[:filled])
-        # From further back than what is new: what is on disk by now gives its memory back, to be used again.
+        # Include earlier data in the range, so that pages which have reached the disk are released.
         begin = max(0, self._handed_on - _CACHED)
         start_writing(self._descriptor, begin, self._written - begin)
         self._handed_on = self._written
 
     def finish(self) -> None:
-        """All has come. Raises BlobInvalidError when it is not the blob."""
+        """Write the last chunk, verify the blob's hash and size, and sync the file."""
         self._write(self._plain[: self._opener.finish(self._plain)])
         if b64u(self._hasher.digest()) != self._blob.id or self._written != self._blob.size:
-            raise BlobInvalidError("what came is not the blob of that id, though it is sealed with its key")
+            raise BlobInvalidError("the downloaded data decrypts, but its hash does not match the blob id")
         os.fsync(self._descriptor)
 
     def _write(self, view: memoryview) -> None:
@@ -106,8 +111,8 @@ class Download:
 
 
 async def fetch(api: ControlApi, room: str, blob: Blob, path: Path, progress: Progress) -> None:
-    """Fetch `blob` to `path`. Raises BlobInvalidError, InvalidInputError (what is at `path`), Unreachable, NotFoundError."""
-    partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # a character may take 4 of a name's 255 bytes
+    """Download `blob` to a new file at `path`. See `Room.get_blob` for the errors."""
+    partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # file names have 255 bytes, a character up to 4
     with _beside(path, partial) as descriptor:
         download = Download(blob, descriptor)
         try:
@@ -123,32 +128,30 @@ async def fetch(api: ControlApi, room: str, blob: Blob, path: Path, progress: Pr
 @contextlib.contextmanager
 def _beside(path: Path, partial: Path) -> Iterator[int]:
     if os.path.lexists(path):
-        raise InvalidInputError(f"there is a {path} already: it is kept; name another place")
+        raise InvalidInputError(f"{path} already exists; choose another path")
     try:
         descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
-        raise InvalidInputError(f"cannot write beside {path}: {reason_of(error)}") from error
+        raise InvalidInputError(f"cannot create a temporary file next to {path}: {reason_of(error)}") from error
     try:
         facts = os.fstat(descriptor)
         if not stat.S_ISREG(facts.st_mode) or facts.st_uid != os.geteuid() or facts.st_nlink != 1:
-            # Somebody who may write in this directory could have put it there, to read along or to have a file spoilt.
-            raise InvalidInputError(
-                f"there is a {partial} that is not this program's own: remove it, or name another place"
-            )
+            # Another user could have planted it, to read the plaintext or to have a linked file overwritten.
+            raise InvalidInputError(f"{partial} exists and was not created by unibus; remove it or choose another path")
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield descriptor
     except BlockingIOError as error:
-        raise InvalidInputError(f"another program fetches this blob to {path} now") from error
+        raise InvalidInputError(f"another process is downloading this blob to {path}") from error
     finally:
         os.close(descriptor)
 
 
 def _give_name(partial: Path, path: Path) -> None:
-    # A rename alone would replace what somebody put there meanwhile.
+    # A plain rename would overwrite a file that was created in the meantime.
     try:
         try:
             os.link(partial, path)
-        except OSError:  # a file system without links, as USB sticks have
+        except OSError:  # no hard links, as on FAT
             path.touch(exist_ok=False)
             partial.replace(path)
         else:
@@ -187,9 +190,9 @@ async def _stream(api: ControlApi, room: str, blob: Blob, download: Download, pr
     async with api.exchange("GET", target, headers=headers, patience=_STREAM_SECONDS) as response:
         shown = response.headers.get("Content-Range", "").partition("/")[0]
         if response.status != 206 or shown != f"bytes {start}-{download.size - 1}":
-            raise BlobInvalidError("the server sends another part of the blob than it was asked for")
+            raise BlobInvalidError("the server returned a different byte range of the blob than requested")
         async with OneAhead(add) as adding:
-            async for data, _ in response.content.iter_chunks():  # uncopied
+            async for data, _ in response.content.iter_chunks():  # avoids a copy
                 await adding.take(data)
     if download.position < download.size:
-        raise BlobInvalidError("the blob is cut short: the server ended before its last chunk")
+        raise BlobInvalidError(f"the blob is truncated: received {download.position} of {download.size} bytes")

@@ -1,7 +1,7 @@
-"""Encrypts and verifies the manifests of blobs, by the same rules as messages.
+"""Encrypts and verifies blob manifests, by the same rules as messages.
 
-A manifest does not count because the server shows it beside a blob: its signature names the blob, and its signer must
-have had the right to write in the room.
+The server is not trusted to pair a manifest with its blob: the signature covers the blob id, and the signer must have
+had write access to the room.
 """
 
 import secrets
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from unibus.client.messages import from_unix_ms
-from unibus.crypto.blobs import COMMITMENT, sealed_size
+from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.frames import Content, Envelope, OtherKey, open_frame, read_envelope, seal_frame
 from unibus.crypto.nkeys import SigningKey
@@ -23,7 +23,15 @@ from unibus.model.wire import BlobView
 
 @dataclass(frozen=True, slots=True)
 class Blob:
-    """A blob whose manifest was verified: who stored it, when by their clock, and what it is."""
+    """Verified metadata of a file that is stored in a room.
+
+    Attributes:
+        id: The blob id, a hash of the ciphertext.
+        sender: The uploader's public nkey.
+        handle: The uploader's handle.
+        stored_at: Upload time, by the uploader's clock.
+        manifest: The decrypted manifest, which includes the media type.
+    """
 
     id: str
     sender: str
@@ -33,15 +41,17 @@ class Blob:
 
     @property
     def name(self) -> str:
+        """The file name that the uploader chose."""
         return self.manifest.name
 
     @property
     def size(self) -> int:
-        """Bytes of plaintext."""
+        """The plaintext size in bytes."""
         return self.manifest.size
 
     @property
     def key(self) -> bytes:
+        """The blob's encryption key."""
         return unb64u(self.manifest.key, size=32)
 
     def __repr__(self) -> str:
@@ -51,7 +61,7 @@ class Blob:
 def seal_manifest(
     blob: str, manifest: BlobManifest, signing: SigningKey, key: bytes, room: Room, directory: Directory, now: float
 ) -> bytes:
-    """The manifest for the room's current epoch, whose key is `key`. `now` is in Unix seconds."""
+    """Encrypt and sign a manifest with the room's current `key`. `now` is in Unix seconds."""
     text = manifest.model_dump_json(exclude_none=True).encode()
     content = Content(int(now * 1000), room.head, directory.head, (text,))
     ref = room.epoch_ref(room.epoch.number)
@@ -59,17 +69,19 @@ def seal_manifest(
 
 
 def manifest_epoch(view: BlobView) -> int:
-    """The epoch that the manifest says it is sealed under. Raises BlobInvalidError."""
+    """Return the epoch in the manifest's envelope, without verifying it."""
     try:
         return read_envelope(unb64u(view.manifest)).epoch
     except (FrameInvalidError, InvalidInputError) as error:
-        raise BlobInvalidError(f"the server shows something else for the manifest of blob {view.id}") from error
+        raise BlobInvalidError(f"the server returned a malformed manifest for blob {view.id}") from error
 
 
 def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
-    """What is inside. Raises BlobInvalidError when it was not made for this blob, in this room, by who is said to have.
+    """Verify a manifest's signature and decrypt it.
 
-    Raises OtherKey when it was, and does not open.
+    Raises:
+        BlobInvalidError: It was not signed for this blob and room, or not by the reported uploader.
+        OtherKey: The signature is valid, but `key` does not decrypt it.
     """
     frame = unb64u(view.manifest)
     envelope = read_envelope(frame)
@@ -78,20 +90,19 @@ def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
     except OtherKey:
         raise
     except FrameInvalidError as error:
-        raise BlobInvalidError(
-            f"the manifest shown for blob {view.id} was not made for it: altered or swapped"
-        ) from error
+        raise BlobInvalidError(f"the manifest of blob {view.id} was modified or belongs to another blob") from error
     if envelope.sender != view.uploader:
-        raise BlobInvalidError(f"the server names somebody else for blob {view.id} than who signed its manifest")
+        raise BlobInvalidError(f"the reported uploader of blob {view.id} did not sign its manifest")
     return content
 
 
 def believe(
     view: BlobView, content: Content, directory: Directory, accept: Callable[[Envelope, Content], None]
 ) -> Blob:
-    """The blob, if `accept` takes its manifest: by the rules for frames, as if it were the first one.
+    """Validate a decrypted manifest. `accept` applies the frame rules and raises on a violation.
 
-    Raises as `accept`, and BlobInvalidError for what makes no sense.
+    Raises:
+        BlobInvalidError: The manifest is malformed, or its size differs from the server's.
     """
     envelope = read_envelope(unb64u(view.manifest))
     accept(envelope, content)
@@ -99,10 +110,8 @@ def believe(
         (text,) = content.messages
         manifest = BlobManifest.model_validate(load_json(text))
     except (ValueError, InvalidInputError) as error:
-        raise BlobInvalidError(f"the manifest of blob {view.id} is not of the required form") from error
+        raise BlobInvalidError(f"the manifest of blob {view.id} is malformed") from error
     who = directory.handle_of(envelope.sender)
-    if view.size == sealed_size(manifest.size) - COMMITMENT:
-        raise BlobInvalidError(f"blob {view.id} is of a form that an older unibus stored: have {who} put it again")
     if view.size != sealed_size(manifest.size):
-        raise BlobInvalidError(f"the server shows another size for blob {view.id} than its manifest")
+        raise BlobInvalidError(f"the reported size of blob {view.id} does not match its manifest")
     return Blob(view.id, envelope.sender, who, from_unix_ms(content.sent_at), manifest)

@@ -1,7 +1,7 @@
-"""Creates the encrypted parts of an upload, and creates them again after an interruption.
+"""Encrypts the parts of an upload, and reproduces them after an interruption.
 
-Each part is identified by the hash of everything up to its end. So everything is hashed only once, and the last hash is
-the blob's id. Must never give out a part that differs from the one recorded for its place. Blocks: call it in a thread.
+A part is identified by the running hash up to its end, so data is hashed once and the last hash is the blob id. A part
+that differs from its journal entry is never returned. This module blocks; call it in a thread.
 """
 
 from hashlib import sha256
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
 
 
 AHEAD = 2
-"""Parts that were sent and wait to be on the daemon's disk while one more is on its way."""
+"""Parts that may await acknowledgement while the next one is being sent."""
 
 
 class Part(NamedTuple):
-    """`sealed` bytes, and the SHA-256 in base64url of the blob `through` their end."""
+    """A part's ciphertext, and the SHA-256 (base64url) of the blob up to the end of that part."""
 
     sealed: memoryview
     through: str
 
 
 class Parts:
-    """Of `source`, as far as `notes` tell and further. `size` is of all of them, `count` is how many."""
+    """Builds the `count` parts of a blob, which have `size` ciphertext bytes in total."""
 
     def __init__(self, source: Source, notes: Notes) -> None:
         self._source = source
@@ -40,21 +40,21 @@ class Parts:
 
     @property
     def noted(self) -> int:
-        """How many parts may have been sent."""
+        """The number of parts in the journal, all of which may have been sent."""
         return len(self._notes.parts)
 
     @property
     def id(self) -> str | None:
-        """The blob's id, once all parts are noted."""
+        """The blob id, or None until all parts are in the journal."""
         return b64u(self._notes.parts[-1]) if self.noted == self.count else None
 
     def whole(self) -> str:
-        """The blob's id, also where the daemon had all of it before this process had noted it."""
+        """Return the blob id, hashing any parts that are not in the journal yet."""
         self._hash(self.count)
         return b64u(self._notes.parts[-1])
 
     def recall(self) -> bool:
-        """Make all that is noted again; whether the source is still what gave it."""
+        """Rebuild the recorded parts and return whether the source still matches them."""
         try:
             if self.noted > self.count:
                 return False
@@ -64,7 +64,11 @@ class Parts:
         return True
 
     def make(self, number: int, into: memoryview) -> Part:
-        """Make a part, which goes to the beginning of `into`. Raises InvalidInputError when the source has changed."""
+        """Encrypt a part into the start of `buffer`.
+
+        Raises:
+            InvalidInputError: The source has changed.
+        """
         hasher = self._hash(number).copy()
         sealed = into[: self._source.part(number, into, hasher)]
         digest = hasher.digest()
@@ -72,14 +76,14 @@ class Parts:
             self._notes.add(digest)
         elif digest != self._notes.parts[number]:
             raise changed()
-        # The first is where everything can be made again from; the last are those of parts that may yet be cut.
+        # Keep the initial hash state, and the states of the parts that may have to be sent again.
         last = range(number - AHEAD - 1, number + 1)
         kept = {at: known for at, known in self._hashes.items() if at == 0 or at in last}
         self._hashes = kept | {number + 1: hasher}
         return Part(sealed, b64u(digest))
 
     def _hash(self, number: int) -> "_Hash":
-        """The hash of all before that part, which is made again as far as it is not known."""
+        """Return the hash state before a part, rebuilding earlier parts if necessary."""
         known = max(at for at in self._hashes if at <= number)
         if known < number:
             into = memoryview(bytearray(FIRST_PART))

@@ -1,8 +1,7 @@
-"""What an upload must remember to continue: its key, its name, and a hash for each part that may have been sent.
+"""The journal that makes an upload resumable: its key, its name and the hash of each part.
 
-A key must never encrypt two different contents. So a part is recorded before it is sent, and only the same bytes are
-ever sent in its place. To continue in another process, this is kept in a small file (0600) in a private directory
-(0700). It is as secret as the blob itself.
+A key must never encrypt two different contents. A part is therefore recorded before it is sent, and only identical
+bytes are sent in its place. A journal file (mode 0600, directory 0700) is as secret as the blob itself.
 """
 
 import contextlib
@@ -21,11 +20,7 @@ _DIGEST = re.compile(rb"[A-Za-z0-9_-]{43}\n")
 
 
 class Notes:
-    """Of an upload that begins and ends in this process.
-
-    `name` is what the upload goes by; `parts` has, for each part from the first on, the SHA-256 of everything up to its
-    end.
-    """
+    """An in-memory journal. `name` identifies the upload; `parts` has the running SHA-256 after each part."""
 
     def __init__(self) -> None:
         self.key = secrets.token_bytes(KEY_BYTES)
@@ -33,15 +28,15 @@ class Notes:
         self.parts: list[bytes] = []
 
     def add(self, digest: bytes) -> None:
-        """Note the next part, before it is sent. Raises KeyStoreError."""
+        """Record the next part. Call this before sending it."""
         self.parts.append(digest)
 
     def forget(self) -> None:
-        """The upload is done, or its file is another now."""
+        """Discard the journal, because the upload is complete or its source changed."""
 
 
 class KeptNotes(Notes):
-    """Of storing the file `source` in `room`, kept in `directory`; those of an earlier attempt, if there are any."""
+    """A journal that is stored in `directory`. It continues an earlier upload of `source` to `room`, if any."""
 
     def __init__(self, directory: Path, room: str, source: Path) -> None:
         super().__init__()
@@ -64,7 +59,7 @@ class KeptNotes(Notes):
                         self._kept = True
 
     def add(self, digest: bytes) -> None:
-        """See `Notes.add`."""
+        """Record the next part and sync the journal to disk."""
         try:
             if not self._kept:
                 self._begin()
@@ -73,7 +68,7 @@ class KeptNotes(Notes):
                 file.flush()
                 os.fsync(file.fileno())
         except OSError as error:
-            raise KeyStoreError(f"cannot keep what an upload needs to resume in {self._directory}: {error}") from error
+            raise KeyStoreError(f"cannot write the upload's resume state in {self._directory}: {error}") from error
         super().add(digest)
 
     def _begin(self) -> None:
@@ -84,5 +79,5 @@ class KeptNotes(Notes):
         self._kept = True
 
     def forget(self) -> None:
-        """See `Notes.forget`."""
+        """Delete the journal file."""
         self._path.unlink(missing_ok=True)

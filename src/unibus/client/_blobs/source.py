@@ -1,7 +1,7 @@
-"""Reads what is to be stored as a blob, and encrypts it in parts: from a file, or from a stream.
+"""Reads a file or stream as encrypted parts.
 
-A stream is first encrypted into a temporary file. Each part is read, encrypted and hashed in one pass, into existing
-memory. Blocks: call it in a thread.
+A stream is first encrypted into a temporary file. Each part is read, encrypted and hashed in one pass, into a buffer
+that the caller provides. This module blocks; call it in a thread.
 """
 
 import contextlib
@@ -22,33 +22,34 @@ if TYPE_CHECKING:
 PART_CHUNKS = (MAX_PART - COMMITMENT) // SEALED_CHUNK
 PART = PART_CHUNKS * SEALED_CHUNK
 FIRST_PART = COMMITMENT + PART
-"""Bytes of the longest part: chunk 0 comes with the commitment."""
+"""The first part is the largest, because it includes the key commitment."""
 
 
 def part_begins(number: int) -> int:
-    """Where in the sealed bytes that part begins, counted from 0."""
+    """Return the ciphertext offset of a part. Parts are numbered from 0."""
     return COMMITMENT + number * PART if number else 0
 
 
 class Source(Protocol):
-    """Something of `size` plaintext bytes that gives its sealed parts, `PART_CHUNKS` chunks each but the last."""
+    """Provides `size` plaintext bytes as encrypted parts of up to `PART_CHUNKS` chunks."""
 
     size: int
 
     def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
-        """Put the sealed part, counted from 0, to the beginning of `into`, and add it to the hash; how many bytes.
+        """Write a part's ciphertext to the start of `buffer`, add it to `hasher`, and return its length.
 
-        Raises InvalidInputError when it cannot be had any more.
+        Raises:
+            InvalidInputError: The source has changed.
         """
 
 
 def changed() -> InvalidInputError:
-    """What is said of a file that is not what it was."""
-    return InvalidInputError("the file changed while it was being stored: put it again when it is at rest")
+    """Return the error for a file that was modified during its upload."""
+    return InvalidInputError("the file changed during the upload; try again when nothing is writing to it")
 
 
 class FileSource:
-    """A file, sealed as it is read. It has changed when its size or the time of its last change has."""
+    """Encrypts a file as it is read. Detects changes by size and modification time."""
 
     def __init__(self, descriptor: int, key: bytes) -> None:
         self._descriptor = descriptor
@@ -58,7 +59,7 @@ class FileSource:
         self._plain = memoryview(bytearray(CHUNK))
 
     def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
-        """See `Source.part`."""
+        """See `PartSource.read_part`."""
         filled, last = 0, chunks(self.size) - 1
         for chunk in range(number * PART_CHUNKS, min((number + 1) * PART_CHUNKS, last + 1)):
             plain = self._plain[: self.size - chunk * CHUNK]
@@ -77,32 +78,32 @@ class FileSource:
 
 
 class SpooledSource:
-    """A stream, sealed into a file that has no name."""
+    """A stream that has been encrypted into an anonymous temporary file."""
 
     def __init__(self, sealed: BinaryIO, size: int) -> None:
         self._sealed = sealed
         self.size = size
 
     def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
-        """See `Source.part`."""
+        """See `PartSource.read_part`."""
         begin, end = part_begins(number), min(part_begins(number + 1), sealed_size(self.size))
         wanted = into[: end - begin]
         if _read(self._sealed.fileno(), wanted, begin) != len(wanted):
-            raise InvalidInputError("the temporary file that holds the stream is cut short: put it again")
+            raise InvalidInputError("the upload's temporary file was truncated; try again")
         hasher.update(wanted)
         return len(wanted)
 
 
 @contextlib.contextmanager
 def file_source(path: Path, key: bytes) -> Iterator[Source]:
-    """The file at `path`. Raises InvalidInputError when it is none or cannot be read."""
+    """Open a regular file as a part source."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as error:
         raise InvalidInputError(f"cannot read {path}: {reason_of(error)}") from error
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            raise InvalidInputError(f"{path} is not a file: give its bytes as a stream, which for the command is -")
+            raise InvalidInputError(f"{path} is not a regular file; pass it as a stream (`-` on the command line)")
         yield FileSource(descriptor, key)
     finally:
         os.close(descriptor)
@@ -110,7 +111,7 @@ def file_source(path: Path, key: bytes) -> Iterator[Source]:
 
 @contextlib.contextmanager
 def spooled_source(stream: BinaryIO, key: bytes) -> Iterator[Source]:
-    """All that `stream` gives until its end."""
+    """Encrypt all of `stream` into a temporary file and open that as a part source."""
     sealer, into = Sealer(key), memoryview(bytearray(COMMITMENT + SEALED_CHUNK))
     with tempfile.TemporaryFile() as sealed:
         size = number = 0
@@ -134,7 +135,7 @@ def _fill(stream: BinaryIO) -> bytes:
 
 
 def _read(descriptor: int, into: memoryview, start: int) -> int:
-    """How many bytes from `start` on could be read into `into`: fewer than it takes only at the end."""
+    """Fill `buffer` from offset `start` and return the length, which is short only at the end of the file."""
     filled = 0
     while filled < len(into) and (size := os.preadv(descriptor, [into[filled:]], start + filled)):
         filled += size

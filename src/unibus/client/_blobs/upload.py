@@ -1,7 +1,6 @@
-"""Uploads a blob's parts, and continues after an interruption where the daemon says.
+"""Uploads a blob's parts, resuming from the server's offset after an interruption.
 
-It gives up when nothing has moved for `PATIENCE` seconds, or when the server loses again and again what it took.
-`client._blobs.parts` provides the parts.
+An upload fails after `STALL_TIMEOUT` seconds without progress, or if the server repeatedly loses acknowledged data.
 """
 
 import asyncio
@@ -22,23 +21,23 @@ from unibus.tasks import end_tasks, settle
 
 PATIENCE = 60.0
 LOSSES = 3
-"""So often may a server have less than it has acknowledged: a blob must not be sent for ever."""
+"""How often the server may lose acknowledged data. Without a limit it could make an upload run forever."""
 PART_SECONDS = aiohttp.ClientTimeout(total=330.0, sock_connect=10.0)
-"""As long as the daemon waits for a part, and for the slowest disk that ends one."""
+"""The daemon's own timeout for a part, plus time for a slow disk to sync it."""
 
 JSON, _OCTETS = {"Content-Type": "application/json"}, {"Content-Type": "application/octet-stream"}
 
 Progress = Callable[[int, int], None]
-"""Told how many bytes of how many are done."""
+"""Called with the bytes transferred and the total."""
 
 
 def blob_path(room: str, blob: str, what: str = "") -> URL:
-    """The address of a blob or of something about it."""
+    """Return the URL path of a blob or one of its sub-resources."""
     return URL(f"/v1/rooms/{room}/blobs/{blob}{what}")
 
 
 class Sender:
-    """Sends the parts of one blob into one room, as the upload `name`."""
+    """Uploads the parts of one blob. `name` identifies the upload until the blob id is known."""
 
     def __init__(self, api: ControlApi, room: str, name: str, parts: Parts, progress: Progress) -> None:
         self._api = api
@@ -48,10 +47,7 @@ class Sender:
         self._unanswered = AHEAD
 
     async def send(self) -> str:
-        """Return when all parts are there, with the blob's id, which is known then.
-
-        Raises what the daemon refuses it for, InvalidInputError when the source changed, KeyStoreError, Unreachable, Untrusted.
-        """
+        """Upload all parts and return the blob id. See `Room.put_blob` for the errors."""
         loop = asyncio.get_running_loop()
         moved, reached, lost, pauses = loop.time(), 0, 0, delays()
         while True:
@@ -60,7 +56,7 @@ class Sender:
                 lost += 1
                 if lost > LOSSES:
                     raise VerificationError(
-                        "the server keeps losing what it had taken of this upload: see unibus health"
+                        "the server repeatedly lost acknowledged parts of this upload; run `unibus health`"
                     )
             if offset != reached:
                 moved, reached, pauses = loop.time(), offset, delays()
@@ -71,16 +67,15 @@ class Sender:
                 cut = isinstance(error, UploadConflictError | NotFoundError) or self._api.may_go_on(error)
                 if not cut or loop.time() - moved > PATIENCE:
                     raise
-                if isinstance(
-                    error, UploadConflictError
-                ):  # a load balancer may send pipelined parts to different nodes
+                if isinstance(error, UploadConflictError):
+                    # A load balancer may send pipelined parts to different nodes.
                     self._unanswered = max(0, self._unanswered - 1)
                 await asyncio.sleep(next(pauses))
             else:
                 return await asyncio.to_thread(self._parts.whole)
 
     async def _reach(self, until: float) -> int:
-        """Begin, or go on: where. A daemon may be away for longer than one request may take, `until` a loop's time."""
+        """Start or resume the upload and return its offset. An outage can outlast one request's timeout."""
         while True:
             try:
                 return await self._begin()
@@ -92,34 +87,29 @@ class Sender:
     async def _begin(self) -> int:
         body = BlobBegin(size=self._parts.size).model_dump_json().encode()
         view = await self._api.call(UploadView, "PUT", self._path, body)
-        if not self._is_ours(view.offset):  # somebody else has sent it, with the key of this user
+        if not self._is_ours(view.offset):  # another process with this identity uploaded it
             async with self._api.exchange("DELETE", self._path):
                 pass
             view = await self._api.call(UploadView, "PUT", self._path, body)
             if not self._is_ours(view.offset):
-                raise VerificationError(
-                    "the server has more of this upload than was sent, also after it was begun anew"
-                )
+                raise VerificationError("the server reports more data than was sent, even after restarting the upload")
         self._progress(view.offset, self._parts.size)
         return view.offset
 
     def _is_ours(self, offset: int) -> bool:
-        """Whether a part ends there that may have been sent."""
+        """Return whether `offset` is the end of a part that this client may have sent."""
         ends = offset in {part_begins(offset // PART), self._parts.size}
         return ends and offset <= part_begins(self._parts.noted)
 
     async def _send_from(self, offset: int) -> AsyncGenerator[int, None]:
-        """Send part after part from `offset`, each made while the one before is on its way; where each ended.
-
-        While the daemon brings one to its disk, the next is sent already, as far as the daemon can do that.
-        """
-        # New for each attempt: a connection that was cut may still hold what it has not sent.
+        """Upload from `offset` and yield each acknowledged offset. Encrypting, sending and syncing overlap."""
+        # Each attempt needs new buffers, because a broken connection may still reference the old ones.
         buffers = [memoryview(bytearray(min(FIRST_PART, self._parts.size))) for _ in range(AHEAD + 2)]
         following, sending = self._make(offset, buffers), deque[asyncio.Task[int]]()
         try:
-            while (part := await asyncio.shield(following)) is not None:  # its thread goes on when this is cancelled
+            while (part := await asyncio.shield(following)) is not None:  # its thread cannot be cancelled
                 given = asyncio.get_running_loop().create_future()
-                sending.append(asyncio.create_task(self._send_part(part, offset, given), name="part"))
+                sending.append(asyncio.create_task(self._send_part(part, offset, given), name="upload blob part"))
                 offset += len(part.sealed)
                 following = self._make(offset, buffers)
                 await asyncio.wait({given, sending[-1]}, return_when=asyncio.FIRST_COMPLETED)
@@ -128,7 +118,7 @@ class Sender:
             while sending:
                 yield await self._answered(sending)
         finally:
-            # Waited for to its end: the source must not be closed while a thread reads it.
+            # The source must not be closed while a thread is reading it.
             await asyncio.gather(following, return_exceptions=True)
             await end_tasks(*sending)
 
@@ -150,4 +140,4 @@ class Sender:
             into = buffers[number % len(buffers)]
             return self._parts.make(number, into) if offset < self._parts.size else None
 
-        return asyncio.create_task(asyncio.to_thread(make), name="next part")
+        return asyncio.create_task(asyncio.to_thread(make), name="encrypt blob part")

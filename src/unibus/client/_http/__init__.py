@@ -1,1 +1,1 @@
-"""Signed requests to the control plane, and which node they go to. Trusts no answer beyond its form."""
+"""Signed HTTP requests to the control plane, with retries and failover."""

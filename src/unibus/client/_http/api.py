@@ -1,9 +1,9 @@
-"""The client of the control plane: signed HTTP requests, whose problems become errors again.
+"""The control plane client: sends signed HTTP requests and converts problem details to exceptions.
 
-Every call can be repeated on any node: reads by nature, appends because a node answers a repeated record as the first
-time, deletions because what is gone stays gone. So after a lost connection, or if a node is not ready, a call is signed
-and sent again until its deadline. Two calls use one node only: creating a bus, because the token belongs to that node,
-and reading the audit trail, because each node has its own. Answers are never trusted.
+Every call is idempotent (a node responds to a duplicate record as it did the first time), so after a transient failure
+it is signed again and retried, on any node, until the timeout. Two calls are pinned to one node: creating a bus,
+because the token belongs to that node, and reading the audit log, because each node has its own. Responses are only
+parsed here; callers must verify them.
 """
 
 import asyncio
@@ -51,8 +51,8 @@ from unibus.model.wire import (
     RoomsPage,
 )
 
-DEADLINE = 30.0  # seconds for one call, retries included, unless told otherwise
-NOTICED = 1.0  # seconds after which `waits` is told why a call to several nodes still waits
+DEADLINE = 30.0  # seconds per call, including retries
+NOTICED = 1.0  # seconds of failover after which the cause is logged
 Model = TypeVar("Model", bound=Strict)
 T = TypeVar("T")
 
@@ -60,11 +60,16 @@ log = logging.getLogger("unibus.client")
 
 
 class ControlApi:
-    """Calls to the nodes of one bus as the holder of one key.
+    """Calls the nodes of one bus with one signing key.
 
-    `url` is one address, or several with commas between them. `bus` is set once the client knows which bus it talks to:
-    from then on requests are signed, and of several nodes none is asked that does not serve it. `tls` says which
-    certificates are taken over https, None the system's.
+    Requests are unsigned until `bus` is set. From then on, failover skips nodes that serve another bus.
+
+    Args:
+        url: One or more node URLs, separated by commas.
+        key: The key that signs requests.
+        clock: Returns Unix seconds.
+        timeout: Seconds per call, including retries.
+        tls: The TLS context, or None to trust the system's CAs.
     """
 
     def __init__(
@@ -85,28 +90,28 @@ class ControlApi:
 
     @property
     def url(self) -> URL:
-        """The node that is asked now."""
+        """The current node's URL."""
         return self.nodes.current
 
     async def open(self) -> None:
-        """Make the HTTP session; `close` ends it."""
+        """Open the HTTP session."""
         await self._exchange.open()
 
     def opened(self) -> None:
-        """Return unless it is closed: then nothing that is tried again will do. Raises Unreachable."""
+        """Fail if the session is closed, so that callers stop retrying."""
         self._exchange.opened()
 
     async def close(self) -> None:
-        """End the session. Safe to call twice."""
+        """Close the HTTP session. Idempotent."""
         await self._exchange.close()
 
     async def bus_view(self) -> BusView:
-        """Which bus is served; for anybody."""
+        """Fetch the bus's public description."""
         _, view = await self.locate()
         return view
 
     async def locate(self) -> tuple[URL, BusView]:
-        """A node that serves, and what it says of its bus and of where its NATS plane is."""
+        """Return a working node and its description of the bus, which includes its NATS address."""
 
         async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> tuple[URL, BusView]:
             return node, await self._once(node, BusView, "GET", URL("/v1/bus"), limits=limits)
@@ -118,21 +123,29 @@ class ControlApi:
         return node, view
 
     async def found(self, token: str, record: bytes) -> HeadView:
-        """Make the bus, with the bootstrap token of the first node that was given."""
+        """Create the bus, using the bootstrap token of the first configured node."""
         body = FoundRequest(record=record.decode("ascii")).model_dump_json().encode()
         headers = {"Authorization": f"Bearer {token}"}
         return await self.call(HeadView, "POST", URL("/v1/bus"), body, headers, only=self.nodes.given[0])
 
     async def records(self, log_name: str, after: int, known: int = 0) -> RecordsPage:
-        """A page of a log's records after number `after`.
+        """Fetch a page of a log.
 
-        `known` is how many records are known to be there. A node that shows fewer is behind, or lies: the others are
-        asked until the deadline, and then it is LogRolledBackError; at once, where there is but one.
+        Args:
+            log_name: The directory or a room log.
+            after: Return the records after this sequence number.
+            min_sequence: The log's known length. A node that reports less is lagging or dishonest, so other nodes, if
+                there are any, are tried until the timeout.
+
+        Raises:
+            LogRolledBackError: No node has `min_sequence` records.
         """
 
         def check(page: RecordsPage) -> None:
             if page.head.sequence < known:
-                raise LogRolledBackError(f"the server's {log_name} log ends at {page.head.sequence}, before {known}")
+                raise LogRolledBackError(
+                    f"the server's {log_name} log ends at {page.head.sequence}, but {known} records were verified"
+                )
 
         return await self.call(RecordsPage, "GET", URL(_path(log_name, "records")) % {"after": str(after)}, check=check)
 
@@ -142,41 +155,38 @@ class ControlApi:
         return await self.call(HeadView, "POST", URL(_path(log_name, "records")), sent.model_dump_json().encode())
 
     async def keys(self, log_name: str, after: int) -> KeysPage:
-        """Keys sealed to this identity in a room, after record number `after`."""
+        """Fetch the room keys that were sealed to this identity after record `after`."""
         return await self.call(KeysPage, "GET", URL(_path(log_name, "keys")) % {"after": str(after)})
 
     async def invitation(self) -> JoinView:
-        """What the invite whose key this client has is for."""
+        """Fetch the invite that belongs to this client's signing key."""
         return await self.call(JoinView, "GET", URL("/v1/join"))
 
     async def join(self, record: bytes) -> HeadView:
-        """Join by the invite whose key this client has."""
+        """Redeem the invite that belongs to this client's signing key."""
         body = JoinRequest(record=record.decode("ascii")).model_dump_json().encode()
         return await self.call(HeadView, "POST", URL("/v1/join"), body)
 
     async def audit(self, after: int, wait: int) -> AuditPage:
-        """A page of one node's audit trail after entry `after`; waits up to `wait` seconds for the first."""
+        """Fetch a page of one node's audit log, waiting up to `wait` seconds for a new entry."""
         self._audited = self._audited or self.nodes.current
         target = URL("/v1/audit") % {"after": str(after), "wait": str(wait)}
         return await self.call(AuditPage, "GET", target, only=self._audited)
 
     async def rooms(self, after: str) -> RoomsPage:
-        """A page of the ids of this identity's rooms."""
+        """Fetch a page of this identity's room ids."""
         return await self.call(RoomsPage, "GET", URL("/v1/rooms") % ({"after": after} if after else {}))
 
     async def keep_on(self, replicas: int) -> None:
-        """Have everything kept on so many nodes of the cluster, as an admin. Raises Forbidden, ConstraintError."""
+        """Raise the cluster's replica count. Requires the admin role."""
         await self.call(Replicas, "POST", URL("/v1/cluster/replicas"), dump_json({"replicas": replicas}))
 
     async def give_up(self, node: str) -> None:
-        """Have the cluster go on without a node that is gone for good, as an admin.
-
-        Raises Forbidden, ConstraintError for one that is there, NotFoundError for one that nobody knows (any more).
-        """
+        """Remove a permanently lost node from the cluster. Requires the admin role."""
         await self.call(NodeName, "POST", URL("/v1/cluster/remove"), dump_json({"node": node}))
 
     async def remove(self, path: URL) -> None:
-        """Delete what is at `path`. Raises NotFoundError, unless this may have deleted it in a try that got no answer."""
+        """Delete a resource. A 404 counts as success if an earlier attempt may have deleted it."""
         unsure = False
 
         async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> None:
@@ -204,9 +214,9 @@ class ControlApi:
         check: Callable[[Model], None] = lambda _: None,
         only: URL | None = None,
     ) -> Model:
-        """The `model` that a node answers with; asked again, and elsewhere, until the deadline.
+        """Send a request with retries and failover, and parse the response as `model`.
 
-        `check` raises what is wrong with an answer, which counts as its node's; `only` is the one node that is asked.
+        An error raised by `check` counts as a failure of the responding node. `pinned_node` disables failover.
         """
 
         async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> Model:
@@ -227,9 +237,9 @@ class ControlApi:
         patience: aiohttp.ClientTimeout | None = None,
         named: NamedBody | None = None,
     ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
-        """One signed request to the node that serves now, tried once, and its answer as it comes; see `Exchange.ask`.
+        """Send one request to the current node, without retries, and yield the streaming response.
 
-        After one that failed, another node is asked the next time.
+        If the node fails, the next request goes to another one. See `SignedSession.request` for the arguments.
         """
         node = self.nodes.current
         try:
@@ -243,14 +253,13 @@ class ControlApi:
             raise
 
     def may_go_on(self, error: UnibusError) -> bool:
-        """Whether something long, such as an upload, goes on after `error` where it was cut."""
+        """Return whether a transfer should be resumed after `error`."""
         passing = isinstance(error, UnreachableError | NonceReplayedError | RateLimitedError)
         return passing or (self.nodes.several and error.status in PASSING)
 
     async def _anywhere(
         self, attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]], only: URL | None = None
     ) -> T:
-        """What `attempt` gives on the first node on which it succeeds."""
         nodes = self.nodes if only is None else Nodes([only])
         trying = Trying(nodes)
         try:
@@ -271,17 +280,17 @@ class ControlApi:
                         if pause is None or pause > left:
                             raise (trying.told or error) from None
                         if nodes.several:
-                            log.info("%s does not serve: %s (%s)", node, error.message, error.code)
+                            log.info("request to %s failed: %s (%s)", node, error.message, error.code)
                             if pause and self._deadline - left + pause > NOTICED:
                                 waits.info("%s", (trying.told or error).message)
                     await asyncio.sleep(pause)
         except TimeoutError:
             raise trying.told or UnreachableError(
-                f"{nodes.current} did not answer within {self._deadline:g} s"
+                f"request to {nodes.current} timed out after {self._deadline:g} s"
             ) from None
 
     async def _meet(self, node: URL) -> None:
-        """Return if `node` is known to serve this bus. One of several is asked, unsigned, before anything else is."""
+        """Check with an unsigned request that a failover candidate serves this bus, before anything is signed."""
         if self.bus is None or not self.nodes.several or self._serves.get(node) == self.bus:
             return
         limits = aiohttp.ClientTimeout(sock_connect=CONNECT_SECONDS, sock_read=ANSWER_SECONDS)
@@ -293,7 +302,7 @@ class ControlApi:
                 raise
             served = None
         if served != self.bus:
-            raise WrongBusError(f"{node} does not serve the bus {self.bus[:12]}…: check the address")
+            raise WrongBusError(f"{node} does not serve the bus {self.bus[:12]}…; check the URL")
         self._serves[node] = served
 
     async def _once(
@@ -313,11 +322,11 @@ class ControlApi:
         async with self._exchange.ask(node, method, path, body, headers, bus=bus, patience=limits) as response:
             answer = await read_whole(response)
             if response.headers.get("Connection", "").lower() == "close":
-                self.nodes.leave(node)  # it drains: what comes next goes elsewhere
+                self.nodes.leave(node)  # the node is shutting down
         try:
             return model.model_validate_json(answer)
         except ValidationError as error:
-            raise VerificationError(f"{path} answered with something that is not a {model.__name__}") from error
+            raise VerificationError(f"invalid response from {path}: expected a {model.__name__}") from error
 
 
 def _path(log_name: str, what: str) -> str:

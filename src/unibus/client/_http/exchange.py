@@ -1,6 +1,6 @@
-"""Sends one signed HTTP request to one node, once; gives the response, or the error that a failure means.
+"""Sends a single signed HTTP request and converts failures to exceptions.
 
-Answers are not trusted: no redirect is followed, nothing is decompressed, and their size is limited.
+Responses are untrusted: redirects are not followed, bodies are not decompressed, and their size is limited.
 """
 
 import errno
@@ -35,14 +35,14 @@ from unibus.model.problem import from_problem
 
 ENDED = "the connection to the bus is closed"
 ANSWER_LIMIT = 64 * 2**20
-_MEMBERS_LIMIT = 100_000  # the longest pages have a tenth; each one that is amiss takes memory of its own
+_MEMBERS_LIMIT = 100_000  # ten times the largest page; every invalid item costs memory during validation
 _SLICE = 512 * 1024
-"""Bytes of a large body that are given to the connection at once, uncopied."""
+"""Bytes of a large body that are passed to the transport at a time."""
 _SECONDS = re.compile(r"[0-9]{1,9}")
 
 
 def unreachable(url: URL, error: aiohttp.ClientError | OSError) -> UnreachableError | CertificateRejectedError:
-    """Why the daemon at `url` was not reached, or not believed, in the system's own words where there are any."""
+    """Convert a connection failure to an error that names the likely cause."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         found = error.certificate_error
         if isinstance(found, ssl.SSLCertVerificationError):
@@ -50,57 +50,52 @@ def unreachable(url: URL, error: aiohttp.ClientError | OSError) -> UnreachableEr
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
     asked = isinstance(cause, ssl.SSLError) and "CERTIFICATE_REQUIRED" in str(cause)
     cut_off = isinstance(cause, aiohttp.ServerDisconnectedError | ConnectionResetError) or (
-        isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's own kind is no ConnectionResetError
+        isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's ClientOSError
     )
     if asked or (url.scheme == "https" and cut_off):
-        # In TLS 1.3 a client has shaken hands before the server misses its certificate, and may just be cut off.
+        # In TLS 1.3 the client finishes its handshake first, so a missing client certificate can look like a reset.
         return UnreachableError(
-            f"{str(url).rstrip('/')} ended the connection: if it wants a certificate of yours, name it with"
-            " --client-cert"
+            f"{str(url).rstrip('/')} closed the connection; if it requires a client certificate, pass --client-cert"
         )
     if isinstance(cause, ssl.SSLError):
         why = (cause.reason or str(cause)).replace("_", " ").lower()
         return UnreachableError(
-            f"cannot speak tls with {str(url).rstrip('/')}: {why}; if it has none, its address begins with http://"
+            f"TLS handshake with {str(url).rstrip('/')} failed: {why}; if the node has no TLS, use http://"
         )
     ask = "is the daemon (unibus-membershipd) running there?"
     if cut_off:
-        reason = "it ended the connection"
-        ask += " if it has tls, its address begins with https://"
+        reason = "connection closed by the server"
+        ask += " if it has TLS, use https://"
     elif isinstance(cause, OSError):
-        reason = reason_by_number(cause) or "it does not answer"  # of a time that is over nobody has words
-    elif isinstance(cause, aiohttp.ClientResponseError):  # its own words show all that came
-        reason = "what answers speaks no http"
-        ask = "name the daemon's http port, not that of nats"
+        reason = reason_by_number(cause) or "timed out"  # TimeoutError has no message
+    elif isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
+        reason = "the response is not HTTP"
+        ask = "use the daemon's HTTP port, not the NATS port"
     else:
         reason = str(cause)
     return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {ask}")
 
 
 def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientSession:
-    """For requests to nodes; `tls` says which certificates are taken over https, None the system's."""
+    """Create an HTTP session for untrusted nodes. Without `tls`, the system's CAs are trusted."""
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=tls or True),
         timeout=timeout,
-        headers={"Accept-Encoding": "identity"},  # what arrives compressed has no known size
+        headers={"Accept-Encoding": "identity"},  # prevents decompression bombs
         auto_decompress=False,
-        cookie_jar=aiohttp.DummyCookieJar(),  # one node's cookies could go to others, and make each request too large
+        cookie_jar=aiohttp.DummyCookieJar(),  # one node's cookies could make requests to the others too large
     )
 
 
 class NamedBody(NamedTuple):
-    """A body that the address of its request has the hash of. `given` is called when all of it is on its way."""
+    """A request body whose hash is part of the URL. `on_sent` is called once the transport has all of it."""
 
     data: memoryview
     given: Callable[[], object]
 
 
 class Exchange:
-    """Requests in the name of one key.
-
-    `seconds` is how long a request may take unless it says otherwise; `tls` says which certificates are taken over
-    https, None the system's.
-    """
+    """An HTTP session that signs requests with one key."""
 
     def __init__(
         self, key: SigningKey, clock: Callable[[], float], seconds: float, tls: ssl.SSLContext | None = None
@@ -113,17 +108,17 @@ class Exchange:
         self._nonces = ServerNonces(time.monotonic)
 
     async def open(self) -> None:
-        """Make the HTTP session; `close` ends it."""
+        """Open the session."""
         self._session = new_session(self._tls, aiohttp.ClientTimeout(total=self._seconds))
 
     async def close(self) -> None:
-        """End the session. Safe to call twice."""
+        """Close the session. Idempotent."""
         session, self._session = self._session, None
         if session is not None:
             await session.close()
 
     def opened(self) -> aiohttp.ClientSession:
-        """The session. Raises Unreachable when there is none any more."""
+        """Return the aiohttp session, or fail if it is closed."""
         if self._session is None:
             raise UnreachableError(ENDED)
         return self._session
@@ -141,13 +136,24 @@ class Exchange:
         patience: aiohttp.ClientTimeout | None = None,
         named: NamedBody | None = None,
     ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
-        """The answer of `node`, which takes no longer than `patience`. It is signed for `bus`, or not at all for None.
+        """Send one request. If the node rejects its own cached nonce, sign the request again without it.
 
-        `named` is a body whose hash is in `path`, and so under the signature already; it must not change until the
-        answer is there. What is signed with a nonce that the node gave out, and is refused for it, is signed once more
-        without.
+        Args:
+            node: The node's base URL.
+            method: The HTTP method.
+            path: Path and query.
+            body: The body, which the signature covers.
+            headers: Additional headers.
+            bus: The bus id to sign for, or None for an unsigned request.
+            timeout: Overrides the session's timeout.
+            prehashed: A body that is signed through its hash in `path`. It must not change until the response arrives.
 
-        Raises what a refusal stands for, and Unreachable when the connection fails, also while the answer is read.
+        Yields:
+            The successful response, with its body unread.
+
+        Raises:
+            UnreachableError: The connection failed, possibly while the body was being read.
+            UnibusError: The node rejected the request.
         """
         url, at_hand = node.join(path), None if bus is None else self._nonces.of(node)
 
@@ -196,26 +202,28 @@ async def _slices(body: NamedBody) -> AsyncGenerator[memoryview, None]:
 
 
 async def read_whole(response: aiohttp.ClientResponse) -> bytes:
-    """All of the answer. Raises Untrusted for one above ANSWER_LIMIT bytes, or with more in it than any answer has."""
+    """Read a response body.
+
+    Raises:
+        VerificationError: It exceeds the limit on bytes or JSON items.
+    """
     answer = bytearray()
     async for chunk in response.content.iter_any():
         answer += chunk
         if len(answer) > ANSWER_LIMIT:
-            raise VerificationError(f"{response.url} answered with more than {ANSWER_LIMIT} bytes")
+            raise VerificationError(f"response from {response.url} exceeds {ANSWER_LIMIT} bytes")
     if answer.count(b",") > _MEMBERS_LIMIT:
-        raise VerificationError(f"{response.url} answered with more members than any answer has")
+        raise VerificationError(f"response from {response.url} exceeds {_MEMBERS_LIMIT} JSON items")
     return bytes(answer)
 
 
 def refusal(response: aiohttp.ClientResponse, body: bytes) -> UnibusError:
-    """The error that an answer with the status of a refusal stands for."""
+    """Convert an error response to an exception."""
     error = from_problem(response.status, body)
     if response.status == 429 and not isinstance(error, RateLimitedError):
-        # Something between here and the daemon: it tells when to go on in the header only (RFC 9110 section 10.2.3).
+        # A proxy gives the delay only in the header (RFC 9110 section 10.2.3).
         seconds = response.headers.get("Retry-After", "")
         return RateLimitedError(error.message, retry_after=int(seconds) if _SECONDS.fullmatch(seconds) else 0)
     if response.status in PASSING and error.status not in PASSING:
-        return UnreachableError(
-            error.message, **error.extra
-        )  # a reason to come back later that only a newer version knows
+        return UnreachableError(error.message, **error.extra)  # an unknown problem type, but worth a retry
     return error

@@ -1,8 +1,7 @@
-"""Decides what a failed request means: try again, try another node, or give up. Pure.
+"""Decides whether a failed request is retried, sent to another node, or abandoned.
 
-Every request can be repeated (see `api`). Temporary errors are retried until the deadline: with several nodes at the
-next one immediately, and with a pause after each round. For an error that only concerns one node, the others are asked,
-and it is raised if all of them have one. Any other error is the answer.
+Transient errors are retried until the timeout: on the next node immediately, with a delay after each round. An error
+that is specific to a node is raised once all nodes have failed that way. Any other error is final.
 """
 
 from enum import Enum
@@ -26,13 +25,13 @@ from unibus.errors import (
 
 CONNECT_SECONDS = 2.0
 ANSWER_SECONDS = 4.0
-"""How long one of several nodes may be silent in the first round; twice as long in each further one."""
+"""Per-node timeouts in the first round of failover. They double with each round."""
 ROUND_CAP = 0.5
-"""The longest pause between rounds: an election takes seconds, and who waits for its end should hear of it soon."""
+"""Maximum seconds between rounds. It is short so that clients notice the end of a leader election quickly."""
 
 
 class Verdict(Enum):
-    """FINAL is the answer; PASSING may pass by itself; FAULT is the node's own, another may be without it."""
+    """Whether an error is final, transient, or specific to the node that returned it."""
 
     FINAL = 1
     PASSING = 2
@@ -40,23 +39,23 @@ class Verdict(Enum):
 
 
 def verdict(error: UnibusError) -> Verdict:
-    """What `error` says about asking another of several nodes."""
+    """Classify an error for failover."""
     match error:
         case LogRolledBackError():
-            return Verdict.PASSING  # a node that is behind, until all insist
+            return Verdict.PASSING  # the node may only be lagging
         case CertificateRejectedError() | WrongBusError() | SignatureStaleError() | NonceUnknownError():
             return Verdict.FAULT
         case VerificationError():
             return Verdict.FINAL
         case NonceReplayedError():
-            return Verdict.PASSING  # every try has a nonce of its own: only a connection that repeats uses one up
+            return Verdict.PASSING  # each attempt has a new nonce, so the transport duplicated the request
     if error.status in PASSING:
         return Verdict.PASSING
     return Verdict.FAULT if error.status >= 500 else Verdict.FINAL
 
 
 class Trying:
-    """One request's tries. `failed` says how long to wait before the next one; None: give up with `told`."""
+    """Tracks the attempts of one request. `best_error` is the most informative failure so far."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -66,7 +65,7 @@ class Trying:
         self.told: UnibusError | None = None
 
     def failed(self, node: URL, error: UnibusError) -> float | None:
-        """Seconds until the next try, after `node` has failed with `error`; it comes last from here on."""
+        """Record a failure and return the seconds until the next attempt, or None to give up."""
         found = verdict(error)
         if self.told is None or found is Verdict.FINAL or _tells(error) >= _tells(self.told):
             self.told = error
@@ -75,7 +74,7 @@ class Trying:
         if found is Verdict.FINAL:
             return None
         if isinstance(error, RateLimitedError):
-            return max(next(self._pauses), _asked_to_wait(error))  # going elsewhere would be a way round the limit
+            return max(next(self._pauses), _asked_to_wait(error))  # failover would bypass the rate limit
         self._nodes.leave(node)
         self._round[node] = error
         if len(self._round) < len(self._nodes):
@@ -88,7 +87,7 @@ class Trying:
 
 
 def _tells(error: UnibusError) -> int:
-    """How much `error` says: most that a node shows less than is known, least that one is away."""
+    """Rank errors by how informative they are."""
     return 0 if isinstance(error, UnreachableError) else 2 if isinstance(error, LogRolledBackError) else 1
 
 

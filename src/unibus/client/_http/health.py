@@ -1,4 +1,4 @@
-"""Asking a node for its health; needs no identity."""
+"""Fetches a node's health. No identity is required."""
 
 import contextlib
 import ssl
@@ -14,9 +14,19 @@ from unibus.model.health import Health
 
 
 async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = None) -> Health:
-    """What the `/healthz` of a node shows, ok or degraded; of several, with commas between them, the first to answer.
+    """Fetch `/healthz` from the first node that responds.
 
-    Each may take `seconds`. Raises Unreachable, CertificateRejectedError, Untrusted.
+    Args:
+        url: One or more node URLs, separated by commas.
+        timeout: Seconds per node.
+        tls: The TLS context, or None to trust the system's CAs.
+
+    Returns:
+        The node's report, whether it is healthy or degraded.
+
+    Raises:
+        UnreachableError: No node responded.
+        VerificationError: A node's certificate or response is invalid.
     """
     *others, last = parse_urls(url)
     for node in others:
@@ -34,8 +44,8 @@ async def _fetch(node: URL, seconds: float, tls: ssl.SSLContext | None) -> Healt
         ):
             return Health.model_validate_json(await read_whole(response))
     except TimeoutError as error:
-        raise UnreachableError(f"{node} did not answer within {seconds:g} s") from error
+        raise UnreachableError(f"request to {node} timed out after {seconds:g} s") from error
     except (aiohttp.ClientError, OSError) as error:
         raise unreachable(address.origin(), error) from error
     except ValidationError as error:
-        raise VerificationError(f"{address} does not answer as a unibus node does") from error
+        raise VerificationError(f"unexpected response from {address}; is it a unibus node?") from error

@@ -1,8 +1,7 @@
-"""The nodes of a bus that a client may ask, and their order. Pure.
+"""Parses node URLs and keeps them in failover order.
 
-A node that fails comes last, so a client stays with one that works. The bus names more nodes. What a server says about
-others must never weaken whom the client trusts: such nodes come after the given ones, need TLS if those have it, and
-may be on this machine only if a given one is.
+A failed node moves to the end, so a client stays with one that works. Nodes that the server advertises must not weaken
+security: they come after the configured nodes, must use the same scheme, and may be local only if a configured node is.
 """
 
 import re
@@ -15,35 +14,39 @@ from unibus.errors import InvalidInputError
 
 MOST = 16
 _NUMBER = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]*")
-_HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # names, and addresses; yarl takes what a shell would run, too
+_HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # yarl also accepts shell metacharacters
 
 
 def parse_url(text: str) -> URL:
-    """The base URL of one node's control plane. Raises InvalidInputError."""
+    """Parse and validate a node's base URL."""
     try:
         url = URL(text)
     except ValueError as error:
-        raise InvalidInputError(f"not a URL: {text!r}") from error
+        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470") from error
     beyond = url.user or url.password or url.path not in {"", "/"} or url.query_string or url.fragment
     if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or beyond:
-        raise InvalidInputError(f"the URL of a daemon looks like http://host:8470, not {text!r}")
+        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     return url.with_path("/")
 
 
 def parse_urls(text: str) -> tuple[URL, ...]:
-    """The nodes in a comma-separated list of URLs, each once, in their order. Raises InvalidInputError."""
-    if not isinstance(text, str):  # such as None, of a variable that is not set
-        raise InvalidInputError(f"the URL of a daemon looks like http://host:8470, not {text!r}")
+    """Parse a comma-separated list of node URLs, dropping duplicates.
+
+    Raises:
+        InvalidInputError: A URL is invalid, there are too many, or their schemes differ.
+    """
+    if not isinstance(text, str):  # typically None from an unset environment variable
+        raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     found = tuple(dict.fromkeys(parse_url(part.strip()) for part in text.split(",")))
     if len(found) > MOST:
-        raise InvalidInputError(f"at most {MOST} nodes are asked: name fewer")
+        raise InvalidInputError(f"too many node URLs: {len(found)} (at most {MOST})")
     if len({url.scheme for url in found}) > 1:
-        raise InvalidInputError("the nodes of one bus are all reached by https, or all by http")
+        raise InvalidInputError("node URLs must not mix http and https")
     return found
 
 
 def merged(given: Sequence[URL], learnt: Iterable[object]) -> tuple[URL, ...]:
-    """`given`, and after them those of `learnt` (a server's word, of any form) that may be asked too. At most MOST."""
+    """Return the configured nodes followed by the acceptable advertised ones, up to `MAX_NODES`."""
     nodes = dict.fromkeys(given)
     local = any(is_local(url) for url in given)
     for text in learnt:
@@ -57,12 +60,12 @@ def merged(given: Sequence[URL], learnt: Iterable[object]) -> tuple[URL, ...]:
 
 
 def is_local(url: URL) -> bool:
-    """Whether `url` means the machine that uses it, and so another one on each."""
+    """Return whether `url` has a loopback, unspecified or link-local host."""
     host = (url.host or "").rstrip(".")
     try:
         address = ip_address(host)
     except ValueError:
-        # What ends in a number is an address to the system, however it is written: 127.1, 0x7f000001.
+        # The resolver treats a host that ends in a number as an address: 127.1, 0x7f000001.
         numeric = _NUMBER.fullmatch(host.rpartition(".")[2]) is not None
         return numeric or host == "localhost" or host.endswith(".localhost")
     mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
@@ -70,12 +73,12 @@ def is_local(url: URL) -> bool:
 
 
 class Nodes:
-    """The nodes in the order in which they are asked: the first is the one that works."""
+    """The known nodes in failover order."""
 
     def __init__(self, given: Sequence[URL]) -> None:
         self.given = tuple(given)
         self.on_leave: Callable[[URL], None] = lambda _: None
-        """Told of each node that is left for another."""
+        """Called with each node that is moved to the end."""
         self._order = list(given)
 
     def __len__(self) -> int:
@@ -86,26 +89,26 @@ class Nodes:
 
     @property
     def current(self) -> URL:
-        """The node to ask."""
+        """The node that gets the next request."""
         return self._order[0]
 
     @property
     def several(self) -> bool:
-        """Whether there is another node to go to."""
+        """Whether there is more than one node."""
         return len(self._order) > 1
 
     def leave(self, node: URL) -> None:
-        """`node` does not serve: it is asked last from now on."""
+        """Move a failed node to the end."""
         if node in self._order and self.several:
             self._order.remove(node)
             self._order.append(node)
             self.on_leave(node)
 
     def turn_to(self, node: URL) -> None:
-        """`node` is asked first from now on, which says nothing against the others."""
+        """Move `node` to the front, without treating the others as failed."""
         self._order.sort(key=lambda url: url != node)
 
     def learn(self, learnt: Iterable[object]) -> None:
-        """Take over what the bus says of its nodes, as far as it may say so; see `merged`."""
+        """Replace the advertised nodes, keeping the order of those that are already known."""
         nodes = merged(self.given, learnt)
         self._order = [*(url for url in self._order if url in nodes), *(url for url in nodes if url not in self._order)]

@@ -1,4 +1,4 @@
-"""The pages of a log, the next one on its way while one is read. Decides nothing about what they hold."""
+"""Reads a log page by page, prefetching the next page."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -14,16 +14,16 @@ from unibus.tasks import end_tasks, spread
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Records in order, the last one perhaps the reason why it, and all behind it, is none; and the head shown."""
+    """Parsed records and the head that the server reports. A parse error takes the last position."""
 
     records: Sequence[Record | UnibusError]
     head: Head
 
 
 async def read_pages(fetch: Callable[[int], Awaitable[RecordsPage]], after: int) -> AsyncGenerator[Page, None]:
-    """All pages after record `after`, as `fetch` gives them for the number of a record. Raises as `fetch`.
+    """Yield the pages after record `after`, until one is empty or reaches its reported head.
 
-    Ends with the page that reaches the head which it shows, or holds no records. Close it when it is left before.
+    Close the generator when leaving it early, to cancel the prefetch.
     """
     fetching = asyncio.ensure_future(fetch(after))
     try:

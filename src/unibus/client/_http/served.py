@@ -1,4 +1,4 @@
-"""Checks which bus a node serves, by the record that created it, because a node could claim any id. Pure."""
+"""Derives the bus id from the genesis record, because a node could claim any id."""
 
 from unibus.errors import ConstraintError, NotFoundError, UnibusError, VerificationError
 from unibus.model.directory import reduce_directory
@@ -7,21 +7,26 @@ from unibus.model.wire import BusView
 
 
 def served_bus(view: BusView) -> str:
-    """The id of the bus that `view` is of. Raises NotFoundError before there is one, Untrusted for a record of another."""
+    """Return the verified id of the bus that `view` describes.
+
+    Raises:
+        NotFoundError: The bus is not initialized.
+        VerificationError: The genesis record is invalid or belongs to another bus.
+    """
     if view.bus is None or view.genesis is None:
-        raise NotFoundError("this bus has no users yet: its operator begins with unibus init")
+        raise NotFoundError("this bus has no users yet; its operator must run `unibus init`")
     try:
         made = genesis_bus(view.genesis.encode("ascii"))
     except UnibusError as error:
-        raise VerificationError(f"the server shows a first record that makes no bus: {error}") from error
+        raise VerificationError(f"the server returned an invalid genesis record: {error}") from error
     if made != view.bus:
-        raise VerificationError("the server names a bus that its first record does not make")
+        raise VerificationError("the server's bus id does not match its genesis record")
     return made
 
 
 def genesis_bus(record: bytes) -> str:
-    """The id of the bus that a genesis record makes. Raises as the reducers for one that makes none."""
+    """Validate a genesis record and return the id of the bus that it creates."""
     directory = reduce_directory([read_record(record)])
     if directory.bus is None:
-        raise ConstraintError("this record makes no bus")
+        raise ConstraintError("not a genesis record")
     return directory.bus

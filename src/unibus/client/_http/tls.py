@@ -1,7 +1,4 @@
-"""TLS as a client sees it: which certificates it takes for its node's, and what went wrong in a handshake.
-
-Must never make a context that takes any certificate.
-"""
+"""Client TLS contexts. Certificate verification can never be disabled."""
 
 import ssl
 from pathlib import Path
@@ -11,39 +8,46 @@ from unibus.errors import CertificateRejectedError, InvalidInputError, KeyStoreE
 
 
 def make_context(ca: Path | str | None = None, certificate: Path | None = None) -> ssl.SSLContext:
-    """Trust in the authorities in the file `ca` and no other, or in the system's; TLS 1.2 and newer.
+    """Create a context for TLS 1.2 or newer.
 
-    `certificate` is a file with this client's own certificate and key, for a node that wants one. Raises KeyStoreError.
+    Args:
+        ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
+        certificate: PEM file with a client certificate and its key.
+
+    Raises:
+        KeyStoreError: A file cannot be loaded.
     """
     try:
         context = trusting(ca)
     except OSError as error:
-        raise KeyStoreError(f"cannot use the authorities in {ca}: {_reason(error)}") from error
+        raise KeyStoreError(f"cannot load the CA certificates in {ca}: {_reason(error)}") from error
     if certificate is not None:
         try:
             context.load_cert_chain(certificate)
         except OSError as error:
-            raise KeyStoreError(f"cannot use the certificate and key in {certificate}: {_reason(error)}") from error
+            raise KeyStoreError(f"cannot load the certificate and key in {certificate}: {_reason(error)}") from error
     return context
 
 
 def chosen_context(tls: ssl.SSLContext | None, ca: Path | str | None) -> ssl.SSLContext | None:
-    """The context behind what `unibus.connect` was given. Raises InvalidInputError, KeyStoreError."""
+    """Validate the `tls` and `ca` arguments of `unibus.connect` and return the context to use."""
     if tls is None:
         return None if ca is None else make_context(ca)
     if ca is not None:
-        raise InvalidInputError("give either tls or ca: a context says itself whom it trusts")
+        raise InvalidInputError("pass either tls or ca, not both")
     if tls.verify_mode != ssl.CERT_REQUIRED or not tls.check_hostname:
-        raise InvalidInputError("this context takes any certificate: one from ssl.create_default_context does not")
+        raise InvalidInputError(
+            "the TLS context must verify certificates and host names; use ssl.create_default_context()"
+        )
     return tls
 
 
 def refused(where: object, error: ssl.SSLCertVerificationError) -> CertificateRejectedError:
-    """Why the certificate shown at `where` was not taken, in words for a person."""
+    """Return the error for a certificate that failed verification."""
     return CertificateRejectedError(f"the certificate of {where} is not trusted: {reason_untrusted(error, '--ca')}")
 
 
 def _reason(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
-        return "there is no usable pem in it"
+        return "no valid PEM data"
     return reason_of(error)

@@ -1,1 +1,1 @@
-"""The signed logs: fetched, verified, followed and extended. What is believed of rooms and people comes from here."""
+"""Fetches, verifies and extends the signed logs, the only trusted source of users and rooms."""

@@ -1,4 +1,4 @@
-"""Signs changes to the directory or a room (`Signer`) and appends them to the log (`LogWriter`).
+"""Signs changes to the directory or a room (`RecordSigner`) and appends them to the log (`LogWriter`).
 
 A change that loses a race is signed again on the new head, but is never applied twice. An append succeeds only once the
 record has been read back from the verified log.
@@ -56,7 +56,7 @@ Random = Callable[[int], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A signed record for `log`, its sealed keys by recipient, and the key epoch that it starts: number and key."""
+    """A signed record, its sealed keys by recipient, and the number and key of the epoch it starts, if any."""
 
     log: str
     record: bytes
@@ -66,24 +66,24 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """Who signs, at what time (Unix seconds), with which randomness."""
+    """Builds signed records for one identity. `timestamp` is in Unix seconds."""
 
     identity: Identity
     at: int
     random: Random
 
     def found(self, handle: str) -> Change:
-        """The record that makes a bus, with this identity as its first admin."""
+        """Sign a genesis record, with this identity as the first admin."""
         body = BusCreate(handle=check_handle(handle), card=self.identity.card(), salt=b64u(self.random(16)))
         return self.in_directory(Directory(), body)
 
     def in_directory(self, directory: Directory, body: Strict) -> Change:
-        """A record of the directory."""
+        """Sign the directory's next record."""
         raw = write_record(self.identity.signing, directory.bus, DIRECTORY, directory.head, body, at=self.at)
         return Change(DIRECTORY, raw, {})
 
     def join(self, token: InviteToken, head: Head, handle: str) -> bytes:
-        """The record by which this identity joins after `head`, by the invite in `token`."""
+        """Sign the record that redeems an invite."""
         body = UserJoin(
             invite=token.key.public,
             handle=check_handle(handle),
@@ -100,14 +100,14 @@ class Signer:
         sealed: dict[str, bytes] | None = None,
         epoch: tuple[int, bytes] | None = None,
     ) -> Change:
-        """A record of a room, with the keys that it brings, if it brings any."""
+        """Sign a room's next record."""
         log = room_log(room.id)
         signing, head = self.identity.signing, directory.head
         raw = write_record(signing, room.bus, log, room.head, body, at=self.at, directory=head)
         return Change(log, raw, sealed or {}, epoch)
 
     def create_room(self, directory: Directory, name: str, history: History) -> tuple[str, Change]:
-        """A new room and its id."""
+        """Return the id and first record of a new room."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet")
         salt = b64u(self.random(16))
@@ -119,7 +119,7 @@ class Signer:
         return room.id, self.in_room(room, directory, body, sealed, key)
 
     def add(self, room: Room, directory: Directory, current: bytes, user: str, role: RoomRole) -> Change:
-        """Add `user` to `room`, whose current key is `current`. Raises ConstraintError if it is full."""
+        """Sign the addition of `user`, starting a new epoch if history is private or a rotation is due."""
         check_not_full(room)
         if room.history == "since-join" or room.rotation_due(directory):
             epoch, key, sealed = self._epoch(room, current, {*room.members(directory), user}, directory)
@@ -130,13 +130,13 @@ class Signer:
         return self.in_room(room, directory, body, sealed, key)
 
     def remove(self, room: Room, directory: Directory, current: bytes, user: str) -> Change:
-        """Remove `user`, with a new key for those who stay."""
+        """Sign the removal of `user`, with a new key for the remaining members."""
         epoch, key, sealed = self._epoch(room, current, set(room.members(directory)) - {user}, directory)
         body = RoomRemove(user=user, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.in_room(room, directory, body, sealed, key)
 
     def rotate(self, room: Room, directory: Directory, current: bytes) -> Change:
-        """A new key for the members who are on the bus now."""
+        """Sign a key rotation for the active members."""
         epoch, key, sealed = self._epoch(room, current, set(room.members(directory)), directory)
         body = RoomRotate(epoch=epoch, sealed=b64u(sealed_digest(sealed)))
         return self.in_room(room, directory, body, sealed, key)
@@ -144,7 +144,7 @@ class Signer:
     def _epoch(
         self, room: Room, current: bytes | None, members: Iterable[str], directory: Directory
     ) -> tuple[Epoch, tuple[int, bytes], dict[str, bytes]]:
-        """The next epoch for `members`: as its record names it, its number and key, and the key sealed to each."""
+        """Return the next epoch's record field, its number and key, and that key sealed to each member."""
         key, number = self.random(KEY_BYTES), len(room.epochs) + 1
         ref = room.epoch_ref(number)
         linked = link(key, ref, current) if current is not None and room.history == "shared" else None
@@ -171,10 +171,13 @@ class LogWriter:
         return Signer(self._identity, int(time.time()), secrets.token_bytes)
 
     async def append(self, build: Callable[[], Awaitable[Change | None]], log: str | None = DIRECTORY) -> None:
-        """Bring the directory, and a room's `log`, up to date, then append what `build` makes on their heads.
+        """Sync the logs, then append the change that `build` signs.
 
-        `build` gives None where nothing has to be appended any more; a `log` of None is a new one. Changes of one log
-        go one after another: at once, each would have all others signed again.
+        Changes to one log are serialized, because concurrent ones would force each other to be signed again.
+
+        Args:
+            build: Called for each attempt. Returns None if the change is no longer needed.
+            log: The log to extend, or None for a new one.
         """
         async with contextlib.nullcontext() if log is None else self._turns[log]:
             await self._append(build, log)
@@ -186,7 +189,7 @@ class LogWriter:
                 await self._replica.sync(log)
             try:
                 change = await build()
-            except ValidationError as error:  # a role that there is not, say
+            except ValidationError as error:  # an unknown role, for example
                 amiss = error.errors(include_url=False)[0]
                 raise InvalidInputError(f"{'.'.join(map(str, amiss['loc']))}: {amiss['msg'].lower()}") from error
             if change is None:
@@ -194,8 +197,8 @@ class LogWriter:
             try:
                 await self._api.append(change.log, change.record, change.sealed)
             except HeadConflictError:
-                # The answer to a try before may have been lost, and then another record came: signed again, the same
-                # change would be made twice.
+                # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
+                # twice.
                 if not await self._may_stand(change):
                     raise
             await self._appended(change)
@@ -203,20 +206,20 @@ class LogWriter:
         await until_first(attempt)
 
     async def _appended(self, change: Change) -> None:
-        """See the record in its log: a server that only says so could keep a key in use that one who left has."""
+        """Read the record back. A false acknowledgement could keep a former member's key in use."""
         record = read_record(change.record)
         try:
             stands = await self._stands(change)
         except NotFoundError:
             if isinstance(record.body, RoomLeave):
-                return  # this identity has just left; of anybody else's removal the server has to show the record
+                return  # we just lost access by leaving; anyone else's removal must be visible
             raise
         except UnknownUserError:
             if record.body == UserRevoke(user=record.signer):
-                return  # likewise
+                return  # we just revoked ourselves
             raise
         if not stands:
-            raise VerificationError("the server says that it has stored a record, and does not show it")
+            raise VerificationError("the server acknowledged a record that is not in its log")
         if change.epoch is not None:
             self._keyring.add(change.log.removeprefix(ROOM_PREFIX), *change.epoch)
 
@@ -224,7 +227,7 @@ class LogWriter:
         try:
             return await self._stands(change)
         except NotFoundError:
-            return False  # a room that is still to be made; whoever is in one no more hears so at the next try
+            return False  # the room does not exist yet, or we were removed and the next attempt will fail
 
     async def _stands(self, change: Change) -> bool:
         record = read_record(change.record)

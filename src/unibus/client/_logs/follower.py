@@ -1,8 +1,8 @@
-"""Follows announcements: brings logs that have new records up to date, and tells the rooms what changed.
+"""Updates the logs when the server announces new records, and reports failures to the open rooms.
 
-However often a log is announced, one task follows it. A record that comes with its announcement is verified like one
-that was fetched; all else is only a hint to fetch. Must never take such a record where others than the nodes could have
-sent it: one that a member signed and never appended would fork this client's log for good.
+Each log has at most one update task. A record inside an announcement is verified like a fetched one, and is used only
+if nobody but a node could have sent it: a record that a member signed but never appended would fork this client's log
+permanently. Otherwise an announcement is only a hint to fetch.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.tasks import end_tasks
 
 MOST_WAITING = 64
-"""Announced records of one log that wait to be taken; more are fetched."""
+"""Announced records to queue per log. Beyond that, the log is fetched instead."""
 
 log = logging.getLogger("unibus.client")
 
@@ -37,9 +37,9 @@ class RoomListener(Protocol):
 
 
 class Following:
-    """Keeps `replica` and `keyring` as new as the announcements, for the sake of `rooms`.
+    """Keeps `replica` and `keyring` up to date with announcements.
 
-    `takes_records` says that records in announcements are as surely the server's as its answers over HTTP.
+    `accepts_records` is set when announcements are authenticated as strongly as HTTP responses.
     """
 
     def __init__(self, replica: Replica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
@@ -49,14 +49,14 @@ class Following:
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.takes_records = False
         self._news: dict[str, list[bytes] | None] = {}
-        """By log, the records that were announced; None where it has to be fetched."""
+        """Announced records by log, or None if the log must be fetched."""
 
     async def close(self) -> None:
         """Stop following."""
         await end_tasks(*self.tasks.values())
 
     def announced(self, told: object) -> None:
-        """Follow the log that an announcement names."""
+        """Schedule an update of the log that an untrusted announcement names."""
         if not isinstance(told, dict):
             return
         name, record, sealed = told.get("log"), told.get("record"), told.get("sealed")
@@ -68,7 +68,7 @@ class Following:
         self._begin_to_follow(name, raw)
 
     def catch_up(self) -> None:
-        """Follow all logs that are in use: what was announced while there was no connection was missed."""
+        """Fetch all logs in use, because announcements are lost while disconnected."""
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._begin_to_follow(name)
 
@@ -100,6 +100,6 @@ class Following:
             for room_id, room in self._rooms.items():
                 if name in {DIRECTORY, room_log(room_id)}:
                     if isinstance(error, VerificationError):
-                        room.end(error)  # who reads and writes here must hear that the server lies
+                        room.end(error)  # readers and senders must learn that the server is misbehaving
                     room.mark_stale()
-            log.warning("could not follow the log %s: %s (%s)", name, error.message, error.code)
+            log.warning("cannot update the %s log: %s (%s)", name, error.message, error.code)

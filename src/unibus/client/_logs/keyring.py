@@ -1,7 +1,4 @@
-"""The room keys that this identity can open, each checked against the commitment in the room's signed log.
-
-Keys are kept in memory only. Must never accept a key without a commitment.
-"""
+"""Caches room keys in memory. Every key is checked against its commitment in the room's signed log."""
 
 from contextlib import suppress
 from copy import copy
@@ -35,19 +32,20 @@ class Keyring:
         self._keys: dict[tuple[str, int], bytes] = {}
         self._unfit: dict[tuple[str, int], SealedKeyInvalidError] = {}
         self._closed: dict[tuple[str, int], tuple[int, UnibusError]] = {}
-        """Epochs that cannot be opened: the number of records in the room when that was found, and why.
+        """Epochs that cannot be decrypted: the room's log sequence at that time, and the error.
 
-        What is raised is a copy: an error that is raised again and again keeps all that its raisers had in hand.
+        Errors are copied before raising, because a reused exception accumulates tracebacks and keeps their locals
+        alive.
         """
         self._fetched: dict[str, int] = {}
         self._offered: dict[str, str] = {}
 
     def known(self, room: str, epoch: int) -> bytes | None:
-        """The key, if it was opened before."""
+        """Return a cached key, or None."""
         return self._keys.get((room, epoch))
 
     def add(self, room: str, epoch: int, key: bytes) -> None:
-        """Keep a key that this client made itself."""
+        """Cache a key that this client generated or verified."""
         self._keys[room, epoch] = key
 
     def clear(self) -> None:
@@ -57,11 +55,11 @@ class Keyring:
         self._fetched.clear()
 
     def offer(self, room: str, sealed: str) -> None:
-        """Keep the sealed key that was announced last, to try before one is fetched. Anybody may have sent it."""
+        """Store an untrusted sealed key from an announcement, to try before fetching one."""
         self._offered[room] = sealed
 
     def paired(self, key: bytes, public: bytes) -> bytes:
-        """What a room key becomes between this identity and the owner of the public sealing key `public`."""
+        """Derive from a room key the pairwise key shared with the owner of the sealing key `public`."""
         return pair_key(key, self._identity, public)
 
     async def key(self, room: Room, epoch: int) -> bytes:
@@ -82,7 +80,7 @@ class Keyring:
             raise copy(why)
         found = await self._look_up(room, epoch)
         if found is None and self._lacks(room, self._source_epoch(room, epoch)) and self._api.nodes.several:
-            # The node that was asked may be behind the one that showed the room: go on with one that has caught up.
+            # This node may lag behind the one that served the log. Switch to a node that has caught up.
             await self._api.records(room_log(room.id), room.head.sequence, room.head.sequence)
             found = await self._look_up(room, epoch)
         if found is not None:
@@ -97,7 +95,7 @@ class Keyring:
                 f"epoch {epoch} of room {room.name!r} is from before you joined"
             )
         if not self._lacks(room, room.epoch.number):
-            # Keys come with records: until there is another one, no frame of this epoch is worth a question.
+            # Keys only arrive with records, so fetching again is pointless until the log grows.
             self._closed[room.id, epoch] = head, why
         raise copy(why)
 
@@ -129,12 +127,12 @@ class Keyring:
         return self.known(room.id, epoch)
 
     def _lacks(self, room: Room, epoch: int) -> bool:
-        """Whether the log says that the key was sealed to this identity, and the server has not shown it."""
+        """Return whether the log says that the key was sealed to us, but the server has not provided it."""
         known = (room.id, epoch) in self._keys or (room.id, epoch) in self._unfit
         return not known and room.holds(self._identity.user, epoch)
 
     async def current(self, room: Room) -> bytes:
-        """The key of the epoch that is current when this returns, also if another began meanwhile. Raises as `key`."""
+        """Return the key of the epoch that is current at the time of return. See `get_key` for the errors."""
         while True:
             number = room.epoch.number
             key = await self.key(room, number)
@@ -147,12 +145,12 @@ class Keyring:
             page = await self._page(room.id, after)
             for item in page.keys:
                 if not after < item.sequence <= room.head.sequence:
-                    return  # newer than what was verified of the room: it will be fetched when the room has caught up
+                    return  # beyond the verified log; fetched again after the next sync
                 epoch = room.epoch_at(item.sequence)
                 try:
                     self._keys[room.id, epoch] = self._open(room, epoch, item.sealed)
                 except SealedKeyInvalidError as error:
-                    # Whoever sealed it sealed something else. What is sealed later must stay readable.
+                    # One invalid key must not make later epochs unreadable.
                     self._unfit[room.id, epoch] = error
                 after = self._fetched[room.id] = item.sequence
             if not page.keys or (after >= room.epoch.began and (room.id, room.epoch.number) in self._keys):
@@ -164,19 +162,17 @@ class Keyring:
             try:
                 return await self._api.keys(room_log(room), after)
             except NotFoundError:
-                # The server's word alone would hide all that is under keys not fetched yet.
+                # Check the log. Trusting a 404 would let the server hide all messages whose keys are not cached.
                 head = (await self._replica.sync_room(room)).head
                 if head == denied:
                     return KeysPage(keys=[])
-                denied = head  # perhaps they had gone, and were taken back
+                denied = head  # we may have been removed and added again
 
     def _open(self, room: Room, epoch: int, text: str) -> bytes:
         try:
             sealed = unb64u(text)
         except InvalidInputError as error:
-            raise SealedKeyInvalidError(
-                f"the server shows something else for the sealed key of epoch {epoch}"
-            ) from error
+            raise SealedKeyInvalidError(f"the server returned a malformed sealed key for epoch {epoch}") from error
         return open_sealed(self._identity, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
 
     def _follow_links(self, room: Room) -> None:
@@ -188,5 +184,5 @@ class Keyring:
             try:
                 self._keys[room.id, number - 1] = follow_link(key, room.epoch_ref(number), linked, committed)
             except SealedKeyInvalidError:
-                # Newer epochs stay readable. `key` reports the broken link when an older one is needed.
+                # Newer epochs stay readable. `get_key` reports the broken link when an older one is needed.
                 continue

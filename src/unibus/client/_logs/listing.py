@@ -1,7 +1,7 @@
-"""Lists the rooms of this identity: those that the server names, and those that it should name.
+"""Lists this identity's rooms, and detects rooms that the server omits.
 
-A server could hide a room, and one that was restored from an old backup may have lost it. Only the room's own log can
-prove that this identity left; a former member is shown the log up to that record.
+A server could hide a room, or lose it in a restore. Only the room's log can prove that this identity left; a former
+member may read the log up to that record.
 """
 
 from collections.abc import Awaitable, Callable
@@ -13,7 +13,6 @@ from unibus.model.wire import RoomsPage
 from unibus.tasks import for_each
 
 AT_ONCE = 8
-"""Rooms that are asked for at once: each costs a request, and the way to the node may be long."""
 Missing = Callable[[RoomMissingError], None]
 
 
@@ -23,9 +22,16 @@ async def list_rooms(
     fetch: Callable[[str], Awaitable[Room]],
     on_missing: Missing,
 ) -> list[Room]:
-    """All rooms, verified, by name. `page_after` gives the server's list, `fetch` a room by its id.
+    """Return all rooms, verified and sorted by name.
 
-    `on_missing` hears of each that this identity was in and that is not shown any more. Raises Untrusted errors.
+    Args:
+        fetch_page: Fetches the room ids after a cursor.
+        trust_store: Knows which rooms this identity was in.
+        fetch: Fetches and verifies a room by id.
+        on_missing: Called for each known room that the server no longer has.
+
+    Raises:
+        VerificationError: The listing or a room's log is invalid.
     """
     found: list[Room] = []
     met: set[str] = set()
@@ -34,7 +40,7 @@ async def list_rooms(
         try:
             found.append(await fetch(room))
         except NotFoundError:
-            return  # gone from it since the page was made, or since this identity last looked
+            return  # no longer a member
         except RoomMissingError as error:
             on_missing(error)
         met.add(room)
@@ -45,12 +51,12 @@ async def list_rooms(
         before = len(met)
         for room in page.rooms:
             if after and room <= after:
-                raise VerificationError("the server's list of rooms goes round in circles")
+                raise VerificationError("invalid room listing from the server: ids are repeated or out of order")
             after = room
         await for_each(look, page.rooms, AT_ONCE)
         if page.next is None:
             break
         if page.next != after or len(met) == before:
-            raise VerificationError("the server's list of rooms goes on, and there are no rooms in it")
+            raise VerificationError("invalid room listing from the server: pagination does not advance")
     await for_each(look, memory.inside() - met, AT_ONCE)
     return sorted(found, key=lambda room: (room.name, room.id))

@@ -1,9 +1,8 @@
 """Resolves handles to users and names to rooms.
 
-Anybody can create a room with the name of another one, and add people to it. So a name keeps meaning the room that it
-meant before. Only for new names are all rooms of this identity compared, because that list comes from the server. A
-name must never silently change to another room, not even if the first one was archived, renamed or lost: then the other
-room has to be named by its id once.
+Anyone can create a room with an existing name and add people to it, so a name is pinned to a room on first use. Only
+unpinned names are resolved with the server's room list. A pin never changes silently, even if its room is archived,
+renamed or lost: the new room must be opened by id once.
 """
 
 import logging
@@ -27,9 +26,10 @@ log = logging.getLogger("unibus.client")
 
 
 def find_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> User:
-    """The user called `handle` (or with that public nkey). Raises NotFoundError.
+    """Look up a user by handle or public nkey. `among` restricts the search, and may include revoked users.
 
-    With `among`, only those users are considered, and revoked ones are found as well.
+    Raises:
+        NotFoundError: There is no such user.
     """
     known = directory.users
     if among is None:
@@ -40,21 +40,21 @@ def find_user(directory: Directory, handle: str, among: Collection[str] | None =
     meant = [known[user] for user in among if handle in {user, known[user].handle}]
     if not meant:
         raise NotFoundError(f"{handle!r} is not in this room: see unibus room show ROOM")
-    # A handle can be given anew: it means who has it, and not who had it and was revoked.
+    # Handles can be reused, so prefer the active user.
     return min(meant, key=lambda user: user.revoked is not None)
 
 
 def pin_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
-    """A function that gives the user called `handle`, as `find_user` does, but always the same one.
+    """Return a function that resolves `handle` to a public nkey on its first call, and caches the result.
 
-    It looks the handle up when it is first called, which must be after new records were fetched. A change may be
-    signed several times, and the handle could belong to somebody else meanwhile.
+    Call it only after syncing the logs. A change may be signed several times, and must keep its target even if the
+    handle is reassigned in between.
     """
     return cache(lambda: find_user(directory, handle, among).user)
 
 
 class RoomResolver:
-    """Finds this identity's rooms by id or name, and pins each name to a room in `memory`."""
+    """Finds this identity's rooms by id or name, and pins names in the trust store."""
 
     def __init__(self, api: ControlApi, replica: Replica, memory: TrustStore) -> None:
         self._api = api
@@ -65,7 +65,7 @@ class RoomResolver:
         """Sync a room's log and check that this identity is a member."""
         room = await self._replica.sync_room(room_id)
         if room.role(self._replica.user, self._replica.directory) is None:
-            raise VerificationError(f"the server shows a room that this identity is not in: {room.id}")
+            raise VerificationError(f"the server returned room {room.id}, of which you are not a member")
         return room
 
     async def fetch_all(self, on_missing: Missing | None = None) -> list[Room]:
@@ -100,8 +100,8 @@ class RoomResolver:
         for room in await self.fetch_all():
             if room.name == name and not room.archived:
                 raise InvalidInputError(
-                    f"you are in a room called {name!r} already, {room.id}: take another name. with --same-name "
-                    f"{name!r} goes on meaning that room, and this one is named by its id"
+                    f"you are already in a room called {name!r} ({room.id}); choose another name, or pass --same-name "
+                    "and refer to the second room by its id"
                 )
 
 
@@ -112,9 +112,10 @@ def _log_missing(error: RoomMissingError) -> None:
 async def room_named(
     name: str, known: str | None, fetch: Fetch, all_rooms: Callable[[], Awaitable[Sequence[Room]]]
 ) -> Room:
-    """The room that is called `name`. `known` is the id that it meant before, if any; `fetch` gives a room by its id.
+    """Resolve a room name, honoring the id that it is pinned to.
 
-    Raises NotFoundError, also when the name is not unique, or would mean another room than before.
+    Raises:
+        NotFoundError: The name is unknown, ambiguous, or now belongs to a room other than the pinned one.
     """
     if known is None:
         return _only(name, await all_rooms())
@@ -124,22 +125,19 @@ async def room_named(
             return before
         now = "archived" if before.archived else f"called {before.name!r}"
     except NotFoundError:
-        now = "closed to you"
-    meant = f"{name!r} meant the room {known}, which is {now} now"
+        now = "inaccessible"
+    meant = f"{name!r} referred to room {known}, which is now {now}"
     try:
         found = _only(name, await all_rooms())
     except NotFoundError as error:
         raise NotFoundError(f"{meant}, and {error.message}") from error
     if found.id != known:
-        raise NotFoundError(f"{meant}, and {found.id} has that name: use its id if you mean that one")
+        raise NotFoundError(f"{meant}; room {found.id} has that name now, so use its id to select it")
     return found
 
 
 async def resolvable_by_name(rooms: Sequence[Room], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
-    """The ids of those of `rooms` that their own names mean; whoever means another one names it by its id.
-
-    `rooms` are all that there are; `called` gives the id that a name meant before.
-    """
+    """Return the ids of the rooms whose names resolve to them. `rooms` must be the complete list."""
     alike: defaultdict[str, list[Room]] = defaultdict(list)
     for room in rooms:
         alike[room.name].append(room)
@@ -153,24 +151,24 @@ async def resolvable_by_name(rooms: Sequence[Room], called: Callable[[str], str 
 
     found: set[str] = set()
     for name in alike:
-        if not ROOM_ID.fullmatch(name):  # which is taken for an id
+        if not ROOM_ID.fullmatch(name):  # such a name would be treated as an id
             with suppress(NotFoundError, RoomMissingError):
                 found.add((await room_named(name, called(name), find, partial(all_called, name))).id)
     return found
 
 
 def is_called(room: Room, name: str) -> bool:
-    """Whether `room` is open and called `name`."""
+    """Return whether `room` has this name and is not archived."""
     return room.name == name and not room.archived
 
 
 def _only(name: str, rooms: Sequence[Room]) -> Room:
-    # A room that is archived is called so only while none that is open is: its name can be used again.
+    # Names can be reused, so an archived room matches only if no active room does.
     called = [room for room in rooms if room.name == name]
     found = [room for room in called if not room.archived] or called
     if len(found) == 1:
         return found[0]
     if found:
         ids = ", ".join(room.id for room in found)
-        raise NotFoundError(f"several rooms are called {name!r}: name one by its id, of {ids}")
-    raise NotFoundError(f"you are in no room called {name!r}: see unibus room list")
+        raise NotFoundError(f"several rooms are called {name!r}; use one of these ids: {ids}")
+    raise NotFoundError(f"you are not in a room called {name!r}: see unibus room list")

@@ -1,20 +1,21 @@
-"""The client's own copy of the directory and of its rooms, verified record by record.
+"""The client's verified copy of the directory and the room logs.
 
-The trust rules, all here:
-1. A log only grows. Shorter than remembered is LogRolledBackError, once every node insists on it; different at a place that
-   was seen before is LogForkedError. A room that this identity was in and that is not there is RoomMissingError: who has gone
-   from a room is shown its log up to the record that says so.
-2. Every record's signature, place and rights are checked by the same reducers as in the daemon. Else LogInvalidError.
-3. Nothing is taken in part: a page is applied record by record, and the first that does not hold ends it.
-4. What holds is remembered (`TrustStore`) before the caller acts on it.
-5. Who was known to be off the bus when a room's log was looked at adds nothing to it after that, whatever directory
-   head their record names. Known for long, because the last record of an honest one may be on its way.
-6. Of a log that is in use, nothing is taken that leads elsewhere than to what another process of this identity has
-   verified. And after a look that ended in a lie, nothing is sealed until another one has ended well: see `lied`.
-7. An announced record is taken by the same rules, and settles no doubt: wherever there is one, the log is fetched.
+Trust rules:
 
-Whoever may write can have any number of frames name records that are nowhere. So what a frame is the reason to ask for
-is asked for by `look_for` and `look_again`, where one look answers for all frames that had come when it began.
+1. Logs only grow. A log that is shorter on every node raises `LogRolledBackError`; one that differs from a verified
+   head raises `LogForkedError`. A known room that disappears raises `RoomMissingError`, because even a former member
+   may read the log up to their departure.
+2. The daemon's reducers check each record's signature, position and permissions (`LogInvalidError`).
+3. Records are applied whole and in order, up to the first invalid one.
+4. Verified heads are saved in the `TrustStore` before the caller acts on them.
+5. A user whose revocation was settled at a room's last sync cannot extend that log, whichever directory head their
+   record names. Revocations settle after a grace period, because an honest last record may be in flight.
+6. A log in use only accepts records that lead to the head verified by other processes of this identity. After a
+   verification failure, nothing is encrypted until a sync succeeds (`is_suspect`).
+7. Announced records follow the same rules. In any doubt, the log is fetched instead.
+
+A writer can send any number of frames that refer to nonexistent records. Syncs triggered by frames therefore go through
+`sync_until` and `sync_since`, where one request covers all frames that arrived before it started.
 """
 
 import asyncio
@@ -46,12 +47,13 @@ from unibus.model.room import Room
 from unibus.model.wire import RecordsPage
 
 APART = 0.1
-"""Seconds from a look at a node's log that brought nothing to the next one that a frame is the reason for: a member who
-adds records has all others look as often."""
+"""Seconds between a sync that found nothing and the next frame-triggered one. A member could cause as many requests
+by appending records.
+"""
 
 
 class _Known(NamedTuple):
-    """What was remembered of a log when a look at it began: its head, and `TrustStore.settled`."""
+    """A log's stored head and settled revocation at the start of a sync."""
 
     head: Head
     settled: int
@@ -69,40 +71,44 @@ class Replica:
         self.rooms: dict[str, Room] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._looks = self._looked = 0
-        """How many looks at the directory have begun, and which was the last that ended well."""
+        """The number of directory syncs started, and the number of the last successful one."""
         self._looking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._in_vain: dict[tuple[str, URL], float] = {}
-        """When a log's newest look that brought nothing began, by node."""
+        """Start time of the latest sync that found nothing, by log and node."""
         self._lies: set[str] = set()
 
     @property
     def nodes(self) -> int:
-        """How many nodes there are to ask."""
+        """The number of known nodes."""
         return len(self._api.nodes)
 
     def held(self, log: str) -> Directory | Room | None:
-        """What is verified of the log with exactly this name; None for one that was never opened."""
+        """Return a log's verified state, or None if it was never synced."""
         if log.startswith(ROOM_PREFIX):
             return self.rooms.get(log.removeprefix(ROOM_PREFIX))
         return self.directory if log == DIRECTORY else None
 
     def contradiction(self, room: Room) -> VerificationError | None:
-        """Why nothing should be sealed for `room` now, as far as its owners say; see `contradictions`."""
+        """Return an error if an owner has seen a different log of `room`; see `ForkEvidence`."""
         return self._memory.contradictions.of(room, self.directory)
 
     def lied(self, room: str) -> bool:
-        """Whether the last look at the log of `room`, or at the directory, has ended in a lie of the server's."""
+        """Return whether the last sync of the room or the directory failed verification."""
         return not self._lies.isdisjoint((DIRECTORY, room_log(room)))
 
     async def sync(self, log: str) -> Directory | Room:
-        """Fetch and verify what is new in `log`, as one of these two does."""
+        """Fetch and verify the new records of the directory or a room."""
         return await (self.sync_directory() if log == DIRECTORY else self.sync_room(log.removeprefix(ROOM_PREFIX)))
 
     async def sync_directory(self) -> Directory:
-        """Fetch and verify what is new in the directory. Raises Untrusted errors as the rules say."""
+        """Fetch and verify the directory's new records.
+
+        Raises:
+            VerificationError: The server violated a trust rule.
+        """
         next_look = self._looks + 1
         async with self._locks[DIRECTORY]:
-            if self._looked < next_look:  # else somebody has looked since this was asked: all who wait share one look
+            if self._looked < next_look:  # waiters share any sync that started after their call
                 self._looks += 1
                 with self._noting_lies(DIRECTORY):
                     await self._sync(DIRECTORY, self.directory)
@@ -110,13 +116,18 @@ class Replica:
         return self.directory
 
     async def sync_room(self, room: str) -> Room:
-        """Fetch and verify what is new in a room. Raises NotFoundError when this identity is not in it, else RoomMissingError."""
+        """Fetch and verify a room's new records.
+
+        Raises:
+            NotFoundError: This identity is not a member.
+            VerificationError: The server violated a trust rule.
+        """
         check_room_id(room)
         async with self._locks[room_log(room)]:
             with self._noting_lies(room_log(room)):
                 state = await self._sync_room(room)
         if state.departure(self.user):
-            raise NotFoundError(f"you are no longer in the room {state.name!r}, as its log says")
+            raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
 
     async def _sync_room(self, room: str) -> Room:
@@ -128,18 +139,18 @@ class Replica:
             if name is None:
                 raise
             raise RoomMissingError(
-                f"the server no longer shows the room {name!r}, {room}, and nothing says that you have gone from "
-                "it: it hides the room, or was restored from an older backup; ask others who are in it"
+                f"room {name!r} ({room}) is missing on the server, and there is no record that you left it; "
+                "the server is hiding it or was restored from an older backup, so check with other members"
             ) from error
         if state.head.sequence == 0:
-            raise NotFoundError("there is no such room for you")
+            raise NotFoundError(f"room {room} does not exist, or you are not a member")
         self.rooms[room] = state
         return state
 
     async def take_announced(self, log: str, raws: Sequence[bytes]) -> bool:
-        """Take the records that the server announced for `log`. False if it has to be fetched all the same.
+        """Apply announced records. Return False if the log must still be fetched.
 
-        Announcements may be lost, late or out of order, so one that does not fit is held against nobody.
+        Announcements can be lost, late or reordered, so a record that does not fit is not an error.
         """
         async with self._locks[log]:
             state = self.held(log)
@@ -157,10 +168,10 @@ class Replica:
             return
         before = self._recall(log)
         settled = self._memory.revocation.at(time.time())
-        # Rule 5 needs to know where the log ends, which only a look shows; but after a record that names a revocation,
-        # the reducer sees to it.
+        # Rule 5 depends on where the log ends, which only a fetch shows. Once a record refers to the revocation, the
+        # reducer enforces it.
         if any(record.directory is not None and record.directory.sequence < settled for record in new):
-            raise HeadConflictError("this record was signed before a revocation that has long been known")
+            raise HeadConflictError("the record refers to a directory head from before a known revocation")
         check_way(log, state.head, new, before.head)
         for record in new:
             await self._take(log, state, record, before)
@@ -180,10 +191,15 @@ class Replica:
         self._lies.discard(log)
 
     async def look_for(self, log: str, there: Callable[[], bool], came: float | None = None) -> None:
-        """Fetch what is new in `log` unless something is `there`, of which a frame speaks that came at `came`.
+        """Sync `log` from one node after another until it has what a frame refers to.
 
-        `came` is as `time.monotonic` has it; None is not known, and then no look before this one counts. Whoever sent
-        the frame may be lying: each node is asked once, and then stays in its place. Raises as the two above.
+        The sender may be lying, so each node is tried once and is not demoted for lacking the records.
+
+        Args:
+            log: The log's name.
+            condition: Returns whether the required records are present.
+            received_at: The frame's arrival (`time.monotonic`). Syncs that started later are not repeated. None forces
+                a sync.
         """
         if there():
             return
@@ -201,7 +217,7 @@ class Replica:
                     nodes.turn_to(serves)
 
     async def look_again(self, log: str, came: float) -> None:
-        """Have `log` as new as it was at `came`, when a frame came that raises the question. Raises as `look_for`."""
+        """Ensure that `log` is at least as recent as it was at `received_at` (`time.monotonic`)."""
         async with self._looking[log]:
             await self._look(log, came)
 
@@ -210,7 +226,7 @@ class Replica:
         last = self._in_vain.get(asked)
         if last is not None and came is not None:
             if came < last:
-                return  # what its sender knew was there to be shown when that look began
+                return  # that sync would have found every record known to the sender
             await asyncio.sleep(last + APART - time.monotonic())
         began, known = time.monotonic(), self._records(log)
         await self.sync(log)
@@ -222,11 +238,11 @@ class Replica:
         return 0 if state is None else state.head.sequence
 
     async def _sync(self, log: str, state: Directory | Room) -> None:
-        used = state.head != EMPTY  # by others, also while this goes on
-        # Before anything is asked for: what another process is shown meanwhile may be newer than the answer.
+        used = state.head != EMPTY  # other tasks may read the state during this sync
+        # Load this before fetching: afterwards, another process may have stored a head newer than our response.
         before = self._recall(log)
         remembered, shown = before.head, state.head
-        known = max(state.head.sequence, remembered.sequence)  # less than that is LogRolledBackError
+        known = max(state.head.sequence, remembered.sequence)
         settled = self._memory.revocation.at(time.time())
 
         def fetch(after: int) -> Awaitable[RecordsPage]:
@@ -245,22 +261,26 @@ class Replica:
                     await self._take(log, state, record, before)
                 waiting.clear()
         if state.head.sequence < shown.sequence:
-            raise LogInvalidError(f"the server names {shown.sequence} records of {log} and shows {state.head.sequence}")
+            raise LogInvalidError(
+                f"the server reports {shown.sequence} records in the {log} log but returned {state.head.sequence}"
+            )
         if state.head_at(shown.sequence) not in {shown, None}:
-            raise LogForkedError(f"the server names another head of {log} than its own records give")
+            raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
         if remembered != EMPTY and state.head_at(remembered.sequence) != remembered:
             raise forked(log, remembered)
         self._remember(log, state, settled)
 
     async def _take(self, log: str, state: Directory | Room, record: Record | UnibusError, before: _Known) -> None:
         if isinstance(state, Room) and isinstance(record, Record):
-            await self._know_directory(record)  # if that cannot be had now, it says nothing against this record
+            await self._know_directory(record)  # outside the try: a failed fetch does not make the record invalid
         try:
             if isinstance(record, UnibusError):
                 raise record
             if isinstance(state, Directory):
                 if state.bus is None and record.head.hash != self.bus:
-                    raise LogForkedError(f"the server's directory does not begin with the record that makes {self.bus}")
+                    raise LogForkedError(
+                        f"the server's directory does not start with the genesis record of bus {self.bus}"
+                    )
                 state.check(record)
                 state.apply(record)
             else:
@@ -268,7 +288,7 @@ class Replica:
                 self._check_signer(log, record, before)
                 state.apply(record, self.directory)
         except HeadConflictError as error:
-            raise LogForkedError(f"the server's {log} log does not continue the one seen before: {error}") from error
+            raise LogForkedError(f"the server's {log} log does not continue the verified log: {error}") from error
         except VerificationError:
             raise
         except UnibusError as error:
@@ -276,13 +296,13 @@ class Replica:
 
     async def _know_directory(self, record: Record) -> None:
         named = record.directory
-        if named is not None:  # by who was shown it, though the node that is asked first may be behind
+        if named is not None:  # the current node may lag behind the signer's
             await self.look_for(DIRECTORY, lambda: named.sequence <= self.directory.head.sequence)
 
     def _check_signer(self, log: str, record: Record, before: _Known) -> None:
         if record.sequence > before.head.sequence and self.directory.revoked_at(record.signer, before.settled):
             who = self.directory.handle_of(record.signer)
-            raise LogInvalidError(f"record {record.sequence} of {log} is {who}'s, who had long been off the bus")
+            raise LogInvalidError(f"record {record.sequence} of {log} is signed by {who}, who was already revoked")
 
     def _remember(self, log: str, state: Directory | Room, settled: int) -> None:
         self._memory.remember(log, state.head)
@@ -290,16 +310,18 @@ class Replica:
             self._memory.learn(state.last_revocation, time.time())
         else:
             inside = self.user in state.roles
-            if inside:  # else what came after they went is not shown, and may come to light when they are back
+            if inside:  # a former member cannot see later records, which appear if they are added again
                 self._memory.settle(log, settled)
             self._memory.visit(state.id, state.head.sequence, state.name if inside else None)
         self._memory.save()
 
 
 def check_way(log: str, head: Head, records: Sequence[Record | UnibusError], known: Head) -> None:
-    """Return if `records`, which follow on `head`, lead to `known`, or if that is before `head`.
+    """Check that `records` lead from `head` to `trusted_head`, unless `head` is already past it.
 
-    Raises LogForkedError, LogInvalidError.
+    Raises:
+        LogForkedError: They lead to another head.
+        LogInvalidError: A record is malformed.
     """
     if known.sequence < head.sequence:
         return
@@ -314,10 +336,10 @@ def check_way(log: str, head: Head, records: Sequence[Record | UnibusError], kno
 
 
 def forked(log: str, known: Head) -> LogForkedError:
-    """What is said of a log that does not lead to the head that is `known`."""
-    return LogForkedError(f"the server's {log} log is another than the one seen before, at {known.sequence}")
+    """Return the error for a log that does not contain a verified head."""
+    return LogForkedError(f"the server's {log} log differs from the verified log at record {known.sequence}")
 
 
 def invalid(log: str, sequence: int, error: UnibusError) -> LogInvalidError:
-    """What is said of a record that does not hold."""
-    return LogInvalidError(f"record {sequence} of {log} does not hold: {error}")
+    """Return the error for a record that failed verification."""
+    return LogInvalidError(f"record {sequence} of {log} is invalid: {error}")

@@ -43,7 +43,7 @@ class RoomLog:
         await self._replica.sync_room(self.id)
 
     async def current_key(self) -> bytes:
-        """Return the key to encrypt with, unless an owner has seen a different log (see `contradictions`).
+        """Return the key to encrypt with, unless an owner has seen a different log (see `ForkEvidence`).
 
         An invalid key never triggers a rotation. Otherwise any member, or the server, could make the others sign
         records endlessly, each of which would cut later members off from the history.
@@ -57,8 +57,8 @@ class RoomLog:
             sealer = state.sealer(self._replica.user)
             who = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
             raise SealedKeyInvalidError(
-                f"the key of the room {state.name!r} does not open: {who} sealed another to you, or the server "
-                "swapped it; begin a new key with unibus room rotate, and if it happens again remove them"
+                f"cannot decrypt the key of room {state.name!r}: {who} sealed an invalid key, or the server "
+                "replaced it; run `unibus room rotate`, and remove that member if it happens again"
             ) from error
 
     async def append(self, body: Callable[[], Strict]) -> None:
@@ -90,7 +90,7 @@ class RoomLog:
         await self._writer.append(build, room_log(self.id))
 
     async def rotate(self, *, due: bool = False) -> None:
-        """Start a new epoch. With `due`, do so only if a former member still holds the current key."""
+        """Start a new epoch. With `only_if_due`, do so only if a former member still holds the current key."""
 
         async def build() -> Change | None:
             if due and not self.state.rotation_due(self._replica.directory):

@@ -1,7 +1,4 @@
-"""One authenticated connection to NATS, and its state.
-
-Its permissions are fixed when it is made. Must never sign anything for a server but a nonce.
-"""
+"""One authenticated NATS connection. Its permissions are fixed when it is opened."""
 
 import asyncio
 import logging
@@ -29,7 +26,7 @@ from unibus.model.subjects import events, inbox_prefix
 from unibus.tasks import end_tasks
 
 CONNECT_SECONDS = 5
-PING_SECONDS = 3  # a peer that has gone without a word is noticed after three of these
+PING_SECONDS = 3  # a dead peer is detected after three intervals
 LONGEST_ANSWER = 4096
 LONGEST_ANNOUNCEMENT = 8192
 MAX_BUFFERED_BYTES = 256 * 1024
@@ -42,28 +39,27 @@ log = logging.getLogger("unibus.client")
 
 @dataclass
 class _Arrived(Msg):
-    """A message, and when it was read."""
-
     came: float = field(default_factory=time.monotonic)
 
 
 def came(msg: Msg) -> float:
-    """When `msg`, which a `Client` got, was read, as `time.monotonic` has it."""
+    """Return the arrival time (`time.monotonic`) of a message received by a `NatsClient`."""
     return cast("_Arrived", msg).came
 
 
 def read_answer(data: bytes, longest: int = LONGEST_ANSWER) -> object:
-    """The JSON in which the bus answers or announces something, which never takes `longest` bytes.
+    """Parse a JSON reply or announcement.
 
-    Raises InvalidInputError for what is longer, unread: a message may have so many that reading them takes all memory.
+    Raises:
+        InvalidInputError: It is malformed, or too large. Parsing a maximum-size NATS message could exhaust memory.
     """
     if len(data) > longest:
-        raise InvalidInputError("the bus says more than it ever does")
+        raise InvalidInputError(f"server response exceeds {longest} bytes")
     return load_json(data)
 
 
 class Client(nats_compat.Client):
-    """nats-py's client for one identity. Given a seed, nats-py signs whatever the server sends; here, only nonces."""
+    """A NATS client that signs only nonces. Given a seed, nats-py would sign anything that the server sends."""
 
     msg_class = _Arrived
 
@@ -73,7 +69,11 @@ class Client(nats_compat.Client):
         self._key = key
 
     def prove(self, nonce: str) -> bytes:
-        """The signature over the server's nonce, in base64. Raises Untrusted for what is not a nonce."""
+        """Return the base64 signature of the server's nonce.
+
+        Raises:
+            VerificationError: The server sent something other than a nonce.
+        """
         try:
             return b64encode(self._key.sign_nonce(nonce.encode()))
         except InvalidInputError as error:
@@ -88,7 +88,7 @@ class Client(nats_compat.Client):
         return await self.subscribe(subject, cb=callback, pending_msgs_limit=-1, pending_bytes_limit=-1)
 
     async def end(self) -> None:
-        """Close it, and let go of its socket however that goes."""
+        """Close the connection, and release the socket even if that fails."""
         try:
             await nats_compat.close(self)
         finally:
@@ -96,10 +96,18 @@ class Client(nats_compat.Client):
 
 
 class Connection:
-    """One live NATS connection: `nats` to use, `gone` is set when it has ended, `going` when its server will end it.
+    """A NATS connection and the rooms that it has permissions for.
 
-    `short` is set when somebody waits for a room that it does not carry; `used` are those that it was wanted for.
-    `rooms` are those whose signals it may hear, `writes` those it may also write into, as far as is known here.
+    Attributes:
+        nats: The underlying client.
+        inbox: Subject prefix for acknowledgements.
+        rooms: Rooms whose signals it may subscribe to, according to the local logs.
+        writable_rooms: Rooms that it may also publish to.
+        closed: Set when the connection has closed.
+        lame_duck: Set when the server announces its shutdown.
+        replacement_needed: Set when a task is waiting for a room that this connection does not cover.
+        used_rooms: Rooms that have used this connection.
+        closed_locally: Whether the client closed it on purpose.
     """
 
     def __init__(self, login: NatsLogin, rooms: frozenset[str], writes: frozenset[str]) -> None:
@@ -111,27 +119,27 @@ class Connection:
         self.going = asyncio.Event()
         self.short = asyncio.Event()
         self.used: set[str] = set()
-        self.given_up = False  # by this side, on purpose
+        self.given_up = False
         self._unanswered: float | None = None
         self._refused: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
 
     def carries(self, room: str, *, write: bool) -> bool:
-        """Whether `room` can be heard, or written into, over this connection."""
+        """Return whether this connection may subscribe to `room`, or publish to it if `write` is set."""
         return room in (self.writes if write else self.rooms) and not self._refused[room].is_set()
 
     def refused(self, room: str) -> None:
-        """The bus refused something in `room`: what was believed when the connection was made no longer holds."""
+        """Record that the broker denied an operation in `room`, so the assumed permissions are out of date."""
         self._refused[room].set()
 
     async def complained(self, error: Exception) -> None:
-        """The bus says what it refused; who waits for an answer learns of it because none comes."""
-        log.debug("the bus says: %s", error)
+        """Handle an asynchronous broker error. The request that caused it simply times out."""
+        log.debug("NATS error: %s", error)
         found = _REFUSED.search(str(error))
         if found is not None:
             self.refused(found[1])
 
     async def without(self, room: str) -> None:
-        """Return once this connection is of no more use for `room`: it is gone, or the bus refused something there."""
+        """Wait until the connection closes or the broker denies an operation in `room`."""
         ends = [asyncio.ensure_future(event.wait()) for event in (self.gone, self._refused[room])]
         try:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
@@ -139,11 +147,11 @@ class Connection:
             await end_tasks(*ends)
 
     async def request(self, subject: str, body: bytes, seconds: float) -> bytes:
-        """The answer to a request, which fails at once when the connection ends. Raises NatsError, TimeoutError."""
+        """Send a request and return the reply. Fails immediately if the connection closes."""
         return (await self.unless_gone(self.nats.request(subject, body, timeout=seconds))).data
 
     async def unless_gone(self, asking: Coroutine[Any, Any, T]) -> T:
-        """What `asking` gives. Raises ConnectionClosedError as soon as the connection ends: nats-py would wait on."""
+        """Await `operation`, but fail as soon as the connection closes, where nats-py would keep waiting."""
         asked, ended = asyncio.ensure_future(asking), asyncio.ensure_future(self.gone.wait())
         try:
             await asyncio.wait({asked, ended}, return_when=asyncio.FIRST_COMPLETED)
@@ -154,14 +162,14 @@ class Connection:
             await end_tasks(asked, ended)
 
     async def flush(self, seconds: int) -> None:
-        """Return once the bus has what was published before. Raises NatsError, OSError."""
+        """Wait until the broker has received everything published so far."""
         await self.unless_gone(self.nats.flush(seconds))
 
     async def wait_writable(self, seconds: int) -> None:
         """Apply backpressure after a publish that has no acknowledgement.
 
         Args:
-            seconds: How long to wait for the server if the send buffer is full.
+            timeout: Seconds to wait for the server if the send buffer is full.
 
         Raises:
             nats.errors.Error: The connection closed, or the server did not respond in time.
@@ -171,22 +179,22 @@ class Connection:
             await self.flush(seconds)
 
     async def subscribed(self) -> None:
-        """Return once the bus has every subscription that was made. Raises NatsError, OSError."""
-        # nats-py's flush overtakes a subscription that still waits to be written; the second one comes after it.
+        """Wait until the broker has registered all subscriptions."""
+        # nats-py's first flush can overtake a buffered subscription; the second cannot.
         await self.flush(CONNECT_SECONDS)
         await self.flush(CONNECT_SECONDS)
 
     def answered(self) -> None:
-        """Something that was asked over this connection was answered."""
+        """Record that a request got a reply."""
         self._unanswered = None
 
     def unanswered(self, now: float) -> float:
-        """Something was not answered in time, at `now`: for how many seconds nothing has been, as far as was said."""
+        """Record a request timeout, and return the seconds since the first timeout after the last reply."""
         self._unanswered = now if self._unanswered is None else self._unanswered
         return now - self._unanswered
 
     async def close(self) -> None:
-        """End it. Safe to call twice."""
+        """Close the connection. Idempotent."""
         self.given_up = self.given_up or not self.gone.is_set()
         self.gone.set()
         await self.nats.end()
@@ -201,9 +209,12 @@ async def dial(
     writes: frozenset[str],
     on_event: Callable[[Msg], None],
 ) -> Connection:
-    """A connection to `address`, over TLS with `tls`, that hears `rooms` and may write into `writes`.
+    """Connect with permissions for `rooms`, and subscribe `on_event` to announcements.
 
-    `on_event` gets announcements. Raises NatsError, OSError, TimeoutError, CertificateRejectedError, Untrusted.
+    Raises:
+        nats.errors.Error: The broker rejected the connection.
+        OSError: The broker is unreachable or timed out.
+        VerificationError: The broker's certificate or nonce is invalid.
     """
     connection = Connection(login, rooms, writes)
     nats = connection.nats
@@ -231,11 +242,11 @@ async def dial(
             error_cb=connection.complained,
             lame_duck_mode_cb=going,
             tls=tls,
-            # Nothing goes over the wire before TLS: a server's INFO could otherwise say that there is none.
+            # Otherwise a forged plaintext INFO could claim that the server has no TLS.
             tls_handshake_first=tls is not None,
         )
         await nats.listen(events(login.user), on_event)
-        await connection.subscribed()  # from here on nothing announced is missed
+        await connection.subscribed()  # no announcement is missed from here on
     except BaseException as error:
         await nats.end()
         if isinstance(error, ssl.SSLCertVerificationError):

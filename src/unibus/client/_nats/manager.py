@@ -1,9 +1,9 @@
-"""Keeps the client's NATS connection up: reconnects with growing pauses, and changes to another node if needed.
+"""Maintains the client's NATS connection, with backoff and failover.
 
-A connection names the rooms that it uses, because its permissions are fixed when it is made. If other rooms are needed,
-a new connection replaces it; if all of them do not fit one, they take turns. Reconnecting is not left to nats-py: each
-connection has its own rooms, and subscriptions, deliveries and unacknowledged frames are set up again by their owners.
-The client leaves a node that accepts no connection, does not answer, or is about to stop. Never reads a message.
+Permissions are fixed at connect time, so a connection is replaced when other rooms are needed. If the rooms do not fit
+on one connection, they take turns. This is why nats-py's own reconnect is disabled; subscriptions, deliveries and
+unacknowledged frames are restored by their owners. The client fails over when a node is unreachable, unresponsive or
+shutting down.
 """
 
 import asyncio
@@ -37,27 +37,32 @@ from unibus.errors import (
 from unibus.tasks import end_tasks
 
 ROOMS_CARRIED = 200
-ROOMS_HEARD = 100  # of these; what is left is for writing by turns
-STEADY_SECONDS = 5.0  # a connection that lasted as long was no failed attempt
-EACH_SECONDS = 0.01  # of a connection's life for each room that uses it, before it makes way for rooms that wait
+ROOMS_HEARD = 100  # the remaining slots rotate among rooms that only publish
+STEADY_SECONDS = 5.0  # a connection that lasts this long resets the backoff
+EACH_SECONDS = 0.01  # minimum lifetime of a connection per room using it, in seconds
 PROBE_SECONDS = 2
-LEAVE_SECONDS = 6.0  # without an answer to anything, after which another node may do better
-MISSED_SECONDS = 15.0  # without a connection, after which it is said that there is none; a restart takes less
-GOING_SECONDS = 1.0  # within which the clients of a server that is about to end leave it, each at a time of its own
+LEAVE_SECONDS = 6.0  # seconds without any reply before trying another node
+MISSED_SECONDS = 15.0  # seconds; longer than a node restart
+GOING_SECONDS = 1.0  # seconds over which clients spread their move away from a stopping server
 
-_TOO_LATE = "authentication timeout"  # nats-server's word when nobody has said in time who may come in
+_TOO_LATE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
 
 log = logging.getLogger("unibus.client")
 
 
 class ConnectionManager:
-    """Keeps one `Connection` up while it is wanted.
+    """Keeps one `BrokerConnection` open from first use until `close`.
 
-    `locate` gives the NATS address now, and whom to trust there if it has TLS; `allowed` returns while this identity is
-    on the bus and raises the reason when it is not, which ends the link; `may_hear` and `may_write` say which rooms are
-    open to this identity, as far as it knows; `on_event` gets announcements; `on_up` is called for a new
-    connection before which some may have been missed; `leave` has another node located the next time, if there
-    is one, and says how many there are. After `missed` seconds without a connection the log has a warning.
+    Args:
+        login: The NATS credentials.
+        locate: Returns the current NATS URL and its TLS context, if any.
+        check_access: Raises if this identity is no longer a user, which stops reconnection.
+        may_subscribe: Returns whether the local logs allow subscribing to a room.
+        may_write: Returns whether the local logs allow publishing to a room.
+        on_event: Called with each announcement.
+        on_connect: Called after connecting if announcements may have been missed.
+        fail_over: Makes `locate` prefer another node, and returns the number of nodes.
+        warn_after: Seconds without a connection before a warning is logged.
     """
 
     def __init__(
@@ -93,19 +98,26 @@ class ConnectionManager:
         self._failure: UnibusError | None = None
 
     def start(self) -> None:
-        """Begin to connect, if it has not begun."""
+        """Start connecting in the background. Idempotent."""
         if self._task is None and self._failure is None:
-            self._task = asyncio.create_task(self._run(), name="bus link")
+            self._task = asyncio.create_task(self._run(), name="nats connection")
 
     async def close(self) -> None:
-        """End the connection and stop connecting. Safe to call twice."""
+        """Close the connection and stop reconnecting. Idempotent."""
         await self._fail(BrokerUnavailableError(ENDED))
         await end_tasks(self._task, self._probing)
 
     async def connection(self, room: str | None = None, *, write: bool = True) -> Connection:
-        """A live connection, one that may write into `room`, or only hear its signals, if given. Waits for its turn.
+        """Wait for an open connection.
 
-        Raises what ended the link: UnknownUserError after a revocation, BrokerUnavailableError after `close`. Raises Forbidden.
+        Args:
+            room: A room that the connection must cover.
+            write: Require permission to publish to `room`, not only to subscribe.
+
+        Raises:
+            ForbiddenError: This identity lacks that permission.
+            UnknownUserError: This identity was revoked.
+            BrokerUnavailableError: The manager is closed.
         """
         self.start()
         place = object()
@@ -113,7 +125,7 @@ class ConnectionManager:
             try:
                 while (found := self.up(room, write=write)) is None:
                     if self._failure is not None:
-                        raise copy(self._failure)  # itself, it would keep what all who were ever told had in hand
+                        raise copy(self._failure)  # a reused exception would accumulate tracebacks
                     if room is not None:
                         self._ask_for(room, write=write)
                         self._waiting.setdefault(place, room)
@@ -123,7 +135,7 @@ class ConnectionManager:
         return found
 
     def up(self, room: str | None, *, write: bool = True) -> Connection | None:
-        """The connection of now, if it will do: what `connection` would give without waiting."""
+        """Return the current connection if it is open and covers `room`, otherwise None."""
         current = self._connection
         if current is None or self._failure is not None or current.gone.is_set():
             return None
@@ -135,51 +147,56 @@ class ConnectionManager:
         return current
 
     def _ask_for(self, room: str, *, write: bool) -> None:
-        """Have the connection of now, which does not carry `room`, make way for one that does. Raises Forbidden."""
         if self._connection is not None and not self._connection.gone.is_set():
             if not (self._may_write if write else self._may_hear)(room):
-                raise ForbiddenError("this room takes no messages from you" if write else "this room is closed to you")
+                raise ForbiddenError(f"you may not {'send to' if write else 'subscribe to'} room {room}")
             self._connection.short.set()
 
     def carry(self, room: str) -> None:
-        """From the next connection on, open `room` too, while there is a place."""
+        """Include `room` in future connections, as long as there is a free slot."""
         self._rooms[room] = None
         self._rooms.move_to_end(room)
 
     @property
     def rooms(self) -> tuple[str, ...]:
-        """What the next connection opens: what is heard, who waits in their order, what was used.
+        """The rooms for the next connection: pinned, then awaited, then previously used ones.
 
-        If that is too much: what was used last, and what rests longest, for whoever goes round all rooms comes to that
-        next, and would need a new connection for each.
+        If they do not all fit, the most and the least recently used are preferred. A program that cycles through its
+        rooms needs the least recent next, so plain LRU would reconnect for every room.
         """
         used = chain(islice(reversed(self._rooms), ROOMS_CARRIED // 2), self._rooms)
         wanted = dict.fromkeys([*self._held, *self._waiting.values(), *used])
         return tuple(islice(filter(self._may_hear, wanted), ROOMS_CARRIED))
 
     def hold(self, room: str) -> None:
-        """Open `room` on every connection from the next on, until `release`. Raises LimitReachedError."""
+        """Include `room` in every future connection, until `unpin_room`.
+
+        Raises:
+            LimitReachedError: Too many rooms are pinned.
+        """
         if len(self._held | {room}) > ROOMS_HEARD:
-            raise LimitReachedError(f"signals of at most {ROOMS_HEARD} rooms are heard at once: connect again for more")
+            raise LimitReachedError(
+                f"a client can receive signals from at most {ROOMS_HEARD} rooms; connect a second client for more"
+            )
         self._held.add(room)
 
     def release(self, room: str) -> None:
-        """Let `room` give way to others again."""
+        """Allow other rooms to displace `room` again."""
         self._held.discard(room)
 
     def unanswered(self, connection: Connection) -> None:
-        """Something asked over `connection` was not answered in time: it ends if it is dead, or of no use for long."""
+        """Probe `connection` after a timeout, and replace it if it is dead or requests keep timing out."""
         if connection.gone.is_set() or (self._probing is not None and not self._probing.done()):
             return
-        self._probing = asyncio.create_task(self._probe(connection), name="bus link probe")
+        self._probing = asyncio.create_task(self._probe(connection), name="nats probe")
 
     def doubt(self) -> None:
-        """There is reason to think that the connection of now is dead, if there is one: it is tried."""
+        """Probe the current connection, which may be dead."""
         if self._connection is not None:
             self.unanswered(self._connection)
 
     async def leave(self, connection: Connection) -> bool:
-        """End `connection` and go to another node. False, and nothing is done, where there is none."""
+        """Close `connection` and switch nodes. Return False, and do nothing, if there is only one node."""
         if self._leave() == 1:
             return False
         await connection.close()
@@ -200,9 +217,9 @@ class ConnectionManager:
         try:
             await self._keep_up()
         except Exception as error:
-            # Whatever ended it, nobody may wait for a connection that never comes.
-            log.exception("the link to the bus has failed")
-            await self._fail(BrokerUnavailableError(f"the connection to the bus cannot be kept up: {error!r}"))
+            # Waiters must not hang, whatever the error is.
+            log.exception("NATS connection task failed")
+            await self._fail(BrokerUnavailableError(f"cannot maintain the connection to the bus: {error!r}"))
         finally:
             self._found()
             if self._connection is not None:
@@ -213,15 +230,15 @@ class ConnectionManager:
         pauses, unfit = delays(), 0
         while True:
             if self._missing is None:
-                # Who reads waits for as long as it takes, and has to know why it is so quiet.
-                text = "no connection to the bus for %g s, still trying: unibus health says how the node is"
+                # Readers wait indefinitely, so tell the user why nothing arrives.
+                text = "no connection to the bus for %g s, still trying; run `unibus health` to check the node"
                 self._missing = loop.call_later(self._missed, log.warning, text, self._missed)
             try:
                 async with asyncio.timeout(CONNECT_SECONDS):
                     connection = await self._connect()
             except (NatsError, OSError, TimeoutError, UnibusError) as error:
-                log.debug("bus not reached: %s", error)
-                # A node that is not to be trusted is passed over for another, and named when no other is left.
+                log.debug("cannot connect to NATS: %s", error)
+                # Skip a node that fails TLS checks, and report the error only if all nodes do.
                 unfit = unfit + 1 if isinstance(error, CertificateRejectedError | TlsDowngradedError) else 0
                 refusal = None if 0 < unfit < self._leave() else await self._refusal(error)
                 if refusal is not None:
@@ -233,24 +250,23 @@ class ConnectionManager:
             began, unfit = loop.time(), 0
             lived = await self._publish(connection)
             if self._failure is not None:
-                return  # closed meanwhile, and `unibus.tasks` says how the cancellation can have been swallowed
+                return  # closed meanwhile; `unibus.tasks` explains how the cancellation can be swallowed
             if not lived:
                 self._on_up()
             ended = await self._until_gone(connection, began)
             if loop.time() - began >= STEADY_SECONDS:
                 pauses = delays()
             if ended and not connection.given_up:
-                # All clients of a server that ends lose it at one moment; and one that lets in and cuts off is no bus.
+                # Avoid a reconnect storm, and a busy loop if the server accepts and then drops connections.
                 await asyncio.sleep(next(pauses))
 
     def _found(self) -> None:
-        """A connection is there, or not looked for any more."""
         if self._missing is not None:
             self._missing.cancel()
             self._missing = None
 
     async def _until_gone(self, connection: Connection, began: float) -> bool:
-        """True once it has ended; False once others wait for rooms that it does not carry, and it has had its turn."""
+        """Return True when the connection closes, or False when its time slice ends and other rooms are waiting."""
         ends = [asyncio.ensure_future(event.wait()) for event in (connection.gone, connection.going, connection.short)]
         gone, going, short = ends
         try:
@@ -262,7 +278,7 @@ class ConnectionManager:
                         return False
                     await asyncio.wait([gone], timeout=left)
             elif not gone.done() and self._leave() > 1:
-                await asyncio.wait([gone], timeout=random.uniform(0, GOING_SECONDS))  # noqa: S311 - a spread, no secret
+                await asyncio.wait([gone], timeout=random.uniform(0, GOING_SECONDS))  # noqa: S311 - jitter
             else:
                 await gone
         finally:
@@ -272,7 +288,7 @@ class ConnectionManager:
         return True
 
     async def _refusal(self, error: Exception) -> UnibusError | None:
-        """Why a failed attempt was the last one, or None if another may succeed."""
+        """Return the reason to stop reconnecting, or None if a retry may succeed."""
         if unheard(error):
             return None
         try:
@@ -280,7 +296,7 @@ class ConnectionManager:
                 raise error
             await self._allowed()
         except SignatureStaleError:
-            return None  # a clock, here or there, is wrong until it is set
+            return None  # clock skew can be corrected
         except UnibusError as reason:
             if isinstance(reason, VerificationError) or (reason.status < 500 and reason.status not in PASSING):
                 return reason
@@ -288,7 +304,7 @@ class ConnectionManager:
 
     async def _connect(self) -> Connection:
         address, tls = await self._locate()
-        # A right that is given later is not held by this connection: whoever needs it then makes a new one.
+        # Permissions that are granted later require a new connection.
         rooms = frozenset(self.rooms)
         writes = frozenset(room for room in rooms if self._may_write(room))
         return await dial(self._login, address, tls, rooms=rooms, writes=writes, on_event=self._event)
@@ -301,11 +317,11 @@ class ConnectionManager:
         self._on_event(told)
 
     async def _publish(self, connection: Connection) -> bool:
-        """Give out `connection`, and end the one before. Whether that one lived: then no announcement was missed."""
+        """Switch to `connection`. Return whether the old one was still alive, so that no announcement was lost."""
         before, lived = self._connection, False
         try:
             if before is not None and not before.gone.is_set():
-                # What was announced before the new one listened is read by then, and what was sent has reached the bus.
+                # The flush receives earlier announcements and delivers pending publishes.
                 with contextlib.suppress(NatsError, OSError, TimeoutError):
                     await before.flush(PROBE_SECONDS)
                     lived = not before.gone.is_set()
@@ -326,9 +342,8 @@ class ConnectionManager:
 
 
 def unheard(error: Exception) -> bool:
-    """Whether an attempt failed because the bus, or the node, has too much to do to look at who comes.
+    """Return whether a connection attempt timed out before it was authenticated.
 
-    That says nothing about this identity, and to ask the control plane about it would be one more question from each of
-    very many who come back at one moment.
+    That says nothing about this identity's access, and checking it over HTTP would add load during a reconnect storm.
     """
     return isinstance(error, TimeoutError) or _TOO_LATE in str(error).lower()

@@ -1,1 +1,1 @@
-"""From a delivered frame to messages that are whole, new, in order and believed."""
+"""Turns delivered frames into verified, ordered and deduplicated messages."""

@@ -1,9 +1,9 @@
-"""Opens the frames of a room: fetches their key and the logs that they refer to, verifies, decrypts and judges them.
+"""Verifies and decrypts a room's frames, fetching the keys and records that they refer to.
 
-Stored messages and signals go through the same steps, each with an `Opener` of its own, because they are checked for
-replays separately. `unseal` and `accept` raise what is wrong with a frame, `catch_up` what is wrong with the server.
+Messages and signals use separate instances, because their replay checks are separate. Errors from `decrypt` and
+`accept` concern the frame; errors from `catch_up` concern the server.
 
-`came` is when a frame arrived (`time.monotonic`): what was fetched after that is not fetched again. None means unknown.
+`received_at` is a frame's arrival time (`time.monotonic`), if known. A log that was synced later is not fetched again.
 """
 
 from unibus.client._context import ClientContext
@@ -24,11 +24,11 @@ from unibus.model.records import DIRECTORY, room_log
 from unibus.model.room import Room
 
 REFUSED = (FrameInvalidError, EpochHiddenError, SealedKeyMissingError, SealedKeyInvalidError, HistoryUnreadableError)
-"""What is wrong with a frame that cannot be opened."""
+"""Errors that reject a single frame without stopping the reader."""
 
 
 class Opener:
-    """Opens one room's frames in the order in which the bus shows them."""
+    """Decrypts and validates one room's frames in delivery order."""
 
     def __init__(self, context: ClientContext, room: str, judge: FrameValidator | None = None) -> None:
         self._replica = context.replica
@@ -46,11 +46,14 @@ class Opener:
         *,
         alone: bool = False,
     ) -> Content | None:
-        """What is in the frame; None for one from before this identity joined a room whose history is not shared.
+        """Verify a frame's signature and decrypt it. `pairwise` is for frames addressed to this identity alone.
 
-        `alone` says that no other member can read it.
+        Returns:
+            The content, or None if the frame predates this identity's membership and history is not shared.
 
-        Raises what is in REFUSED; and as `Replica.sync_room`, to look for epoch and key.
+        Raises:
+            VerificationError: The frame (see `FRAME_ERRORS`) or the server's log is invalid.
+            NotFoundError: This identity is no longer a member.
         """
         room = await self.know_epoch(envelope.epoch, came)
         if envelope.epoch not in room.epochs:
@@ -60,7 +63,7 @@ class Opener:
             key = await self._keyring.key(room, envelope.epoch)
         except NotFoundError:
             if room.departure(self._replica.user):
-                raise  # they have gone since it came
+                raise  # we left the room after the frame arrived
             return None
         if alone:
             key = self._keyring.paired(key, await self._sealing_key(envelope.sender, came))
@@ -70,13 +73,13 @@ class Opener:
             raise self.under_other_key(room, envelope) from error
 
     async def catch_up(self, content: Content, came: float | None = None) -> None:
-        """Fetch what the frame names and is not known yet. Raises as `Replica.sync_room` and `sync_directory`."""
+        """Sync the logs up to the heads that a frame refers to."""
         replica, room, directory = self._replica, content.room_head.sequence, content.directory_head.sequence
         await replica.look_for(DIRECTORY, lambda: directory <= replica.directory.head.sequence, came)
         await replica.look_for(room_log(self._room), lambda: room <= replica.rooms[self._room].head.sequence, came)
 
     def accept(self, envelope: Envelope, content: Content, at: int = 0) -> None:
-        """Return if the frame may be believed, which stands at the number `at`. Raises as `FrameValidator.accept`."""
+        """Validate a frame with `FrameValidator.accept`, and update the fork evidence."""
         room, directory = self._replica.rooms[self._room], self._replica.directory
         place = envelope.epoch, content.room_head.sequence, content.directory_head.sequence
         try:
@@ -89,13 +92,13 @@ class Opener:
             self._keeper.shown()
 
     def under_other_key(self, room: Room, envelope: Envelope) -> EpochHiddenError | FrameInvalidError:
-        """What it means that the frame, whose signature holds, is under a key that is not in the room's log."""
+        """Return the error for a validly signed frame whose key is not in the log, and record it as evidence."""
         sender, epoch, directory = envelope.sender, envelope.epoch, self._replica.directory
         if not room.may_write(sender, directory):
-            return FrameInvalidError("a frame under a key that the room does not have, from somebody who may not write")
+            return FrameInvalidError("the frame uses an unknown room key, and its sender has no write access")
         error = EpochHiddenError(
-            f"{directory.handle_of(sender)} uses a room key that the server does not show: one of the two lies, and may"
-            " hide a removal from you"
+            f"{directory.handle_of(sender)} uses a room key that is not in the server's log: either the sender is"
+            " misbehaving or the server is hiding a record, such as a removal"
         )
         shown = shown_key(room, epoch)
         self._contradicted(room, sender, Claim((epoch, 0, 0), error.code, error.message, shown=shown))
@@ -103,17 +106,17 @@ class Opener:
 
     def _contradicted(self, room: Room, sender: str, claim: Claim) -> None:
         if self._keeper.memory.contradictions.add(room, self._replica.directory, sender, claim):
-            self._keeper.shown()  # the next process may be one that only sends
+            self._keeper.shown()  # persist it for processes that only send
 
     async def _sealing_key(self, user: str, came: float | None) -> bytes:
         users = self._replica.directory.users
         await self._replica.look_for(DIRECTORY, lambda: user in users, came)
         if user not in users:
-            raise FrameInvalidError("a frame of somebody who was never on the bus")
+            raise FrameInvalidError("the frame's sender is not in the directory")
         return users[user].sealing
 
     async def know_epoch(self, epoch: int, came: float | None = None) -> Room:
-        """The room, with that epoch if there is one. Raises as `Replica.sync_room`."""
+        """Return the room's state, syncing first if `epoch` is unknown."""
         rooms = self._replica.rooms
         await self._replica.look_for(
             room_log(self._room), lambda: self._room in rooms and epoch in rooms[self._room].epochs, came
@@ -122,9 +125,9 @@ class Opener:
 
 
 def check_publisher(subject: str, expected: str) -> None:
-    """Return if the frame came on its sender's own subject, for which the bus's permissions vouch. Raises FrameInvalidError.
+    """Check that a frame arrived on its signer's subject, to which the broker lets nobody else publish.
 
-    Else any member could show an old frame of another's to who has not seen it, or begins to read anew.
+    Otherwise any member could replay another member's frame to a reader who has not seen it.
     """
     if subject != expected:
-        raise FrameInvalidError("a frame that somebody else published than signed it")
+        raise FrameInvalidError("the frame was not published by its signer")

@@ -1,9 +1,8 @@
-"""Interprets the messages of a delivery, and decides how to react to each. Pure.
+"""State machine for a delivery, which is fed by a JetStream push consumer (headers as in ADR-8).
 
-The daemon's consumer pushes a room's frames in the stream's order, without acknowledgements. In between there are
-status messages: heartbeats, and flow control, which must be answered once everything before it was handled. After a gap
-in the consumer's numbers, or silence, a new delivery has to begin after the last handled frame. This is how JetStream's
-push consumers work (headers as in ADR-8, `$JS.ACK` reply subjects).
+The consumer pushes a room's frames in stream order, without acknowledgements, along with heartbeats and flow control
+requests. A flow control request is replied to once everything before it is processed. After a gap in the consumer
+sequence or missed heartbeats, the delivery must be reopened from the last processed frame.
 """
 
 import re
@@ -12,7 +11,7 @@ from dataclasses import dataclass
 
 from unibus.model.numbering import NO_JUMPS, Numbering
 
-HEARTBEAT = 2.0  # seconds between heartbeats, as the daemon sets up the consumer
+HEARTBEAT = 2.0  # seconds; must match the daemon's consumer configuration
 SILENCE = 2.5 * HEARTBEAT
 _ACK = re.compile(r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.[0-9]+\.([0-9]{1,20})")
 _NUMBER = re.compile(r"[0-9]{1,20}")
@@ -20,10 +19,7 @@ _NUMBER = re.compile(r"[0-9]{1,20}")
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """Handle these bytes; `sequence` is the frame's number in the stream, `subject` what it was published to.
-
-    `pending` is how many more frames of the room were stored when the server sent this one.
-    """
+    """A frame to process. `pending` is the number of later frames that were stored when it was sent."""
 
     sequence: int
     subject: str
@@ -33,19 +29,19 @@ class Frame:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Publish an empty message to `subject`, after all that came before was handled."""
+    """An instruction to publish an empty message to `subject` once all earlier frames are processed."""
 
     subject: str
 
 
 @dataclass(frozen=True, slots=True)
 class Reopen:
-    """Something was lost: open a new delivery."""
+    """An instruction to open a new delivery, because messages were lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class Idle:
-    """All was delivered that the server which feeds this one has stored, up to that number of the stream."""
+    """The serving node has delivered everything that it has, up to `sequence`."""
 
     upto: int
 
@@ -54,7 +50,7 @@ Step = Frame | Reply | Reopen | Idle | None
 
 
 class DeliveryState:
-    """What a delivery has shown so far. `last` is the number of the last frame that was passed on."""
+    """Tracks a delivery's sequences. `last_sequence` is that of the last frame returned."""
 
     def __init__(self, after: int, numbering: Numbering = NO_JUMPS) -> None:
         self.numbering = numbering
@@ -62,11 +58,11 @@ class DeliveryState:
         self._consumed = 0
 
     def step(self, subject: str, reply: str, headers: Mapping[str, str] | None, data: bytes) -> Step:
-        """What to do about one message of the delivery."""
+        """Return the action for one NATS message, or None to ignore it."""
         found = _ACK.fullmatch(reply)
         if found is None:
             return self._status(reply, headers) if headers and headers.get("Status") else None
-        # What is stored is a frame whatever its headers say: they are its publisher's.
+        # A stored message is a frame even if it has status headers, which its publisher controls.
         sequence, consumed = self.numbering.number(int(found[1])), int(found[2])
         if consumed != self._consumed + 1:
             return Reopen()

@@ -1,10 +1,7 @@
-"""Buffers the messages of a delivery in order, and notices when nothing arrives any more.
+"""A bounded queue with an idle timeout, for the messages of a delivery.
 
-One timer checks from time to time, because a time-out for each message would be too expensive. Flow control limits what
-an honest bus sends; anything beyond the buffer's size is dropped, and the reader finds a gap.
-
-Thousands of messages may be here at once. Other tasks have their turn in between, or a program would stand still while
-it reads a long history.
+One timer is reused, because a timeout per message would be too expensive. Flow control keeps an honest broker below the
+size limit. Messages beyond it are dropped, and the reader detects the gap.
 """
 
 import asyncio
@@ -17,18 +14,18 @@ from nats.aio.msg import Msg
 from unibus.tasks import end_tasks
 
 EACH = 1024
-"""Bytes that a message takes besides its data."""
+"""Estimated memory per message in addition to its payload, in bytes."""
 MOST = 256 * 2**20
-"""Bytes that wait. Flow control lets 32 MiB be on their way, which small frames take up three times over."""
+"""Flow control allows 32 MiB in flight, and small frames take three times their size in memory."""
 
 TURN = 0.01
-"""Seconds for which messages are handled before other tasks get their turn."""
+"""Seconds between yields to the event loop, so that reading a long history does not starve other tasks."""
 
 
 class Inbox:
-    """One delivery's messages, `most` bytes of them. `silence` is in seconds. Must be made where an event loop runs.
+    """Buffers one delivery's messages. Requires a running event loop.
 
-    `half` is how many bytes are here of a message that is not all here: while they become more, nobody is silent.
+    `partial_bytes` returns how much of an incomplete message has arrived. While that grows, the delivery is not idle.
     """
 
     def __init__(self, silence: float, most: int = MOST) -> None:
@@ -39,13 +36,13 @@ class Inbox:
         self._waiting: asyncio.Future[None] | None = None
         self._since = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._turn = 0.0  # when it ends
+        self._turn = 0.0
         self._put = 0
         self._seen = (0, 0)
         self.half: Callable[[], int] = int
 
     def put(self, msg: Msg | None) -> None:
-        """Add a message, if there is room for it; None is the end of them."""
+        """Queue a message, or drop it if the inbox is full. None marks the end."""
         if msg is not None:
             if len(msg.data) + EACH > self._room:
                 return
@@ -56,7 +53,11 @@ class Inbox:
             self._waiting.set_result(None)
 
     async def get(self) -> Msg | None:
-        """The next message. Raises TimeoutError when none has come since `silence` after this was called."""
+        """Return the next message.
+
+        Raises:
+            TimeoutError: No data arrived for `idle_timeout` seconds after this call.
+        """
         if not self._arrived:
             self._since = self._loop.time()
             self._more()
@@ -77,9 +78,12 @@ class Inbox:
         return msg
 
     async def unless_silent(self, asking: Coroutine[Any, Any, bytes]) -> bytes:
-        """What `asking` gives. Raises TimeoutError when neither it nor anything of the delivery comes for `silence`.
+        """Await `request` for as long as the delivery keeps receiving data.
 
-        A delivery begins before the answer to who asked for it, which over a slow link is behind megabytes.
+        A delivery starts before its request is replied to, so on a slow link the reply can be queued behind megabytes.
+
+        Raises:
+            TimeoutError: Nothing arrived for `idle_timeout` seconds.
         """
         asked = asyncio.ensure_future(asking)
         self._more()
@@ -92,7 +96,7 @@ class Inbox:
             await end_tasks(asked)
 
     def close(self) -> None:
-        """Let go of the timer. Safe to call twice."""
+        """Cancel the timer. Idempotent."""
         if self._timer is not None:
             self._timer.cancel()
 
@@ -109,6 +113,6 @@ class Inbox:
             self._waiting.set_exception(TimeoutError())
 
     def _more(self) -> bool:
-        """Whether anything has come since this was last asked."""
+        """Return whether any data arrived since the previous call."""
         before, self._seen = self._seen, (self._put, self.half())
         return self._seen != before

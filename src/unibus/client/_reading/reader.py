@@ -1,7 +1,7 @@
-"""Reads one room: keeps a delivery open, and turns its frames into verified messages.
+"""Reads one room: keeps a delivery open and turns its frames into verified messages.
 
-Each message comes once and in the bus's order, despite lost connections and restarts. An invalid frame is reported and
-skipped, so that a single sender cannot stop the others. If the server's logs are invalid, reading ends with that error.
+Each message is returned once and in stream order, across reconnects and restarts. An invalid frame is reported and
+skipped, so one sender cannot block a room. An invalid log stops the reader with an error.
 """
 
 import asyncio
@@ -45,15 +45,20 @@ from unibus.model.problem import from_refusal
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
 
-OPEN_SECONDS = 60.0  # for the answer to who asks for a delivery, while that delivery comes
-REOPEN_CAP = 1.0  # the longest pause before a delivery is asked for again
+OPEN_SECONDS = 60.0  # seconds to wait for the reply to a delivery request while frames are arriving
+REOPEN_CAP = 1.0  # seconds
 
 
 class Reader:
-    """Reads one room for one identity: all messages after `since`, or from now on if None.
+    """Reads one room for one identity.
 
-    Without `follow` it ends after those that were stored when it began. `report` is told of every frame that was
-    refused, and of those that are missing. `clock` gives Unix seconds.
+    Args:
+        context: The client's shared components.
+        room: The room id.
+        on_rejected: Called for rejected and missing frames.
+        since: Read after this position, or only new messages if None.
+        follow: Keep waiting for messages after those that are already stored.
+        clock: Returns Unix seconds.
     """
 
     def __init__(
@@ -78,25 +83,22 @@ class Reader:
         self._judge = FrameValidator(seen, seen.last if since is None else None, clock())
         self._opener = Opener(context, room, self._judge)
         self._inbox = Inbox(SILENCE)
-        self._token: str | None = None  # of the newest delivery
-        self._came = 0.0  # when the frame that is handled now was read
+        self._token: str | None = None  # identifies the latest delivery
+        self._came = 0.0  # arrival time of the current frame
         self._last_jump = 0
-        self._denials = 0  # since a delivery began, or the room's log had news
+        self._denials = 0  # since a delivery last opened or the room's log grew
         self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
         self._ended: UnibusError | None = None
-        self._newest = 0 if follow else None  # the frame up to which all must be there before a reading ends by itself
+        self._newest = 0 if follow else None  # the sequence to reach before stopping, when not following
 
     def end(self, error: UnibusError) -> None:
-        """Have `messages` raise `error` once what has arrived is handled."""
+        """Make `messages` raise `error` after the frames that are already buffered."""
         self._ended = error
         self._inbox.put(None)
 
     async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
-        """The messages, frame by frame.
-
-        Raises NotFoundError when this identity is not, or no longer, in the room; UnknownUserError; Untrusted errors.
-        """
+        """Yield the messages of each frame. See `Room.messages` for the errors."""
         since = self._since
         left: int | None = None
         after = None if since is None else max(0, since.sequence - 1)
@@ -112,7 +114,7 @@ class Reader:
                     return
 
     async def _frames(self, after: int | None) -> AsyncGenerator[Frame | Idle, None]:
-        """The frames after `after`, and word of it where the server has no more for now."""
+        """Yield frames and idle notices, reopening the delivery as needed."""
         pauses, behind, begun = delays(cap=REOPEN_CAP), 0, False
         while True:
             connection = await self._link.connection()
@@ -135,9 +137,9 @@ class Reader:
                             after = after if isinstance(frame, Idle) else frame.sequence
                             yield frame
                 if not connection.gone.is_set():
-                    await asyncio.sleep(next(pauses))  # however often a server makes one begin anew
+                    await asyncio.sleep(next(pauses))  # the server must not be able to cause a busy loop
             except FrameMissingError:
-                # One node may be behind. All of them are asked, each once, before it is a lie.
+                # This node may be lagging. Try each node once before failing.
                 behind += 1
                 if behind >= self._replica.nodes or not await self._link.leave(connection):
                     raise
@@ -160,11 +162,7 @@ class Reader:
             self._last_jump = max(self._last_jump, number)
 
     async def _find_newest(self, connection: Connection) -> None:
-        """Find out where a reading ends that does not follow. Raises as `_deliver`.
-
-        In a cluster the node that feeds a delivery may lack the last frames, and would end it early. Where "now" is,
-        the stream's leader says.
-        """
+        """Get the end of the stream from its leader, because a lagging replica would stop the read early."""
         if self._newest is not None:
             return
         if self._replica.nodes == 1:
@@ -174,9 +172,12 @@ class Reader:
             self._newest = (await self._deliver(connection, None, Inbox(SILENCE), until)).last
 
     async def _denied(self, connection: Connection) -> None:
-        """The bus says that the room is closed to this identity. Return if it is worth asking again, or elsewhere.
+        """Check a denied delivery against the room's log, and return if it is worth a retry.
 
-        Raises what the room's log says: NotFoundError, UnknownUserError; RoomMissingError when it says otherwise and all nodes insist.
+        Raises:
+            NotFoundError: This identity is no longer a member.
+            UnknownUserError: This identity was revoked.
+            RoomMissingError: The log grants access, but every node denies it.
         """
         try:
             head = (await self._replica.sync_room(self._room)).head
@@ -184,21 +185,21 @@ class Reader:
             if error.status not in PASSING:
                 raise
             return
-        # The node that was asked may be behind the room's log, or they were taken back since.
+        # The node may be lagging, or we were added again in the meantime.
         self._denials = self._denials + 1 if head == self._denied_at else 1
         self._denied_at = head
         if self._denials > self._replica.nodes:
             raise RoomMissingError(
-                f"the server denies you the messages of {self._room}, though the room's log has you in it"
+                f"the server denies access to the messages of room {self._room}, although its log lists you as a member"
             )
         await self._link.leave(connection)
 
     async def _deliver(
         self, connection: Connection, after: int | None, inbox: Inbox, until: AsyncExitStack
     ) -> DeliveryState:
-        """A new delivery, which ends with `until`.
+        """Open a delivery that closes with `stack`.
 
-        Not a context manager made of a generator: an event loop that ends closes all generators, in any order.
+        This is not an `asynccontextmanager`, because a stopping event loop closes async generators in arbitrary order.
         """
         left, token = self._token, b64u(secrets.token_bytes(16))
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
@@ -210,7 +211,8 @@ class Reader:
         start, numbering = read_opened(await inbox.unless_silent(asking))
         if after is not None and start != after:
             raise FrameMissingError(
-                f"the bus ends at frame {start}, before {after}: frames are missing, or the position is of another bus"
+                f"the stream ends at frame {start}, before {after}: "
+                "frames are missing, or the position is from another bus"
             )
         return DeliveryState(start, numbering)
 
@@ -241,7 +243,7 @@ class Reader:
             inbox.close()
 
     def _waited(self, seconds: float) -> None:
-        """No frame came for so long. Only where the machine slept, or its clock was set, is it not 0 to SILENCE."""
+        """Record idle time, clamped in case the machine was suspended or its clock changed."""
         replica, waited = self._replica, min(max(0.0, seconds), SILENCE)
         if self._judge.waited(waited, replica.rooms[self._room], replica.directory):
             self._context.keeper.shown()
@@ -256,7 +258,7 @@ class Reader:
                     raise
                 if self._ended is not None:
                     raise copy(self._ended) from error
-            # The control plane is away for a moment; what it is asked for here will still be there.
+            # The control plane is temporarily unavailable. Retry instead of skipping the frame.
             await asyncio.sleep(next(pauses))
 
     async def _judged(self, frame: Frame, first: int) -> Iterable[Message]:
@@ -274,9 +276,9 @@ class Reader:
         await self._opener.catch_up(content, self._came)
         missing = self._judge.gap(envelope, frame.sequence)
         if missing is not None:
-            # What the room keeps may have changed: whatever it no longer keeps was not withheld.
+            # A new retention limit may explain the gap.
             await self._replica.look_again(room_log(self._room), self._came)
-        # From here on nothing is waited for: what is noted of the frame is noted once.
+        # No await from here on, so that a retry cannot record the frame twice.
         if missing is not None:
             self._report_missing(frame, envelope, missing)
         try:
@@ -294,7 +296,7 @@ class Reader:
             if error.extra["epoch"] in self._reported_links:
                 return ()
             self._reported_links.add(error.extra["epoch"])
-        # A copy, because the error itself has the frame in its traceback, for as long as somebody keeps it.
+        # The original's traceback would keep the frame in memory.
         self._report(RejectedFrame(self._room, frame.sequence, sender, copy(error)))
         return ()
 
@@ -302,12 +304,12 @@ class Reader:
         if explained(gap, self._replica.rooms[self._room].retentions, self._clock()):
             return
         who = self._replica.directory.handle_of(envelope.sender)
-        error = FrameMissingError(f"{gap.frames} of {who}'s frames before this one were stored and are not shown")
+        error = FrameMissingError(f"{gap.frames} of {who}'s frames before this one were stored but not delivered")
         self._report(RejectedFrame(self._room, frame.sequence, envelope.sender, error))
 
 
 async def _unsubscribe(subscription: Subscription) -> None:
-    # Without a subscriber the daemon's consumer ends by itself.
+    # The consumer expires once it has no subscriber.
     with contextlib.suppress(NatsError, OSError):
         await subscription.unsubscribe()
 
@@ -318,16 +320,18 @@ async def _when_gone(connection: Connection, inbox: Inbox) -> None:
 
 
 def read_opened(answer: bytes) -> tuple[int, Numbering]:
-    """Parse the response to a delivery request: the frame number after which it begins, and the stream's numbering.
+    """Parse the reply to a delivery request into the sequence it starts after and the stream's numbering.
 
-    Raises what the daemon refuses it for, and Untrusted for an answer that is none.
+    Raises:
+        VerificationError: The reply is malformed.
+        UnibusError: The daemon rejected the request.
     """
     try:
         found = read_answer(answer)
     except InvalidInputError:
         found = None
     match found:
-        case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # true is an int too
+        case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
             with contextlib.suppress(ValueError):
                 return start, Numbering.from_json(rest.get("jumps", []))
-    raise from_refusal(found) or VerificationError("the daemon answered a request for a delivery with something else")
+    raise from_refusal(found) or VerificationError("the server sent an invalid reply to a delivery request")

@@ -1,15 +1,15 @@
-"""Whether an opened frame may be believed: pure rules over the frame, the room's log and the directory.
+"""Validates decrypted frames against the room's log and the directory.
 
-A frame is accepted only if
-1. it has not been seen: its counter is new within its sender's session, and it was not shown elsewhere in another run;
-   what is shown as new was sent lately; and what is stored comes after all that were made before it: see `order`;
-2. the heads that the sender names are in the logs that this client verified: else the two were shown different logs;
-3. the sender could write in the room at those heads, and also at the newest head that any earlier frame of the
-   room named: nobody is heard again after their removal became known. What this client itself has known for long
-   while nobody spoke counts as if a frame had named it: see `waited`. And nobody says to have sent it after they had
-   gone: so who dates back has to give the time of then, too, and programs can go by that;
-4. it is under the epoch that was current at the head it names, and nobody who holds that epoch's key had left the
-   room or the bus by the heads it names: who knows of a departure never goes on under the old key.
+A frame is accepted only if:
+
+1. It is not a replay. Its counter is new in its session, and no earlier run saw it at another sequence. A live frame
+   was sent recently, and stored frames arrive in counter order (see `frame_order`).
+2. The heads that it names are in this client's verified logs. Otherwise the logs have forked.
+3. The sender had write access at those heads and at the newest heads named by any earlier frame, so nobody can send
+   after their removal became known. In an idle room, locally known heads count too (see `record_idle`). The timestamp
+   must also precede any removal, so a frame that names old heads must carry an old time, which applications can see.
+4. It uses the epoch that was current at its room head, and by its heads nobody with that key had left the room or
+   the bus. A sender who knows of a departure must rotate the key first.
 """
 
 from bisect import bisect_right
@@ -32,27 +32,31 @@ from unibus.model.room import Room
 
 SESSIONS_KEPT = 4096
 LATELY = 600
-"""How many seconds before a reading of what is new began its first frames may have been sent: a sender gives up after
-300, and two clocks may differ."""
+"""Seconds by which a live frame may predate the start of reading: 300 for the sender's retries, plus clock skew."""
 QUIET = 300.0
-"""Seconds of waiting, with no frame that is believed, after which whoever speaks must know what was known all the time.
-Before that, the last frames of who was removed may be on their way: a replica of a cluster may be 180 s behind."""
-REORDER = 256  # how far behind the newest counter of a session a frame may come
+"""Idle seconds after which known removals apply to all later frames. Until then a removed member's last frames may
+still be in flight, because a replica can lag by 180 s.
+"""
+REORDER = 256  # how far a counter may be behind the highest one of its session
 
 
 class Replays:
-    """Which frames were seen, per sender and session. Bounded in both."""
+    """Detects duplicate counters per sender and session, in bounded memory."""
 
     def __init__(self) -> None:
         self._sessions: PerSenderLRU[tuple[int, set[int]]] = PerSenderLRU(SESSIONS_KEPT)
 
     def admit(self, envelope: Envelope) -> None:
-        """Note the frame. Raises FrameReplayedError for one that was seen or comes far too late."""
+        """Record a frame.
+
+        Raises:
+            FrameReplayedError: Its counter was seen before or is outside the window.
+        """
         key = (envelope.sender, envelope.session)
         newest, recent = self._sessions.get(key) or (-1, set())
         if envelope.counter in recent or envelope.counter <= newest - REORDER:
             raise FrameReplayedError(
-                f"frame {envelope.counter} of a session of {envelope.sender[:12]}… was shown again"
+                f"frame {envelope.counter} of a session of {envelope.sender[:12]}… was already delivered"
             )
         newest = max(newest, envelope.counter)
         recent.add(envelope.counter)
@@ -62,11 +66,14 @@ class Replays:
 
 
 class FrameValidator:
-    """The rules for one reader of one room, in the order in which the bus shows the frames.
+    """Validates the frames of one reader of one room, in delivery order.
 
-    `seen` is what this identity was shown of the room, `begun` the number up to which that was when a reading of what
-    is new began, at the Unix time `now`; None where history is read; see `seen`. Where all that is stored is read,
-    `begin` says from where on; without that, frames may be missing and come in any order, as signals do.
+    Order and completeness are checked only after `start`, because signals may be lost or reordered.
+
+    Args:
+        replay_state: What this identity has received in the room, across runs.
+        live_after: For a live reader, the highest sequence received before it started. None when reading history.
+        now: When a live reader started, in Unix seconds.
     """
 
     def __init__(self, seen: ReplayState | None = None, begun: int | None = None, now: float = 0.0) -> None:
@@ -77,36 +84,36 @@ class FrameValidator:
         self._from_start = False
         self._whole_after = 0
         self._replays = Replays()
-        # Numbers are the server's word: what is new comes after all that was shown, whatever number it has.
+        # Sequences are untrusted: a live frame follows all earlier ones, whatever its sequence.
         self._room_seen, self._directory_seen = (0, 0) if begun is None else self._seen.heads()
-        self._last = 0  # the number up to which all was shown
-        # For how long no frame must come until these heads count as known, of room and directory; see `waited`.
+        self._last = 0
+        # Remaining idle seconds, and the room and directory heads to enforce after them; see `record_idle`.
         self._aging: tuple[float, tuple[int, int]] | None = None
         self._revoked: list[tuple[int, int | None]] = []  # see `Room.revocations`
-        self._revoked_by = (0, 0)  # the newest record of the room, and the latest revocation, when that was asked
+        self._revoked_by = (0, 0)  # room head and last revocation for which that list was computed
 
     def begin(self, after: int) -> None:
-        """All that is stored after the number `after` will be shown from here on, in its order."""
+        """Expect all stored frames after sequence `after`, in order."""
         self._order = Order()
         self._from_start = after == 0
         self._whole_after = self._last = after
         self._seen.cover(after, after)
 
     def passed(self, at: int, *, refused: bool) -> None:
-        """What stands at the number `at` was shown, and all before it since `begin`."""
+        """Record that all frames from `start` up to `sequence` were delivered."""
         self._last = at
         if refused:
-            # What was refused is not remembered, and must not be called missing by a later run: that knows less then.
+            # Rejected frames are not persisted, so restart the range or a later run would report them as missing.
             self._whole_after = at
             self._seen.uncover(at)
         else:
             self._seen.cover(self._whole_after, at)
 
     def waited(self, seconds: float, room: Room, directory: Directory) -> bool:
-        """Nothing was there to be shown for so long, while this was known. Whether more counts as known from here on.
+        """Record idle time, and return whether newer heads are enforced from now on.
 
-        Who was removed could else go on for ever with the server's help, in a room where nobody else speaks. What the
-        server says of the end does not count: it could say for ever that more is to come.
+        Otherwise a removed member, helped by the server, could send forever in a room where nobody else does. The
+        server's pending count is ignored, because it could always claim that more frames are coming.
         """
         if self._aging is None:
             found, known = (room.head.sequence, directory.last_revocation), self._known(self._last + 1)
@@ -123,7 +130,7 @@ class FrameValidator:
         return True
 
     def gap(self, envelope: Envelope, at: int) -> Gap | None:
-        """What is missing before the frame, if it is one that its sender made."""
+        """Return the gap before a frame whose signature has been verified, if there is one."""
         return None if self._order is None else gap(envelope, self._track(self._order, envelope, at))
 
     def _track(self, order: Order, envelope: Envelope, at: int) -> Track | None:
@@ -135,11 +142,15 @@ class FrameValidator:
         return self._seen.track(envelope, at)
 
     def accept(self, envelope: Envelope, content: Content, room: Room, directory: Directory, at: int = 0) -> None:
-        """Return if the frame may be believed, which the bus shows under the number `at`: 0 if it is not stored.
+        """Validate and record a frame, given up-to-date logs. `sequence` is 0 for a frame that is not stored.
 
-        `room` and `directory` are as new as the server shows.
-
-        Raises LogRolledBackError, LogForkedError, FrameInvalidError, OldEpochError, FrameReplayedError, FrameReorderedError.
+        Raises:
+            FrameReplayedError: The frame was delivered before, or is too old to be live.
+            FrameReorderedError: A later frame of its session came first.
+            LogRolledBackError: It names records that the server does not have.
+            LogForkedError: It names heads that differ from ours.
+            FrameInvalidError: The sender had no write access.
+            OldEpochError: It uses an outdated key.
         """
         late = self._order is not None and self._order.meet(
             envelope, content.sent_at, self._track(self._order, envelope, at)
@@ -148,16 +159,14 @@ class FrameValidator:
         if content.sent_at / 1000 < self._sent_after:
             who = directory.handle_of(envelope.sender)
             raise FrameReplayedError(
-                f"a frame of {who} is shown as new, and was sent long ago: an old one, or a clock is wrong"
+                f"a frame from {who} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
             )
         if at:
             self._seen.check(envelope, content.sent_at, at, self._begun)
         self._replays.admit(envelope)
         if late:
             who = directory.handle_of(envelope.sender)
-            raise FrameReorderedError(
-                f"a frame of {who} comes after later ones: it was not stored in the order of sending"
-            )
+            raise FrameReorderedError(f"a frame from {who} arrived out of order, after frames that were sent later")
         self._note(envelope, content, at)
 
     def _check_heads(self, envelope: Envelope, content: Content, room: Room, directory: Directory, at: int) -> None:
@@ -165,28 +174,30 @@ class FrameValidator:
         if content.room_head.sequence > room.head.sequence or (
             content.directory_head.sequence > directory.head.sequence
         ):
-            raise LogRolledBackError(f"{who} names records that the server does not show: one of the two is lying")
+            raise LogRolledBackError(
+                f"{who} refers to records that the server does not have: the server or {who} is misbehaving"
+            )
         if room.head_at(content.room_head.sequence) != content.room_head:
-            raise LogForkedError(f"{who} was shown another log of this room than you: the server or {who} is lying")
+            raise LogForkedError(f"{who} has a different log of this room: the server or {who} is misbehaving")
         if directory.head_at(content.directory_head.sequence) != content.directory_head:
-            raise LogForkedError(f"{who} was shown another directory than you: the server or {who} is lying")
+            raise LogForkedError(f"{who} has a different directory: the server or {who} is misbehaving")
         room_seen, directory_seen = self._known(at)
         for head in {content.room_head.sequence, max(content.room_head.sequence, room_seen)}:
             if not room.could_write(envelope.sender, head):
                 raise FrameInvalidError(f"{who} could not write in this room when this was sent")
         for head in {content.directory_head.sequence, max(content.directory_head.sequence, directory_seen)}:
             if not directory.active_at(envelope.sender, head):
-                raise FrameInvalidError(f"{who} was not on the bus when this was sent")
+                raise FrameInvalidError(f"{who} was not an active user when this was sent")
         _check_time(who, envelope, content, room, directory)
         if room.epoch_at(content.room_head.sequence) != envelope.epoch:
             raise OldEpochError(
-                f"{who} used the key of epoch {envelope.epoch}, which was not the room's when this was sent"
+                f"{who} used the key of epoch {envelope.epoch}, which was not current when this was sent"
             )
         if self._spent(room, directory, content):
-            raise OldEpochError(f"{who} knew that somebody had gone and still used a key which that one holds")
+            raise OldEpochError(f"{who} knowingly used a key that a former member holds")
 
     def _known(self, at: int) -> tuple[int, int]:
-        """The newest heads of room and directory that were named before the number `at`, in any run."""
+        """Return the newest room and directory heads named before `sequence`, in any run."""
         room, directory = self._seen.heads(at)
         return max(self._room_seen, room), max(self._directory_seen, directory)
 
@@ -200,9 +211,9 @@ class FrameValidator:
         self._room_seen, self._directory_seen = max(self._room_seen, room), max(self._directory_seen, directory)
 
     def _spent(self, room: Room, directory: Directory, content: Content) -> bool:
-        """Whether, by the heads that the frame names, somebody has the room's key who is no longer a member."""
+        """Return whether a former member holds the room key, as of the heads that the frame names."""
         newest = (room.head.sequence, directory.last_revocation)
-        if self._revoked_by != newest:  # and never for a frame alone: its sender chooses which heads it names
+        if self._revoked_by != newest:  # not keyed on the frame's heads, which would let senders defeat the cache
             self._revoked_by, self._revoked = newest, room.revocations(directory)
         known = content.room_head.sequence
         before = bisect_right(self._revoked, known, key=itemgetter(0))
@@ -212,8 +223,8 @@ class FrameValidator:
 
 def _check_time(who: str, envelope: Envelope, content: Content, room: Room, directory: Directory) -> None:
     since = room.silent_since(envelope.sender), directory.gone_since(envelope.sender)
-    # The clocks of a sender and of who removes them may each differ from the bus's.
+    # The sender's clock and the remover's clock may each be skewed.
     if any(at is not None and content.sent_at / 1000 > at + 2 * CLOCKS for at in since):
         raise FrameInvalidError(
-            f"{who} says to have sent this when they could no longer write: it is dated back, or a clock was wrong"
+            f"the frame's timestamp is after {who} lost write access: it names outdated heads, or a clock is wrong"
         )

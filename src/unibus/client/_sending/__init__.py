@@ -1,1 +1,1 @@
-"""From a posted message to an acknowledged frame."""
+"""Batches, encrypts and publishes messages."""

@@ -1,4 +1,4 @@
-"""Parses the server's reply to a published frame (a JetStream PubAck). Pure."""
+"""Parses the server's reply to a published frame (a JetStream PubAck)."""
 
 from unibus.client._backoff import PASSING
 from unibus.client._nats.connection import read_answer
@@ -67,7 +67,7 @@ def _read_error(code: int, description: str, details: dict[object, object]) -> U
     if code in _FINAL_ERRORS:
         return _FINAL_ERRORS[code](message)
     if details.get("err_code") == INSUFFICIENT_RESOURCES or description in STREAM_FULL:
-        return StorageUnavailableError("the bus has no room for more messages: have an admin look at /healthz")
+        return StorageUnavailableError("the bus is out of storage for messages; ask an admin to run `unibus health`")
     if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in PASSING:
         return None
     return LimitReachedError(message)

@@ -1,7 +1,7 @@
-"""Collects messages into frames. Pure.
+"""Batches messages into frames.
 
-A message is sent at once if no frame is under way. Otherwise it waits with others, and they share the next frame. There
-is no timer: the acknowledgement of the frames before triggers the next one.
+A message is sent immediately if no frame is in flight. Otherwise it is queued and shares the next frame. There is no
+timer: the acknowledgement of one frame triggers the next.
 """
 
 import asyncio
@@ -16,18 +16,21 @@ from unibus.errors import TooLargeError, UnibusError
 from unibus.tasks import look_at, settle
 
 MAX_MESSAGE = MAX_FRAME - OVERHEAD - PER_MESSAGE - 64
-PIECE = 16 * 1024  # bytes of messages that are never parted, nor is a single larger message
-MAX_MESSAGES = 4096  # in one frame
+PIECE = 16 * 1024  # a larger message forms a group of its own
+MAX_MESSAGES = 4096
 
 
 class Piece:
-    """Messages that go into the same frame, from the offset `first` in it on.
+    """Messages that always go into the same frame, and share one future.
 
-    `done` gets the frame's number in the stream, or the error that ended it. `seen` is when it was first found waiting.
-    `unheard` is for how many of the messages nobody awaits that.
+    Attributes:
+        messages: The payloads, until a batch takes them.
+        future: Resolves to the frame's stream sequence.
+        queued_at: When `Batcher.take_expired` first saw the group.
+        offset: The first message's offset in the frame.
+        size: Bytes, including framing.
+        unawaited: How many of the messages nobody is awaiting.
     """
-
-    __slots__ = ("done", "first", "messages", "seen", "size", "unheard")
 
     def __init__(self, done: "asyncio.Future[int]") -> None:
         self.messages: list[bytes] = []
@@ -37,9 +40,7 @@ class Piece:
 
 
 class Batch:
-    """The pieces that one frame carries; at least one."""
-
-    __slots__ = ("messages", "pieces")
+    """The message groups of one frame. Never empty."""
 
     def __init__(self, pieces: Sequence[Piece]) -> None:
         self.pieces = pieces
@@ -51,31 +52,35 @@ class Batch:
 
     @property
     def unheard(self) -> bool:
-        """Whether there is a message of which nobody waits to hear what became of it."""
+        """Whether any message's result is not being awaited."""
         return any(piece.unheard > 0 for piece in self.pieces)
 
     def settle(self, outcome: int | UnibusError) -> None:
-        """Tell all who wait for these messages the frame's number, or the error."""
+        """Resolve the messages' futures with the frame's sequence or an error."""
         for piece in self.pieces:
             settle(piece.done, outcome)
-            look_at(piece.done)  # who posted and never asks hears of it from `drain`
+            look_at(piece.done)  # `flush` reports errors that nobody awaits
 
 
 class PublishFuture:
-    """One message that was posted. Await it for its `Position`, once the bus has stored it; or for the error."""
+    """The pending result of `Room.send_nowait`.
 
-    __slots__ = ("_index", "_piece")
+    Awaiting it returns the message's `Position` once it is stored, or raises the same errors as `Room.send`. Cancelling
+    the wait does not cancel the message.
+    """
+
+    __slots__ = ("_group", "_index")
 
     def __init__(self, piece: Piece, index: int) -> None:
-        self._piece = piece
+        self._group = piece
         self._index = index
 
     def __await__(self) -> Generator[Any, None, Position]:
-        piece = self._piece
+        piece = self._group
         if not piece.done.done():
             piece.unheard -= 1
             try:
-                # Several wait for one frame: who gives up must not take the others along.
+                # The future is shared, so one cancelled waiter must not cancel it.
                 yield from asyncio.shield(piece.done).__await__()
             except asyncio.CancelledError:
                 piece.unheard += 1
@@ -89,14 +94,18 @@ class Batcher:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._pieces: deque[Piece] = deque()
-        self._filling: Piece | None = None  # the last of them, as long as it takes more
+        self._filling: Piece | None = None  # the last group, while it accepts more messages
         self.size = 0
 
     def add(self, data: bytes) -> PublishFuture:
-        """Queue one message. Raises TooLargeError for what no frame can carry."""
+        """Queue one message.
+
+        Raises:
+            TooLargeError: It does not fit in a frame.
+        """
         size = len(data) + PER_MESSAGE
         if size > MAX_MESSAGE + PER_MESSAGE:
-            raise TooLargeError(f"a message is at most {MAX_MESSAGE} bytes: send a blob, or less at once")
+            raise TooLargeError(f"a message is at most {MAX_MESSAGE} bytes, got {len(data)}; split it or upload a blob")
         piece = self._filling
         if piece is None or piece.size + size > PIECE or len(piece.messages) >= MAX_MESSAGES:
             piece = self._filling = Piece(self._loop.create_future())
@@ -108,7 +117,7 @@ class Batcher:
         return PublishFuture(piece, len(piece.messages) - 1)
 
     def take(self, most: int) -> Batch | None:
-        """What the next frame carries, `most` bytes or a single piece; or None."""
+        """Dequeue up to `max_bytes` for the next frame, but at least one group. Return None if the queue is empty."""
         if not self._pieces:
             return None
         taken = [self._pieces.popleft()]
@@ -122,9 +131,9 @@ class Batcher:
         return self._taken(taken)
 
     def look(self, now: float, before: float) -> Batch | None:
-        """Take out what an earlier look found waiting, at `before` or earlier; or None. `now` is the time of this one.
+        """Stamp new groups with `now`, and dequeue those stamped at or before `cutoff`.
 
-        What is added later is kept apart from what waits now, so that no clock is read for each message.
+        Later messages start a new group. This avoids reading the clock for every message.
         """
         self._filling = None
         for piece in reversed(self._pieces):
@@ -137,7 +146,7 @@ class Batcher:
         return self._taken(old) if old else None
 
     def take_all(self) -> list[Batch]:
-        """Everything that waits, to be failed together."""
+        """Dequeue everything."""
         batches = [Batch([piece]) for piece in self._pieces]
         self._pieces.clear()
         self._filling = None

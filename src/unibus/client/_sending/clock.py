@@ -1,6 +1,6 @@
-"""A clock that stands still while this process does: stopped from a shell, or held up by what a program does itself.
+"""A clock that excludes time during which the process was suspended or its event loop was blocked.
 
-Answers that came meanwhile are not read yet when it goes on, and would pass for missing by the event loop's own clock.
+Replies that arrive during such a pause are still unread afterwards, and would look like timeouts on the loop's clock.
 """
 
 import asyncio
@@ -8,11 +8,11 @@ from collections.abc import Callable
 from math import inf
 
 LATE = 1.0
-"""Seconds by which a timer may come late, as under load, before that is time for which the process stood still."""
+"""Seconds by which a timer may be late, as under load, before the delay counts as a pause."""
 
 
 class PauseAwareClock:
-    """The clock of `loop`. Its timers show how long the process stood still: they are due, and were not called."""
+    """The event loop's clock minus pauses, which it detects from overdue timers."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -21,9 +21,9 @@ class PauseAwareClock:
         self._asked = -inf
 
     def time(self) -> float:
-        """In seconds, for comparisons. Never goes back."""
+        """Return monotonic seconds."""
         now = self._loop.time()
-        if now - self._asked > LATE:  # who asks is awake
+        if now - self._asked > LATE:  # a recent call proves that the process was running
             due = min((timer.when() for timer in self._timers.values()), default=now)
             late = now - max(due, self._asked)
             if late > LATE:
@@ -32,23 +32,23 @@ class PauseAwareClock:
         return now - self._lost
 
     def later(self, seconds: float, call: Callable[[], None]) -> None:
-        """Have `call` called in so many seconds, unless it is about to be called already."""
+        """Schedule `callback`, unless it is already scheduled."""
         if call in self._timers:
             return
 
         def over() -> None:
-            self.time()  # as long as it shows by this timer
+            self.time()  # measure any pause while this timer is still registered
             del self._timers[call]
             call()
 
         self._timers[call] = self._loop.call_later(seconds, over)
 
     def pending(self, call: Callable[[], None]) -> bool:
-        """Whether `call` is about to be called."""
+        """Return whether `callback` is scheduled."""
         return call in self._timers
 
     def stop(self) -> None:
-        """Call nobody any more."""
+        """Cancel all timers."""
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()

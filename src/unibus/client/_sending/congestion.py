@@ -1,4 +1,4 @@
-"""Adapts the frame size to how fast the server acknowledges. Pure.
+"""Adapts the frame size to how fast the server acknowledges.
 
 Each frame costs a round trip and a disk sync, so large frames are far more efficient on a fast link. On a slow link a
 large frame delays everything else on the connection and runs into the acknowledgement timeout.

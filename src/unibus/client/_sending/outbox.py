@@ -28,13 +28,13 @@ from unibus.errors import BrokerUnavailableError, ForbiddenError, RateLimitedErr
 from unibus.model.subjects import room_messages
 from unibus.tasks import end_tasks
 
-ACK_SECONDS = 3.0  # after which a frame is sent again
-UNREADY_CAP = 1.0  # the longest pause before it is, while the bus says that it cannot store now
-DEADLINE = 60.0  # after which it has failed
+ACK_SECONDS = 3.0  # seconds before a frame is sent again
+UNREADY_CAP = 1.0  # seconds between retries while the broker cannot store
+DEADLINE = 60.0  # seconds before a frame fails
 REMEMBERED = 300_000
-"""Milliseconds for which the bus knows a message id for certain. It does for twice that, but clocks differ."""
+"""Half of the broker's deduplication window, to allow for clock skew."""
 TIMEOUT_CHECK_INTERVAL = 0.1  # seconds
-HIGH_WATER = 8 * 2**20  # bytes waiting, above which senders are held back
+HIGH_WATER = 8 * 2**20  # queue size above which `wait_writable` blocks
 
 log = logging.getLogger("unibus.client")
 
@@ -60,9 +60,18 @@ class _InFlight:
 
 
 class Outbox:
-    """The outgoing side of one room. `prepare` returns what seals frames now, or raises why nothing can be sent; it is
-    told whether there is doubt, because a connection is new or a frame was not acknowledged in time. `abandon` has it
-    begin another session. `clock` gives Unix milliseconds."""
+    """The send queue of one room.
+
+    Args:
+        connections: Provides the NATS connection.
+        room: The room id.
+        user: The sender's public nkey.
+        prepare: Returns the function that seals frames, or raises if sending is not allowed. Its argument requests a
+            log sync, which is needed after a reconnect or a timeout.
+        reset_session: Starts a new sender session.
+        timeout: Seconds before an unacknowledged frame fails.
+        clock: Returns Unix milliseconds.
+    """
 
     def __init__(
         self,
@@ -101,11 +110,11 @@ class Outbox:
 
     @property
     def busy(self) -> bool:
-        """Whether anything waits or is on its way."""
+        """Whether any message is queued or in flight."""
         return bool(self._waiting.size or self._in_flight)
 
     def post(self, data: bytes) -> PublishFuture:
-        """Queue one message; await the result for its position. Raises TooLargeError, BrokerUnavailableError after close."""
+        """Queue one message; see `Room.send_nowait`."""
         if self._closed:
             raise BrokerUnavailableError(ENDED)
         if not self._waiting.size:  # otherwise the timer is running already
@@ -118,37 +127,37 @@ class Outbox:
         return sent
 
     async def room_to_post(self) -> None:
-        """Wait while more is queued than should be: call it between posts of a long series."""
+        """Wait until the queue is below its high-water mark."""
         while self._waiting.size > HIGH_WATER:
             self._progress.clear()
             await self._progress.wait()
 
     async def drain(self) -> None:
-        """Wait until everything that was posted is stored or has failed; see `Room.flush`."""
+        """Wait until all queued messages are stored or have failed; see `Room.flush`."""
         while self.busy:
             self._progress.clear()
             await self._progress.wait()
         self.check()
 
     def check(self) -> None:
-        """Raise the first failure since the last call that nobody was told of."""
+        """Raise the first failure of an unawaited message since the last call."""
         failure, self._failure = self._failure, None
         if failure is not None:
             raise failure
 
     async def close(self) -> None:
-        """Fail what is still on its way and stop. Safe to call twice."""
+        """Stop sending and fail all pending messages. Idempotent."""
         first, self._closed = not self._closed, True
         await end_tasks(self._task, self._watch)
         self._awake.stop()
         self.fail(BrokerUnavailableError(ENDED))
-        if first and self._failure is not None:  # else a program that forgot to drain would lose them in silence
-            log.warning("messages to room %s are not known to be stored: %s", self._room, self._failure.message)
+        if first and self._failure is not None:  # otherwise a missing flush would lose messages silently
+            log.warning("messages to room %s may not have been stored: %s", self._room, self._failure.message)
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            # A mistake of this library's own: whoever waits must hear of it, and not wait for ever.
-            self.fail(UnibusError(f"sending failed for an unforeseen reason: {error!r}"))
+            # A bug in this library must not leave senders waiting forever.
+            self.fail(UnibusError(f"unexpected error while sending: {error!r}"))
             self._task = None
 
     async def _run(self) -> None:
@@ -167,18 +176,18 @@ class Outbox:
                 await asyncio.sleep(next(pauses))
                 self._wake.set()
             except (NatsError, OSError):
-                # The connection broke while publishing: what is in flight goes out again on the next one.
+                # The connection broke. The frame in flight is sent again on the next one.
                 self._wake.set()
                 await asyncio.sleep(0)
 
     async def _send_waiting(self) -> None:
         while self.busy:
             if self._connection is None or self._connection.gone.is_set():
-                await self._prepare(False)  # no connection is made for a room that may not be written into
+                await self._prepare(False)  # check write access before connecting
             connection = await self._link.connection(self._room)
             doubt = self._doubt or connection is not self._connection
-            # What was announced while there was no connection was missed: a removal, a departure, a new key. And last,
-            # so that nothing can change between asking for the current key and using it.
+            # Removals and key changes may have been announced while disconnected. This is the last await before
+            # sealing, so the key cannot become outdated in between.
             seal = await self._prepare(doubt)
             if doubt:
                 await self._begin(connection)
@@ -203,7 +212,7 @@ class Outbox:
 
     def _not_stored(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(
-            f"the bus did not store this within {self._deadline:g} s: unibus health says how the node is"
+            f"the message could not be sent within {self._deadline:g} s; run `unibus health` to check the node"
         )
 
     @staticmethod
@@ -212,14 +221,15 @@ class Outbox:
         error = flight.rejection
         if error is None:
             return BrokerUnavailableError(
-                "the bus has not said whether it stored this: see unibus health, and look before you send it again"
+                "the message was not acknowledged but may be stored; run `unibus health`, "
+                "and check the room before sending it again"
             )
         if flight.open_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
         return error
 
     async def _begin(self, connection: Connection) -> None:
-        if connection is not self._connection:  # else a frame was not acknowledged in time
+        if connection is not self._connection:  # otherwise this is a retry after a timeout
             await connection.nats.listen(f"{connection.inbox}.{self._room}.*", self._on_reply)
             self._connection = connection
             if self._watch is not None:
@@ -294,7 +304,7 @@ class Outbox:
             self._on_rejection(flight, outcome)
             return
         self._answered = self._awake.time()
-        if sent_at is not None and flight.open_attempts == 1:  # otherwise it is unknown which attempt was answered
+        if sent_at is not None and flight.open_attempts == 1:  # after a retry, the round trip time is ambiguous
             self._pace.acknowledged(len(flight.frame), self._answered - sent_at)
         self._finish(flight, outcome)
 
@@ -322,7 +332,7 @@ class Outbox:
             self._wake.set()
 
     def fail(self, error: UnibusError) -> None:
-        """Fail everything that waits or is on its way."""
+        """Fail all queued and in-flight messages."""
         if self._in_flight is not None:
             self._finish(self._in_flight, error)
         for batch in self._waiting.take_all():
@@ -336,5 +346,5 @@ class Outbox:
 
 
 def may_pass(error: UnibusError) -> bool:
-    """Whether what was asked of the control plane, to seal a frame, may be had if it is asked for again."""
+    """Return whether `error` is a transient control plane failure."""
     return error.status in PASSING and not isinstance(error, BrokerUnavailableError)

@@ -1,7 +1,7 @@
-"""Encrypts what one identity sends to one room, with the current rights, key and heads, and a new nonce each time.
+"""Encrypts and signs one identity's frames for one room, with the current key and heads.
 
-Must never use a key that a former member has, nor use a counter of a session twice. So it seals in one event loop only:
-two threads could take the same counter, and a fork, as `multiprocessing` makes, goes on with all that there were.
+It never uses a key that a former member holds, and never reuses a session counter, which is the nonce. Sealing is
+therefore confined to one event loop: another thread or a forked process could repeat a counter.
 """
 
 import asyncio
@@ -19,17 +19,12 @@ from unibus.errors import ForbiddenError, InvalidInputError
 
 
 def unix_ms() -> int:
-    """The time now, in Unix milliseconds."""
+    """Return the current Unix time in milliseconds."""
     return int(time.time() * 1000)
 
 
 class Seal(Protocol):
-    """Makes one frame of `messages`, under what was current when this was made.
-
-    If `reader` is given, the public sealing key of a member, nobody else can read it.
-
-    `sent_at` is the timestamp shown to readers, in Unix milliseconds. It defaults to now.
-    """
+    """Seals frames with the key and heads that were current when it was created."""
 
     def __call__(
         self,
@@ -38,14 +33,21 @@ class Seal(Protocol):
         *,
         reader: bytes | None = None,
         sent_at: int | None = None,
-    ) -> bytes: ...
+    ) -> bytes:
+        """Encrypt and sign one frame.
+
+        Args:
+            messages: The payloads.
+            purpose: Separates messages, signals and manifests.
+            recipient_key: A member's public sealing key, to encrypt for that member alone.
+            sent_at: The timestamp in Unix milliseconds. Defaults to now.
+        """
 
 
 class Session:
-    """What one sender has sealed under one key of one epoch; see `crypto.frames`.
+    """Counts the frames and bytes encrypted with one session key; see `crypto.frames`.
 
-    `most_bytes` is how much that may be at most. A sender that starts anew begins another session, so a budget that was
-    half used is never taken up again.
+    Sessions are never resumed, so the counts need not be persisted.
     """
 
     def __init__(self, epoch: int, most_bytes: int) -> None:
@@ -56,12 +58,12 @@ class Session:
 
     @property
     def spent(self) -> bool:
-        """Whether its key must not be used again: another frame might exceed what is safe."""
+        """Whether another frame could exceed the key's safe usage limits."""
         return self.counter >= MAX_COUNTER or self.bytes + MAX_FRAME > self._most_bytes
 
 
 class Sealer:
-    """Seals for one room."""
+    """Provides an up-to-date `SealFunction` for one room."""
 
     def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = SESSION_BYTES) -> None:
         self._session_bytes = session_bytes
@@ -79,11 +81,17 @@ class Sealer:
         self._stale_generation += 1
 
     async def ready(self, doubt: bool) -> Seal:
-        """What seals frames now, after asking for news if there is `doubt`. Raises Forbidden, NotFoundError, UnknownUserError."""
+        """Return a function that seals frames, after syncing the logs and rotating the key if necessary.
+
+        Raises:
+            ForbiddenError: The room is archived, or this identity is only a reader.
+            NotFoundError: This identity is no longer a member.
+            UnknownUserError: This identity was revoked.
+        """
         context, room = self._context, self._room
         directory, contradiction = context.directory, context.replica.contradiction
         doubt = doubt or context.replica.lied(room.id)
-        # What this client knows may be old: ask before refusing, and before trying for ever.
+        # The local logs may be outdated, so sync before rejecting the send.
         refresh = doubt or bool(contradiction(room.state)) or not room.state.may_write(context.user, directory)
         while True:
             generation = self._stale_generation
@@ -94,7 +102,7 @@ class Sealer:
                 continue
             if not room.state.may_write(context.user, directory):
                 why = "it is archived" if room.state.archived else "you are a reader"
-                raise ForbiddenError(f"the room {room.name!r} takes no messages from you: {why}")
+                raise ForbiddenError(f"cannot send to room {room.name!r}: {why}")
             heads = (room.state.head, directory.head)
             going = self._session is not None and not self._session.spent
             if self._seal is not None and self._heads == heads and going and not contradiction(room.state):
@@ -103,12 +111,12 @@ class Sealer:
                 await room.rotate(due=True)
                 continue
             key = await room.current_key()
-            # While the key was on its way somebody may have left or lost a right: what was judged must still be so.
+            # Membership may have changed while the key was being fetched.
             if (room.state.head, directory.head) == heads and generation == self._stale_generation:
                 return self._renew(key, heads)
 
     def abandon(self) -> None:
-        """Begin another session before anything more is sealed: a frame of this one was not stored in its place."""
+        """Start a new session with the next frame, because a frame of this one may not have been stored."""
         self._session = self._seal = None
 
     def _renew(self, key: bytes, heads: tuple[Head, Head]) -> Seal:
@@ -127,7 +135,7 @@ class Sealer:
         ) -> bytes:
             if not _runs(self._loop):
                 raise InvalidInputError(
-                    "a bus is used in the thread and process that it was made in: connect in others, too"
+                    "a client cannot be shared between threads or processes; call connect() in each one"
                 )
             content = Content(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
             under = key if reader is None else pair_key(key, identity, reader)
@@ -141,8 +149,7 @@ class Sealer:
 
 
 def _runs(loop: asyncio.AbstractEventLoop) -> bool:
-    """Whether this is called from `loop`, in the process that began it."""
     try:
         return asyncio.get_running_loop() is loop
-    except RuntimeError:  # as in a fork that goes on with it
+    except RuntimeError:  # also raised in a forked child
         return False

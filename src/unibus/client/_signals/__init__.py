@@ -1,1 +1,1 @@
-"""What members tell each other without its being stored: signals, questions and answers."""
+"""Ephemeral messages that are never stored: signals, requests and replies."""

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class Newest(Generic[T]):
-    """Holds at most `most` items; `dropped` counts the old ones that gave way to new ones."""
+    """Holds at most `max_size` items. `dropped` counts the items that were discarded."""
 
     def __init__(self, most: int) -> None:
         self._items: deque[T] = deque(maxlen=most)
@@ -19,18 +19,18 @@ class Newest(Generic[T]):
         self.dropped = 0
 
     def put(self, item: T) -> None:
-        """Add `item`, in place of the oldest if there is no room."""
+        """Add `item`, dropping the oldest one if the queue is full."""
         self.dropped += len(self._items) == self._items.maxlen
         self._items.append(item)
         self._more.set()
 
     def end(self, error: UnibusError) -> None:
-        """Have `get` raise `error` once it has given out what is there."""
+        """Make `get` raise `error` once the queue is empty."""
         self._ended = error
         self._more.set()
 
     async def get(self) -> T:
-        """The oldest item, as soon as there is one. Raises what `end` was told."""
+        """Remove and return the oldest item, waiting for one if necessary."""
         while not self._items:
             if self._ended is not None:
                 raise self._ended

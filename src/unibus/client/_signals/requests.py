@@ -1,6 +1,6 @@
-"""Questions between two members: those that were asked here and wait for an answer, and those that came in.
+"""Request/reply between two members.
 
-An answer counts only if it comes from the member who was asked, with the random id that was encrypted in the question.
+A reply is accepted only from the request's recipient, and only with the random id that was encrypted in the request.
 """
 
 import asyncio
@@ -21,7 +21,15 @@ Send = Callable[[str, Directed], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One verified question: `sender` is a member's public nkey, `handle` their name, `data` what they ask."""
+    """A verified request from another member, as yielded by `Room.requests`.
+
+    Attributes:
+        room: The room id.
+        sender: The sender's public nkey.
+        handle: The sender's handle.
+        data: The payload.
+        sent_at: When it was sent, by the sender's clock.
+    """
 
     room: str
     sender: str
@@ -33,24 +41,38 @@ class Request:
 
     @property
     def text(self) -> str:
-        """`data` as UTF-8 text; what is not UTF-8 is replaced."""
+        """The payload decoded as UTF-8, with invalid bytes replaced."""
         return self.data.decode(errors="replace")
 
     async def respond(self, data: str | bytes) -> None:
-        """Answer; who asked takes the first one that comes in time. While the bus is away it is lost, as signals are.
+        """Send a reply. The requester uses the first one. If the bus is unavailable, the reply is dropped.
 
-        Raises InvalidInputError, TooLargeError, Forbidden.
+        Args:
+            data: Payload, at most 64 KiB. Text is encoded as UTF-8.
+
+        Raises:
+            InvalidInputError: `data` is neither text nor bytes.
+            TooLargeError: `data` is too large.
+            ForbiddenError: This identity no longer has write access.
         """
         await self._send(self.sender, Directed(ANSWER, self._id, check_size(to_bytes(data))))
 
     async def decline(self, reason: str = "") -> None:
-        """Say that there will be no answer. Raises as `respond`."""
+        """Decline the request, so that the requester gets a `RequestDeclinedError`.
+
+        Args:
+            reason: Text for the requester's error message, at most 64 KiB.
+
+        Raises:
+            TooLargeError: `reason` is too large.
+            ForbiddenError: This identity no longer has write access.
+        """
         await self._send(self.sender, Directed(DECLINED, self._id, check_size(to_bytes(reason))))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Asked:
-    """One question on its way to `target`, called `handle`. The bus names it by `token` and never sees the `id`."""
+    """An outgoing request. The broker sees its `token` in the reply subject, but never its `id`."""
 
     target: str
     handle: str
@@ -60,14 +82,14 @@ class Asked:
 
 
 class Book:
-    """The questions that wait for their answers."""
+    """Matches replies to pending requests."""
 
     def __init__(self) -> None:
         self._waiting: dict[bytes, Asked] = {}
 
     @contextmanager
     def asking(self, target: str, handle: str) -> Generator[Asked, None, None]:
-        """A question that is waited for until the end of the block."""
+        """Register a request for the duration of the block."""
         asked = Asked(target, handle, asyncio.get_running_loop().create_future())
         self._waiting[asked.id] = asked
         try:
@@ -75,28 +97,34 @@ class Book:
         finally:
             del self._waiting[asked.id]
             if not asked.answer.cancel() and not asked.answer.cancelled():
-                asked.answer.exception()  # also where it came too late for anybody to hear it
+                asked.answer.exception()  # mark a late error as retrieved
 
     def answered(self, sender: str, said: Directed) -> None:
-        """Take an answer. One that nobody waits for, any more, is passed over. Raises FrameInvalidError for another's."""
+        """Resolve the request that a reply belongs to. Unknown and late replies are ignored.
+
+        Raises:
+            FrameInvalidError: The reply is not from the request's recipient.
+        """
         asked = self._waiting.get(said.id)
         if asked is None:
             return
         if asked.target != sender:
-            raise FrameInvalidError(f"an answer to a question that {asked.handle} was asked, from somebody else")
+            raise FrameInvalidError(f"another member replied to a request that was sent to {asked.handle}")
         if said.kind == ANSWER:
             settle(asked.answer, said.data)
         else:
             reason = said.data.decode(errors="replace")
-            settle(asked.answer, RequestDeclinedError(f"{asked.handle} declines: {reason}" if reason else ""))
+            settle(
+                asked.answer, RequestDeclinedError(f"{asked.handle} declined the request: {reason}" if reason else "")
+            )
 
     def absent(self, token: str) -> None:
-        """The bus found nobody who hears the question called `token`."""
+        """Fail the request for which the broker reported no responders."""
         for asked in self._waiting.values():
             if asked.token == token:
                 settle(asked.answer, NoRespondersError(f"{asked.handle} is not listening in this room now"))
 
     def fail(self, error: UnibusError) -> None:
-        """No answer can come any more."""
+        """Fail all pending requests."""
         for asked in self._waiting.values():
             settle(asked.answer, error)

@@ -1,7 +1,7 @@
-"""The rules for signals: size, age, and the form of signals to a single member. Pure.
+"""The format of signals, and their size and age limits.
 
-A signal is a frame that is never stored. One to all members has one part, the data. One to a single member has three:
-its kind (`question`, `answer` or `declined`), the question's random id, and the data.
+A signal is a frame that is never stored. A broadcast has one part, the payload. A direct signal has three: its kind (on
+the wire `question`, `answer` or `declined`), the request's random id, and the payload.
 """
 
 from datetime import datetime
@@ -12,17 +12,25 @@ from unibus.errors import FrameInvalidError, SignalStaleError, TooLargeError
 from unibus.model.subjects import ALL
 
 MAX_SIGNAL = 65_536
-"""Bytes of data in a signal, a question or an answer."""
+"""Maximum payload of a signal, request or reply."""
 FRESH_SECONDS = 30
-"""How far a signal's time may be from the clock of who hears it, either way."""
+"""Seconds by which a signal's timestamp may differ from the receiver's clock, in either direction."""
 ID_BYTES = 16
 QUESTION, ANSWER, DECLINED = b"question", b"answer", b"declined"
-# No frame above this holds a signal: it need not be opened, nor kept until it is looked at.
+# Larger frames are dropped without being queued or decrypted.
 MAX_FRAME = OVERHEAD + 3 * PER_MESSAGE + len(QUESTION) + ID_BYTES + MAX_SIGNAL
 
 
 class EphemeralMessage(NamedTuple):
-    """One verified signal: `sender` is a member's public nkey, `handle` their name, `data` what they sent."""
+    """A verified signal from another member, as yielded by `Room.signals`.
+
+    Attributes:
+        room: The room id.
+        sender: The sender's public nkey.
+        handle: The sender's handle.
+        data: The payload.
+        sent_at: When it was sent, by the sender's clock.
+    """
 
     room: str
     sender: str
@@ -32,12 +40,12 @@ class EphemeralMessage(NamedTuple):
 
     @property
     def text(self) -> str:
-        """`data` as UTF-8 text; what is not UTF-8 is replaced."""
+        """The payload decoded as UTF-8, with invalid bytes replaced."""
         return self.data.decode(errors="replace")
 
 
 class Directed(NamedTuple):
-    """What a signal to one member says. `kind` is QUESTION, ANSWER or DECLINED."""
+    """A signal to one member. `kind` is `REQUEST`, `REPLY` or `DECLINED`."""
 
     kind: bytes
     id: bytes
@@ -45,48 +53,50 @@ class Directed(NamedTuple):
 
 
 def check_size(data: bytes) -> bytes:
-    """`data` if it fits into a signal. Raises TooLargeError."""
+    """Check that `data` fits in a signal, and return it."""
     if len(data) > MAX_SIGNAL:
-        raise TooLargeError(f"a signal is at most {MAX_SIGNAL} bytes: send a message, or a blob")
+        raise TooLargeError(
+            f"a signal is at most {MAX_SIGNAL} bytes, got {len(data)}; send a message or a blob instead"
+        )
     return data
 
 
 def check_fresh(content: Content, now: float, who: str) -> None:
-    """Return if the signal was sent about `now`, in Unix seconds, by its sender's clock. Raises SignalStaleError."""
+    """Check that a signal's timestamp is within `MAX_SIGNAL_AGE` of `now` (Unix seconds)."""
     age = now - content.sent_at / 1000
     if abs(age) > FRESH_SECONDS:
         if age < 0:
-            raise SignalStaleError(f"a signal from {who} is from {-age:.0f} s ahead: one clock is wrong")
-        why = "kept back, or one clock is wrong, or this program was too busy to hear it"
-        raise SignalStaleError(f"a signal from {who} is from {age:.0f} s ago: {why}")
+            raise SignalStaleError(f"a signal from {who} is dated {-age:.0f} s in the future: a clock is wrong")
+        why = "it was delayed, a clock is wrong, or this process was too busy to read it"
+        raise SignalStaleError(f"a signal from {who} was sent {age:.0f} s ago: {why}")
 
 
 def read_signal(content: Content) -> bytes:
-    """The data of a signal to all. Raises FrameInvalidError."""
+    """Validate a broadcast signal and return its payload."""
     match content.messages:
         case (data,) if len(data) <= MAX_SIGNAL:
             return data
         case _:
-            raise FrameInvalidError("a signal that is larger than one may be, or not one part")
+            raise FrameInvalidError(f"invalid signal: expected one part of at most {MAX_SIGNAL} bytes")
 
 
 def read_directed(content: Content) -> Directed:
-    """What a signal to one member says. Raises FrameInvalidError."""
+    """Validate and parse a direct signal."""
     match content.messages:
         case (b"question" | b"answer" | b"declined" as kind, id_, data) if (
             len(id_) == ID_BYTES and len(data) <= MAX_SIGNAL
         ):
             return Directed(kind, id_, data)
         case _:
-            raise FrameInvalidError("a signal to one member that is neither question nor answer")
+            raise FrameInvalidError("invalid direct signal: expected a request or a reply")
 
 
 def addressee(subject: str) -> str:
-    """To whom a signal on `subject` went: `all` or a user. Whoever takes it for that checks the whole subject."""
+    """Return the recipient in `subject`: `all` or a user. The caller must validate the rest of the subject."""
     return subject.rpartition(".")[2]
 
 
 def check_addressee(to: str, user: str) -> None:
-    """Return if what is meant for `to` is for `user` to hear. Raises FrameInvalidError."""
+    """Check that a signal is addressed to `user` or to all members."""
     if to not in {ALL, user}:
-        raise FrameInvalidError("a signal to somebody else, shown here")
+        raise FrameInvalidError("the signal is addressed to another member")

@@ -1,8 +1,8 @@
-"""Signals, questions and answers in a room, none of which are stored: sent, opened, judged and handed out.
+"""Sends, verifies and dispatches a room's signals, requests and replies.
 
-Keys, signatures and rules are those of messages, but a signal is bound to its recipient, and nobody else can read what
-goes to one member. The bus keeps no history of signals, so a signal must also be recent and new, and its sender must
-have the right to write now.
+Signals use the same keys, signatures and rules as messages, but are bound to their recipient, and only that recipient
+can decrypt a direct signal. Because they have no history, a signal must also be recent, and its sender must have write
+access now.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ from unibus.model.subjects import ALL, room_signals
 from unibus.tasks import end_tasks
 
 SEND_SECONDS = 5
-WAITING = 256  # signals, or questions, that the application has not taken yet
+WAITING = 256  # per listener
 Report = Callable[[RejectedFrame], None]
 T = TypeVar("T", EphemeralMessage, Request)
 
@@ -79,79 +79,79 @@ class Signals:
 
     @property
     def in_use(self) -> bool:
-        """Whether anybody listens here."""
+        """Whether there is a listener for signals or requests."""
         return bool(self._signals or self._questions)
 
     @property
     def answers(self) -> bool:
-        """Whether anybody here takes questions."""
+        """Whether there is a listener for requests."""
         return bool(self._questions)
 
     @property
     def dropped(self) -> int:
-        """How many signals and questions were lost here because nobody took them fast enough."""
+        """The number of signals and requests dropped because a queue was full."""
         return self._dropped + self._hearing.inbox.dropped + sum(queue.dropped for queue in self._listeners)
 
     async def signal(self, data: bytes) -> None:
-        """Send `data` to whoever listens now. Raises TooLargeError, Forbidden, NotFoundError, BrokerUnavailableError."""
+        """Implement `Room.signal`."""
         await self._send(ALL, (check_size(data),))
 
     async def ask(self, find: Callable[[], Awaitable[str]], handle: str, data: bytes, timeout: float) -> bytes:
-        """The answer to `data` of the user that `find` gives, within `timeout` seconds. See `Room.request`."""
+        """Implement `Room.request`. `resolve_target` returns the recipient's public nkey."""
         check_size(data)
         try:
             async with asyncio.timeout(timeout):
                 target = await find()
                 if target == self._context.user:
-                    raise InvalidInputError("ask somebody else: your own questions do not come back to you")
+                    raise InvalidInputError("cannot send a request to yourself")
                 if not self._room.state.may_write(target, self._context.directory):
-                    raise ForbiddenError(f"{handle} is not in this room, or only reads it, and so cannot answer")
+                    raise ForbiddenError(f"{handle} cannot reply without write access to this room")
                 with self._hearing.needed(), self._book.asking(target, handle) as asked:
                     await self.listen(write=True)
                     reply = f"{self._hearing.replies}.{asked.token}"
                     await self._send(target, Directed(QUESTION, asked.id, data), reply)
                     return await asked.answer
         except TimeoutError as error:
-            raise ReplyTimeoutError(f"{handle} did not answer within {timeout:g} s") from error
+            raise ReplyTimeoutError(f"{handle} did not reply within {timeout:g} s") from error
 
     async def listen(self, *, write: bool) -> None:
-        """Return once signals come in, with `write` over a connection that may also send. Raises as `Room.request`."""
+        """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
         if write:
             await self.sealer.ready(False)
         elif not self._context.may_hear(self._room.id):
-            await self._room.catch_up()  # who was just taken back may not have heard of it: ask before refusing
+            await self._room.catch_up()  # we may just have been added again, so sync before failing
         with self._hearing.needed():
             while not await self._hearing.on(await self._context.link.connection(self._room.id, write=write)):
                 continue
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._handle_all(), name=f"signals heard in {self._room.id}")
+            self._task = asyncio.create_task(self._handle_all(), name=f"signal dispatch {self._room.id}")
             self._task.add_done_callback(self._stopped)
 
     def hearing(self, report: Report) -> AbstractContextManager[Newest[EphemeralMessage]]:
-        """Where signals to all are put, until the end of the block. `report` hears of those that do not hold."""
+        """Register a queue for broadcast signals for the duration of the block."""
         return self._listening(self._signals, report)
 
     def answering(self, report: Report) -> AbstractContextManager[Newest[Request]]:
-        """Where questions are put, until the end of the block. `report` hears of those that do not hold."""
+        """Register a queue for incoming requests for the duration of the block."""
         return self._listening(self._questions, report)
 
     def end(self, error: UnibusError) -> None:
-        """Nothing more comes or goes: who listens and who asks hear why."""
+        """Fail all listeners and pending requests with `error`."""
         self.sealer.mark_stale()
         for queue in self._listeners:
             queue.end(error)
         self._book.fail(error)
 
     async def close(self) -> None:
-        """Stop. Safe to call twice."""
+        """Unsubscribe and fail all listeners. Idempotent."""
         await self._hearing.close()
         await end_tasks(self._task)
         self.end(BrokerUnavailableError(ENDED))
 
     def _stopped(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            # A mistake of this library's own, or of what hears of refusals: nobody may wait for ever because of it.
-            self.end(UnibusError(f"hearing signals failed for an unforeseen reason: {error!r}"))
+            # A bug here or in an `on_rejected` callback must not leave listeners waiting forever.
+            self.end(UnibusError(f"unexpected error while receiving signals: {error!r}"))
 
     @property
     def _listeners(self) -> list[Newest[EphemeralMessage] | Newest[Request]]:
@@ -177,26 +177,26 @@ class Signals:
                 await connection.nats.publish(subject, seal(parts, signal_purpose(to), reader=reader), reply)
                 await connection.wait_writable(SEND_SECONDS)
         except (NatsError, OSError, TimeoutError) as error:
-            raise BrokerUnavailableError(f"the bus did not take this within {SEND_SECONDS:g} s") from error
+            raise BrokerUnavailableError(f"the signal could not be sent within {SEND_SECONDS:g} s") from error
 
     async def _ready(self) -> tuple[Connection, Seal]:
         connection = self._context.link.up(self._room.id)
         if connection is None:
-            await self.sealer.ready(False)  # no connection is made for a room that may not be written into
+            await self.sealer.ready(False)  # check write access before connecting
             connection = await self._context.link.connection(self._room.id)
-        # What was announced while there was no connection was missed: a removal, a departure, a new key.
+        # Removals and key changes may have been announced while disconnected.
         seal = await self.sealer.ready(connection is not self._sent_on)
         self._sent_on = connection
         return connection, seal
 
     async def _answer(self, to: str, said: Directed) -> None:
-        """Answer, or leave it if the bus is away: who asked has a timeout, and who answers has others to answer."""
+        """Send a reply, or drop it on a transient error: the requester times out, and the responder keeps serving."""
         try:
             await self._send(to, said)
         except UnibusError as error:
             if error.status not in PASSING:
                 raise
-            log.warning("an answer in room %s was not sent: %s", self._room.id, error.message)
+            log.warning("a reply in room %s was not sent: %s", self._room.id, error.message)
 
     async def _handle_all(self) -> None:
         while True:
@@ -204,9 +204,9 @@ class Signals:
             try:
                 await self._handle(msg)
             except (VerificationError, NotFoundError) as error:
-                self.end(error)  # it is the server's logs that do not hold, or this identity that is not in the room
+                self.end(error)  # the server's logs are invalid, or we are no longer a member
             except UnibusError as error:
-                self._report(None, error)  # what was needed to judge it could not be had: it is lost, as signals may be
+                self._report(None, error)  # the key or logs are unavailable, so the signal is dropped
 
     async def _handle(self, msg: Msg) -> None:
         to = addressee(msg.subject)
@@ -233,11 +233,11 @@ class Signals:
             self._report(sender, error)
             return
         if declined is not None:
-            with contextlib.suppress(ForbiddenError):  # then who asked waits for their timeout
+            with contextlib.suppress(ForbiddenError):  # the requester will time out
                 await self._answer(sender, declined)
 
     def _take(self, envelope: Envelope, content: Content, to: str) -> Directed | None:
-        """Judge a signal and hand it out; what to say to its sender if it is a question that nobody here answers."""
+        """Validate and dispatch a signal. For a request without a listener, return the reply that declines it."""
         room, sender = self._room, envelope.sender
         handle = self._context.directory.handle_of(sender)
         check_fresh(content, time.time(), handle)
@@ -257,7 +257,7 @@ class Signals:
         question = Request(room.id, sender, handle, said.data, sent_at, said.id, self._answer)
         for asked in self._questions:
             asked.put(question)
-        return None if self._questions else Directed(DECLINED, said.id, b"nobody there answers questions")
+        return None if self._questions else Directed(DECLINED, said.id, b"no request handler is running")
 
     def _report(self, sender: str | None, error: UnibusError) -> None:
         refusal = RejectedFrame(self._room.id, 0, sender, error)

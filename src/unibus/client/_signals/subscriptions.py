@@ -1,6 +1,6 @@
-"""Keeps the subscriptions to a room's signals, on every new connection again.
+"""Maintains the subscriptions to a room's signals across reconnects.
 
-Messages are put into `inbox` unread. It is bounded and drops the oldest first, because an old signal is worth nothing.
+Raw messages go into a bounded inbox that drops the oldest first, because old signals are useless.
 """
 
 import asyncio
@@ -24,13 +24,13 @@ from unibus.errors import UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
 from unibus.tasks import end_tasks
 
-WAITING = 256  # signals that were not looked at yet
+WAITING = 256
 
 
 class SignalSubscriptions:
-    """The subscriptions of one identity in `room`.
+    """The subscriptions of one identity in one room.
 
-    `absent` is told the token of a question that nobody heard; `ended` why nothing more will come.
+    `on_no_responders` is called with the token of a request that had no subscriber, `on_failure` with a fatal error.
     """
 
     def __init__(
@@ -48,18 +48,16 @@ class SignalSubscriptions:
         self._needed = asyncio.Event()
         self.inbox: Newest[Msg] = Newest(WAITING)
         self.replies = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
-        """Where the bus says that nobody heard a question: below this, under the question's token.
-
-        Those who are asked see it, so it is no place that anything else is expected at.
-        """
+        """Subject prefix for no-responders notices. Recipients of requests see it, so it has no other use."""
 
     @contextmanager
     def needed(self) -> Generator[None, None, None]:
-        """Hear the room until the end of the block, and then for as long as this connection lasts.
+        """Stay subscribed for the duration of the block, and afterwards until the connection closes.
 
-        Raises LimitReachedError.
+        Raises:
+            LimitReachedError: The client is subscribed to too many rooms.
         """
-        # Else rooms that are heard would push each other off the connection, without end.
+        # Without pinning, subscribed rooms would endlessly displace each other from the connection.
         self._context.link.hold(self._room.id)
         self._users += 1
         self._needed.set()
@@ -72,19 +70,20 @@ class SignalSubscriptions:
                 self._context.link.release(self._room.id)
 
     def start(self) -> None:
-        """Begin to hear, if it has not begun or has ended."""
+        """Start the subscription task, unless it is running."""
         if self._task is None or self._task.done():
             self._failure = None
-            self._task = asyncio.create_task(self._run(), name=f"signals of {self._room.id}")
+            self._task = asyncio.create_task(self._run(), name=f"signal subscriptions {self._room.id}")
 
     async def close(self) -> None:
-        """Stop. Safe to call twice."""
+        """Unsubscribe. Idempotent."""
         await end_tasks(self._task)
 
     async def on(self, connection: Connection) -> bool:
-        """Whether signals come in over `connection`: True as soon as they do, False if it is gone before.
+        """Wait until the subscriptions are active on `connection`. Return False if it closes first.
 
-        Raises what ended the hearing.
+        Raises:
+            UnibusError: Subscribing failed permanently.
         """
         self.start()
         async with self._changed:
@@ -119,7 +118,7 @@ class SignalSubscriptions:
             if connection.gone.is_set():
                 pauses = delays()
                 continue
-            # The bus refused a subscription: rights are others than was believed. Ask, before trying anew.
+            # The broker denied a subscription, so the local logs are outdated. Sync before retrying.
             await asyncio.sleep(next(pauses))
             await self._catch_up()
 
@@ -136,7 +135,7 @@ class SignalSubscriptions:
     @asynccontextmanager
     async def _subscribed(self, connection: Connection) -> AsyncGenerator[None, None]:
         nats, room, user = connection.nats, self._room.id, self._context.user
-        # Only who may write can be asked, or hear an answer; the bus would refuse a reader the other two.
+        # The broker allows direct signals only for members with write access.
         directed = [room_signals(room, "*", user)] if self._may_write() else []
         made = [await nats.listen(subject, self._arrived) for subject in (room_signals(room), *directed)]
         made.append(await nats.listen(f"{self.replies}.*", self._replied))

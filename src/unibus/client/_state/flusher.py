@@ -1,6 +1,6 @@
-"""Decides when a client's memory is written to disk: at once after a pause, but under load only once a second.
+"""Throttles writes of the trust store: immediate when idle, at most one per second under load.
 
-Every write waits for the disk. If the process is killed, it loses at most `PAUSE` seconds of what it was shown.
+Each write syncs the disk. A killed process loses at most `FLUSH_INTERVAL` seconds of replay state.
 """
 
 import asyncio
@@ -9,13 +9,13 @@ import logging
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import UnibusError
 
-PAUSE = 1.0  # seconds between two writes
+PAUSE = 1.0  # seconds
 
 log = logging.getLogger("unibus.client")
 
 
 class StateFlusher:
-    """Writes `memory`. Must be made where an event loop runs."""
+    """Saves a trust store. Requires a running event loop."""
 
     def __init__(self, memory: TrustStore, pause: float = PAUSE) -> None:
         self.memory = memory
@@ -25,7 +25,11 @@ class StateFlusher:
         self._later: asyncio.TimerHandle | None = None
 
     def shown(self) -> None:
-        """More frames were shown. Raises KeyStoreError when that cannot be written."""
+        """Save now, or schedule a save if the last one was recent.
+
+        Raises:
+            KeyStoreError: The state file cannot be written.
+        """
         self.memory.shown()
         if self._later is not None:
             return
@@ -37,7 +41,7 @@ class StateFlusher:
         self._written = self._loop.time()
 
     def close(self) -> None:
-        """Write what is not written yet. Safe to call twice."""
+        """Save any pending changes. Idempotent."""
         if self._later is not None:
             self._later.cancel()
             self._write()
@@ -47,5 +51,5 @@ class StateFlusher:
         self._written = self._loop.time()
         try:
             self.memory.save()
-        except UnibusError as error:  # whoever reads on hears of it with the next frame
-            log.warning("what was read is not remembered: %s", error.message)
+        except UnibusError as error:  # readers get the error with a later frame
+            log.warning("cannot save the client state: %s", error.message)

@@ -1,12 +1,10 @@
-"""Remembers which owners of a room know another log of it than the server shows here. Pure.
+"""Records which room owners have seen a different log than this client.
 
-The server may hide a removal from somebody, whose messages the one who was removed could then go on reading. The first
-frame of anybody who knows of it shows that, if its sender does not lie. So nothing more is sealed for a room once an
-owner contradicts what is shown. An owner could as well archive the room: who lies about this stops nobody whom they
-could not stop anyway. Must never let another member have that effect.
+A server could hide a removal from one member, so that the removed user can keep reading that member's messages. Any
+frame from an honest sender who knows of the removal exposes this, so sending stops once an owner's frame contradicts
+the local log. Only owners have this effect: they could archive the room anyway, so lying gains them nothing.
 
-It is kept with what else an identity remembers: what one process has read holds for the next one, and for those that
-only send.
+The evidence is persisted in the trust store, so it also protects later processes and those that only send.
 """
 
 from typing import NamedTuple
@@ -18,15 +16,19 @@ from unibus.model.directory import Directory
 from unibus.model.room import Room
 
 Place = tuple[int, int, int]
-"""How far a frame's sender was: epoch, and numbers of the heads of room and directory. They never go back."""
+"""A sender's epoch, room sequence and directory sequence. These never decrease."""
 _MEANINGS = {error.code: error for error in (EpochHiddenError, LogForkedError, LogRolledBackError)}
 
 
 class Claim(NamedTuple):
-    """What a frame says, of a sender who was at `place`, and the `code` and `message` of what that means.
+    """A frame's contradiction of the local logs.
 
-    `heads` are the hashes of room and directory that it names, and are not shown. Without them it is under another key
-    than the commitment `shown` for its epoch, or under one of an epoch that is not shown at all.
+    Attributes:
+        position: The sender's position in the logs.
+        code: The code of the resulting error.
+        message: The message of that error.
+        heads: The room and directory hashes that the frame names, or None if it uses an unknown key.
+        commitment: For an unknown key, the local log's commitment for that epoch, if it has one.
     """
 
     place: Place
@@ -36,7 +38,7 @@ class Claim(NamedTuple):
     shown: str | None = None
 
     def stands(self, room: Room, directory: Directory) -> bool:
-        """Whether the server still shows something else."""
+        """Return whether the local logs still contradict the frame."""
         epoch, records, entries = self.place
         if self.heads is None:
             return self.shown == shown_key(room, epoch)
@@ -44,7 +46,7 @@ class Claim(NamedTuple):
 
 
 def shown_key(room: Room, epoch: int) -> str | None:
-    """The commitment to the key of `epoch`, if there is one in the log."""
+    """Return the key commitment of `epoch`, or None if the log has no such epoch."""
     found = room.epochs.get(epoch)
     return None if found is None else b64u(found.commitment)
 
@@ -54,14 +56,14 @@ def _hash(head: Head | None) -> str | None:
 
 
 class ForkEvidence:
-    """By room and owner, only the furthest: the server could show what an earlier frame names, and hide the rest."""
+    """The most advanced claim per room and owner. The server could satisfy an earlier one and hide the rest."""
 
     def __init__(self) -> None:
         self._found: dict[tuple[str, str], Claim | Place] = {}
-        """Or from which place on they agreed again: another process may still remember the claim."""
+        """A bare position marks a resolved claim, so that merging another process's state does not revive it."""
 
     def add(self, room: Room, directory: Directory, sender: str, claim: Claim) -> bool:
-        """Note what a frame of `sender` says, if they are an owner; whether that is news."""
+        """Record a claim if `sender` is an owner. Return whether anything changed."""
         known = self._found.get((room.id, sender))
         news = known is None or claim.place > _place(known)
         if isinstance(known, Claim) and not known.stands(room, directory):
@@ -72,7 +74,7 @@ class ForkEvidence:
         return False
 
     def end(self, room: str, sender: str, place: Place) -> bool:
-        """A frame of `sender` names what is in the logs shown here; whether what they said before counts no more."""
+        """Resolve a claim after a later frame from `sender` matched the logs. Return whether anything changed."""
         known = self._found.get((room, sender))
         if isinstance(known, Claim) and place > known.place:
             self._found[room, sender] = place
@@ -80,37 +82,37 @@ class ForkEvidence:
         return False
 
     def of(self, room: Room, directory: Directory) -> VerificationError | None:
-        """Why nothing should be sealed for `room` now, or None."""
+        """Return the error that blocks sending to `room`, if any."""
         for (where, sender), found in self._found.items():
             if where != room.id or not isinstance(found, Claim):
                 continue
             if _owns(room, directory, sender) and found.stands(room, directory):
-                todo = "nothing is sent here until they agree: ask your people, by another way than the bus"
+                todo = "sending is blocked until the logs agree, so contact the other members outside unibus"
                 return _MEANINGS[found.code](f"{found.message}; {todo}")
         return None
 
     def merge(self, other: "ForkEvidence") -> None:
-        """Take over what another process of the same identity has found."""
-        for key, found in other._found.items():  # noqa: SLF001 - its own
+        """Merge the evidence of another process with the same identity."""
+        for key, found in other._found.items():  # noqa: SLF001 - same class
             known = self._found.get(key)
             if known is None or _place(found) > _place(known):
                 self._found[key] = found
 
     def dump(self) -> list[list[object]]:
-        """What `load_contradictions` reads."""
+        """Serialize for `load_fork_evidence`."""
         return [[*key, *(found if isinstance(found, Claim) else [found])] for key, found in self._found.items()]
 
 
 def load_contradictions(found: object) -> ForkEvidence:
-    """What `ForkEvidence.dump` gave. Raises InvalidInputError for anything else."""
+    """Validate and deserialize the output of `ForkEvidence.dump`."""
     made = ForkEvidence()
     for each in found if isinstance(found, list) else [None]:
         match each:
             case [str(room), str(sender), [int(epoch), int(records), int(entries)], *claim]:
                 place = epoch, records, entries
-                made._found[room, sender] = _claim(place, claim) if claim else place  # noqa: SLF001 - its own
+                made._found[room, sender] = _claim(place, claim) if claim else place  # noqa: SLF001 - same module
             case _:
-                raise InvalidInputError("not what a client remembers of owners")
+                raise InvalidInputError("malformed fork evidence")
     return made
 
 
@@ -121,7 +123,7 @@ def _claim(place: Place, found: list[object]) -> Claim:
         case [str(code), str(message), None, str() | None as shown] if code in _MEANINGS:
             return Claim(place, code, message, shown=shown)
         case _:
-            raise InvalidInputError("not what a client remembers of what an owner says")
+            raise InvalidInputError("malformed fork claim")
 
 
 def _place(found: Claim | Place) -> Place:

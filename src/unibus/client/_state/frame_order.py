@@ -1,9 +1,7 @@
-"""Checks that a sender's frames are shown completely and in order, by their counters. Pure.
+"""Detects missing and reordered frames from their session counters.
 
-A sender publishes a frame only after the previous one of its session was stored. So a skipped counter proves that a
-frame is missing, and a lower counter that frames were reordered.
-
-Frames that were deleted by the room's retention are not missing, see `explained`.
+A sender publishes a frame only after the previous one of its session was stored. A skipped counter therefore proves
+that a frame is missing, unless retention deleted it, and a lower counter proves reordering.
 """
 
 from collections.abc import Iterable
@@ -15,12 +13,12 @@ from unibus.model.bodies import RoomRetention
 
 SESSIONS_KEPT = 4096
 CLOCKS = 300
-"""Seconds that a sender's clock may differ from the bus's before a frame that retention dropped is called missing."""
+"""Seconds by which a sender's clock may differ from the server's."""
 
 
 @dataclass(frozen=True, slots=True)
 class Track:
-    """How far a session was shown: its highest counter (-1 for none), and when that frame was sent (Unix ms)."""
+    """A session's highest delivered counter (-1 for none), and that frame's timestamp in Unix milliseconds."""
 
     newest: int
     sent_at: int | None = None
@@ -31,28 +29,25 @@ NOT_BEGUN = Track(-1)
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """So many frames that were stored and not shown, after one that was sent at `sent_at` (Unix ms), if it is known."""
+    """A number of missing frames, and the timestamp (Unix milliseconds) of the frame before them, if known."""
 
     frames: int
     sent_at: int | None
 
 
 class Order:
-    """The sessions that one reading was shown. Bounded: `forgot` are those senders of whom some were dropped."""
+    """One reader's session cursors, in bounded memory. `evicted_senders` have lost at least one cursor."""
 
     def __init__(self) -> None:
         self._sessions: PerSenderLRU[Track] = PerSenderLRU(SESSIONS_KEPT)
         self.forgot: set[str] = set()
 
     def track(self, envelope: Envelope) -> Track | None:
-        """How far the frame's session was shown in this reading, or None."""
+        """Return the cursor of the frame's session, if this reader has one."""
         return self._sessions.get((envelope.sender, envelope.session))
 
     def meet(self, envelope: Envelope, sent_at: int, track: Track | None) -> bool:
-        """Note a frame that its sender made, believed or not; whether it comes after a later one of its session.
-
-        `track` is how far the session was shown before, None if that is not known.
-        """
+        """Advance `cursor` past a validly signed frame, even a rejected one. Return whether it is out of order."""
         key, counter = (envelope.sender, envelope.session), envelope.counter
         if track is None or counter >= track.newest:
             track = Track(counter, sent_at)
@@ -63,7 +58,7 @@ class Order:
 
 
 def gap(envelope: Envelope, track: Track | None) -> Gap | None:
-    """What the frame proves to be missing before it, which `track` does not show; None if it proves nothing."""
+    """Return the gap between `cursor` and a frame, or None if no gap can be proven."""
     if track is None:
         return None
     skipped = max(0, envelope.counter - track.newest - 1)
@@ -71,10 +66,10 @@ def gap(envelope: Envelope, track: Track | None) -> Gap | None:
 
 
 def explained(found: Gap, retentions: Iterable[RoomRetention], now: float) -> bool:
-    """Whether the bus may have dropped what is missing because the room asked for it, at the Unix time `now`.
+    """Return whether retention may have deleted the missing frames by `now` (Unix seconds).
 
-    `retentions` are all that the room's log ever set. One by size can explain any gap: nobody else knows the sizes of
-    what is gone.
+    `retentions` are all limits that the room ever had. A size limit explains any gap, because only the server knows the
+    sizes of deleted frames.
     """
     limits = list(retentions)
     if any(limit.bytes is not None for limit in limits):

@@ -1,19 +1,17 @@
-"""Which frames of a room an identity was shown, in any run of any of its processes: what a replay is measured against.
+"""Replay protection that persists across the runs and processes of one identity.
 
-The bus numbers the frames, and nobody vouches for its numbers. A server could show an old frame under a new number to
-whoever begins to read anew, or reads on from somewhere before the last that was shown. So this is kept:
+Stream sequences are not authenticated, so a server could deliver an old frame under a new sequence to a reader that
+restarts or resumes from an earlier position. To detect that, each room records:
 
-1. Of each sender's session which counters were shown, and of the last ones under which numbers. A frame stands there
-   and nowhere else, and before all later ones of its session.
-2. Sessions are forgotten, the oldest first of the sender who has most. When the last of that sender's forgotten frames
-   was sent is kept, as the sender signed it, and their highest number: what a session nobody knows says to be from
-   before that time, and stands after that number, is an old frame, shown again.
-3. Which removals were known, and from which number on: see `judge`.
-4. Of the numbers that were read last without a gap it is kept from where to where, so that a later reading that goes
-   on from there knows which counters come next: see `order`.
+1. The delivered counters of each session, and the sequences of the latest ones. A frame may reappear only at the same
+   sequence, and before all later frames of its session.
+2. For each sender, the latest signed timestamp and highest sequence of their evicted sessions. A frame of an unknown
+   session with an earlier timestamp and a higher sequence is a replay.
+3. Which log heads, and therefore removals, were known from which sequence on (see `FrameValidator`).
+4. The latest range that was read without gaps, so a resuming reader knows the next counters (see `frame_order`).
 
-So what was read may be read again, any time and from anywhere: that is history. Only a reading of what is new takes
-none of it: it has a number, the highest before it began, up to which nothing that was shown is shown again. Pure.
+History can thus be read again at any time and from any position. Only a live reader rejects every frame that was
+delivered before it started.
 """
 
 from bisect import bisect_left
@@ -30,17 +28,22 @@ from unibus.crypto.frames import Content, Envelope
 from unibus.errors import FrameReplayedError, InvalidInputError
 
 SESSIONS_KEPT = 256
-WINDOW = 64  # counters of a session that are known one by one
-PLACES_KEPT = 64  # frames of a sender whose numbers are written
-HEADS_KEPT = 64  # times that newer heads became known
+WINDOW = 64  # counters tracked individually per session
+PLACES_KEPT = 64  # per sender
+HEADS_KEPT = 64
 _MASK = (1 << WINDOW) - 1
 
 
 @dataclass(slots=True)
 class Session:
-    """Frames of one session: the highest counter, the highest number (`at`), when it was sent (Unix milliseconds).
+    """The delivered frames of one sender session.
 
-    Bit n of `recent` says that the counter `newest` - n was shown; `places` has the numbers of the last ones.
+    Attributes:
+        max_counter: The highest counter.
+        sequence: The highest stream sequence.
+        sent_at: The latest timestamp, in Unix milliseconds.
+        bitmap: Bit n is set if counter `max_counter - n` was delivered.
+        sequences: The stream sequences of the latest frames, by counter.
     """
 
     newest: int
@@ -50,23 +53,23 @@ class Session:
     places: dict[int, int]
 
     def has(self, counter: int) -> bool:
-        """Whether a frame of that counter was shown, or must have been."""
+        """Return whether `counter` was delivered or is older than the window."""
         behind = self.newest - counter
         return behind >= WINDOW or (behind >= 0 and bool(self.recent >> behind & 1))
 
     def stands(self, counter: int, at: float) -> bool:
-        """Whether its frame of that counter, which was shown, may stand at the number `at`."""
+        """Return whether an already delivered frame may appear at `sequence`."""
         if counter in self.places:
             return at == self.places[counter]
         return all(at < place for later, place in self.places.items() if later > counter)
 
     @property
     def counters(self) -> Iterator[int]:
-        """Those that are known one by one, the newest first."""
+        """The delivered counters within the window, newest first."""
         return (self.newest - behind for behind in range(WINDOW) if self.recent >> behind & 1)
 
     def behind(self, since: int) -> Iterator[int]:
-        """How far below `at` the newest frames stand, down to the first that stands before the number `since`."""
+        """Yield each frame's distance below `sequence`, newest first, through the first frame before `since`."""
         for counter in self.counters:
             if counter not in self.places:
                 return
@@ -75,7 +78,7 @@ class Session:
                 return
 
     def add(self, found: "Session") -> None:
-        """Note further frames."""
+        """Merge further frames of the same session."""
         ahead = found.newest - self.newest
         if ahead >= 0:
             self.recent = (self.recent << ahead | found.recent) & _MASK if ahead < WINDOW else found.recent
@@ -90,49 +93,52 @@ class Session:
 
 
 class ReplayState:
-    """What was shown of one room. `last` is the highest number."""
+    """The frames that an identity has received in one room."""
 
     def __init__(self) -> None:
         self.last = 0
-        self._whole = (0, 0)  # all frames were shown that stand after the one number, up to the other
-        self._heads: list[tuple[int, int, int]] = []  # a number, and the newest heads named up to there
+        self._whole = (0, 0)  # (start, end] of the sequences delivered without gaps
+        self._heads: list[tuple[int, int, int]] = []  # a sequence, and the newest heads named up to it
         self._sessions: dict[tuple[str, bytes], Session] = {}
-        self._floors: dict[str, tuple[int, int]] = {}  # of what was forgotten: the latest time, and the highest number
+        self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
 
     def check(self, envelope: Envelope, sent_at: int, at: int, begun: int | None) -> None:
-        """Return if the frame under the number `at` may be what it is shown as. `begun` is None where history is read.
+        """Check a frame against those delivered earlier. `live_after` is None when reading history.
 
-        Raises FrameReplayedError.
+        Raises:
+            FrameReplayedError: The frame is a replay.
         """
         sender, session, counter = envelope.sender, envelope.session, envelope.counter
         known = self._sessions.get((sender, session))
-        # What is new has a new number, whatever the server calls it.
+        # A live frame follows all earlier ones, whatever sequence the server gives it.
         place = inf if begun is not None and at <= begun else at
         if known is not None:
             if known.has(counter) and not known.stands(counter, place):
-                raise FrameReplayedError(f"frame {counter} of {sender[:12]}… was shown before, elsewhere")
+                raise FrameReplayedError(
+                    f"frame {counter} from {sender[:12]}… was already delivered at another position"
+                )
             return
         floor, upto = self._floors.get(sender, (-1, 0))
         if sent_at <= floor and place > upto:
             raise FrameReplayedError(
-                f"a frame of {sender[:12]}… from before others that were shown: it is an old one, or its sender's clock"
-                " went back"
+                f"a frame from {sender[:12]}… predates frames that were already delivered: it is a replay, or the"
+                " sender's clock went back"
             )
 
     def note(self, envelope: Envelope, content: Content, at: int) -> None:
-        """The frame was shown and believed."""
+        """Record an accepted frame."""
         counter = envelope.counter
         self._add((envelope.sender, envelope.session), Session(counter, at, content.sent_at, 1, {counter: at}))
         self.learn(at, content.room_head.sequence, content.directory_head.sequence)
         self.last = max(self.last, at)
 
     def heads(self, before: float = inf) -> tuple[int, int]:
-        """The newest heads of room and directory that were known before the frame with the number `before`."""
+        """Return the newest room and directory heads that were known before a sequence."""
         index = bisect_left(self._heads, before, key=itemgetter(0))
         return self._heads[index - 1][1:] if index else (0, 0)
 
     def learn(self, at: int, room: int, directory: int) -> None:
-        """Whoever spoke after the number `at` may be judged by these heads."""
+        """Record heads to enforce on all frames after `sequence`."""
         known = self.heads(at + 1)
         if room <= known[0] and directory <= known[1]:
             return
@@ -141,7 +147,7 @@ class ReplayState:
         self._heads = list({step[0]: step for step in found}.values())[-HEADS_KEPT:]
 
     def cover(self, after: int, upto: int) -> None:
-        """All frames were shown that stand after the number `after`, up to `upto`."""
+        """Record that all frames in the range (`after`, `through`] were delivered."""
         begin, end = self._whole
         if after <= end and upto >= begin:
             self._whole = (min(begin, after), max(end, upto))
@@ -149,11 +155,11 @@ class ReplayState:
             self._whole = (after, upto)
 
     def uncover(self, at: int) -> None:
-        """What stands at the number `at` was refused: of what is up to there nothing is certain."""
+        """Exclude a rejected frame, and everything before it, from the contiguous range."""
         self._whole = (max(self._whole[0], at), max(self._whole[1], at))
 
     def track(self, envelope: Envelope, at: int) -> Track | None:
-        """How far the frame's session was shown before the number `at`, by any run; None if that is not known."""
+        """Return the cursor of the frame's session just before `sequence`, if any run has established it."""
         begin, end = self._whole
         if at <= end:
             return None
@@ -163,18 +169,18 @@ class ReplayState:
         return NOT_BEGUN if begin == 0 and envelope.sender not in self._floors else None
 
     def merge(self, other: "ReplayState") -> None:
-        """Take over what another process of the same identity was shown; `other` is of no use after that."""
-        for sender, floor in other._floors.items():  # noqa: SLF001 - its own
+        """Merge the state of another process with the same identity. Do not use `other` afterwards."""
+        for sender, floor in other._floors.items():  # noqa: SLF001 - same class
             self._raise_floor(sender, *floor)
-        for key, session in other._sessions.items():  # noqa: SLF001 - the same
+        for key, session in other._sessions.items():  # noqa: SLF001 - same class
             self._add(key, session)
-        for heads in other._heads:  # noqa: SLF001 - the same
+        for heads in other._heads:  # noqa: SLF001 - same class
             self.learn(*heads)
         self.last = max(self.last, other.last)
-        self.cover(*other._whole)  # noqa: SLF001 - the same
+        self.cover(*other._whole)  # noqa: SLF001 - same class
 
     def dump(self) -> dict[str, object]:
-        """What `load` reads."""
+        """Serialize for `load_replay_state`."""
         places: dict[str, list[int]] = {}
         for (sender, _), found in self._sessions.items():
             places.setdefault(sender, []).extend(found.places.values())
@@ -194,12 +200,12 @@ class ReplayState:
     def _add(self, key: tuple[str, bytes], found: Session) -> None:
         known = self._sessions.get(key)
         if known is not None:
-            if known != found:  # most of what is merged was written by this process
+            if known != found:  # most merged sessions were written by this process
                 known.add(found)
             return
         self._sessions[key] = found
         if len(self._sessions) > SESSIONS_KEPT:
-            # As in `fair`; but by age, because history is read again, and what another process wrote is merged.
+            # Evict like `PerSenderLRU`, but by timestamp: rereading and merging make the access order meaningless.
             held = Counter(sender for sender, _ in self._sessions)
             lost = min(self._sessions, key=lambda each: (-held[each[0]], self._sessions[each].sent_at))
             session = self._sessions.pop(lost)
@@ -211,23 +217,23 @@ class ReplayState:
 
 
 def load_seen(found: object) -> ReplayState:
-    """What `Seen.dump` gave, now or before it told where frames stand. Raises InvalidInputError for anything else."""
+    """Validate and deserialize the output of `ReplayState.dump`."""
     seen = ReplayState()
     match found:
         case {"last": [last, room_head, directory_head], "floors": dict(floors), "sessions": dict(sessions), **more}:
             seen.last = _number(last)
             begin, end = _numbers(more.get("whole", [last, last]), 2)
-            seen._whole = (begin, end)  # noqa: SLF001 - its own
+            seen._whole = (begin, end)  # noqa: SLF001 - same module
             for step in _list(more.get("heads", [[last, room_head, directory_head]])):
                 seen.learn(*_numbers(step, 3))
             for sender, floor in floors.items():
-                seen._raise_floor(sender, *_numbers(floor if isinstance(floor, list) else [floor, last], 2))  # noqa: SLF001 - its own
+                seen._raise_floor(sender, *_numbers(floor if isinstance(floor, list) else [floor, last], 2))  # noqa: SLF001 - same module
             for sender, facts in sessions.items():
                 for session, known in map(_session, _list(facts)):
-                    seen._add((sender, session), known)  # noqa: SLF001 - its own
+                    seen._add((sender, session), known)  # noqa: SLF001 - same module
             return seen
         case _:
-            raise InvalidInputError("not what a client remembers of a room")
+            raise InvalidInputError("malformed replay state")
 
 
 def _session(found: object) -> tuple[bytes, Session]:
@@ -238,22 +244,22 @@ def _session(found: object) -> tuple[bytes, Session]:
             known.places.update((counter, at - each) for each, counter in zip(behind, known.counters, strict=False))
             return unb64u(session, size=16), known
         case _:
-            raise InvalidInputError("not what a client remembers of a session")
+            raise InvalidInputError("malformed session in the replay state")
 
 
 def _numbers(found: object, size: int) -> list[int]:
     if len(_list(found)) != size:
-        raise InvalidInputError("not as many numbers as a client remembers")
+        raise InvalidInputError(f"malformed replay state: expected {size} numbers")
     return [_number(each) for each in _list(found)]
 
 
 def _list(found: object) -> list[object]:
     if not isinstance(found, list):
-        raise InvalidInputError("not a list that a client remembers")
+        raise InvalidInputError("malformed replay state: expected a list")
     return found
 
 
 def _number(found: object) -> int:
     if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-        raise InvalidInputError("not a number that a client remembers")
+        raise InvalidInputError("malformed replay state: expected a non-negative integer")
     return found

@@ -1,7 +1,4 @@
-"""A bounded memory of sessions in which no sender can displace the sessions of others. Pure.
-
-When it is full, the sender with the most sessions loses their oldest one.
-"""
+"""A bounded session cache in which one sender cannot flush out the sessions of others."""
 
 from collections import Counter, OrderedDict
 from typing import Generic, TypeVar
@@ -12,7 +9,7 @@ Key = tuple[str, bytes]
 
 
 class PerSenderLRU(Generic[T]):
-    """What is known of at most `most` sessions. Of one sender's those go first that were heard of longest ago."""
+    """When full, evicts the least recently updated session of the sender who has the most."""
 
     def __init__(self, most: int) -> None:
         self._most = most
@@ -23,18 +20,18 @@ class PerSenderLRU(Generic[T]):
         return len(self._sessions)
 
     def get(self, key: Key) -> T | None:
-        """What was put last."""
+        """Return a session's value, or None."""
         return self._sessions.get(key)
 
     def put(self, key: Key, known: T) -> str | None:
-        """Note what is known, as the newest; whose session had to go for it, if one had to."""
+        """Store a value. Return the sender whose session was evicted for it, if any."""
         if key not in self._sessions:
             self._by[key[0]] += 1
         self._sessions[key] = known
         self._sessions.move_to_end(key)
         if len(self._sessions) <= self._most:
             return None
-        # Where several have as many, it is who was heard of longest ago: never who speaks now.
+        # Ties go to the least recently updated session, so the new entry is never evicted.
         most = max(self._by.values())
         sender, session = next(each for each in self._sessions if self._by[each[0]] == most)
         del self._sessions[sender, session]

@@ -1,8 +1,7 @@
-"""What a client remembers between runs: its bus, the newest verified head of each log, shown frames, and its rooms.
+"""The client's state file: the pinned bus, verified log heads, replay state, fork evidence and room names.
 
-With this, it detects logs that were rolled back or forked, and frames that are shown again, and sends nothing where an
-owner contradicts the server. It is one small file beside the identity, written atomically and under a lock, so that
-several processes with the same identity can share it. Without a path it is kept in memory only. Contains no secret.
+It lets a client detect rollbacks, forks and replays across runs, and contains no secrets. The file is replaced
+atomically under a lock, so processes with the same identity can share it.
 """
 
 import contextlib
@@ -25,18 +24,18 @@ from unibus.model.names import check_room_id
 
 LOCK_SECONDS = 5.0
 SETTLED = 10.0
-"""Seconds after which a revocation counts as known: until then, the user's last messages may still arrive."""
+"""Seconds until a revocation is settled. Until then, the user's last messages may still arrive."""
 
 
 class Revocation(NamedTuple):
-    """The latest revocation in the directory, when it became known (Unix seconds), and the one known before."""
+    """The latest revocation's sequence, when it became known (Unix seconds), and the settled one before it."""
 
     number: int
     since: float
     before: int
 
     def at(self, now: float) -> int:
-        """The latest revocation that counts as known at the time `now`."""
+        """Return the sequence of the latest revocation whose grace period has ended."""
         return self.number if now - self.since >= SETTLED else self.before
 
 
@@ -56,16 +55,18 @@ class _State:
 
 
 class TrustStore:
-    """The remembered facts. `save` writes what has changed.
+    """What one identity has verified so far.
 
-    If another process is writing, it waits for `patience` seconds.
+    Args:
+        path: The state file, or None to keep the state in memory only.
+        lock_timeout: Seconds to wait while another process is writing.
     """
 
     def __init__(self, path: Path | str | None = None, patience: float = LOCK_SECONDS) -> None:
         self._path = None if path is None else Path(path)
         self._patience = patience
         self._changed = False
-        self._content = None if self._path is None else _read(self._path)  # of the file, when it was last looked at
+        self._content = None if self._path is None else _read(self._path)  # as last read or written
         state = _State() if self._path is None else _parse(self._path, self._content)
         self.bus = state.bus
         self.heads = state.heads
@@ -78,12 +79,16 @@ class TrustStore:
         self.contradictions = state.contradictions
 
     def pin_bus(self, bus: str) -> bool:
-        """Remember `bus`; whether it is new here. Raises WrongBusError when another one is remembered."""
+        """Pin the bus id, and return whether this is the first contact.
+
+        Raises:
+            WrongBusError: Another bus is pinned.
+        """
         if self.bus == bus:
             return False
         if self.bus is not None:
             raise WrongBusError(
-                f"this daemon serves the bus {bus[:12]}…, but this identity knows {self.bus[:12]}…: "
+                f"this daemon serves the bus {bus[:12]}…, but this identity is pinned to {self.bus[:12]}…: "
                 "check the address; for a second bus use another identity or state file"
             )
         self.bus = bus
@@ -91,65 +96,67 @@ class TrustStore:
         return True
 
     def remember(self, log: str, head: Head) -> None:
-        """Remember that `head` of `log` was verified. The head of an empty log is useless for comparison."""
+        """Record a verified head, if it is newer than the stored one."""
         known = self.heads.get(log)
         if head.sequence > (known.sequence if known else 0):
             self.heads[log] = head
             self._changed = True
 
     def learn(self, revocation: int, now: float) -> None:
-        """Note that the directory's latest revocation is known since the Unix time `now`."""
+        """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""
         if revocation > self.revocation.number:
             self.revocation = Revocation(revocation, now, self.revocation.at(now))
             self._changed = True
 
     def settled(self, log: str) -> int:
-        """The latest revocation that was known for long when the remembered head of a room's `log` was its last."""
+        """Return the latest revocation that was settled when a room's log was last synced."""
         return self._settled.get(log, 0)
 
     def settle(self, log: str, revocation: int) -> None:
-        """Note that this was the latest revocation known for long before a look at `log`, which found what is known."""
+        """Record the latest revocation that was settled before a successful sync of `log`."""
         if revocation > self.settled(log):
             self._settled[log] = revocation
             self._changed = True
 
     def inside(self) -> set[str]:
-        """The ids of the rooms that this identity was in when it last looked at each."""
+        """Return the ids of the rooms that this identity was in at their last sync."""
         return {room for room, (_, name) in self._rooms.items() if name is not None}
 
     def name_of(self, room: str) -> str | None:
-        """What `room` was called then; None if this identity was not in it."""
+        """Return the room's name at its last sync, or None if this identity was not a member."""
         return self._rooms.get(room, (0, None))[1]
 
     def visit(self, room: str, sequence: int, name: str | None) -> None:
-        """Note what `room` is called after the record `sequence` of its log; None if this identity is not in it."""
+        """Record the room's name as of record `sequence`. None means that this identity is not a member."""
         if sequence > self._rooms.get(room, (0, None))[0]:
             self._rooms[room] = (sequence, name)
             self._changed = True
 
     def seen(self, room: str) -> ReplayState:
-        """What was shown of `room`: the same object for all who read there. Say `shown` after changing it."""
+        """Return the replay state that all readers of `room` share. Call `mark_dirty` after changing it."""
         return self._seen.setdefault(room, ReplayState())
 
     def shown(self) -> None:
-        """Note that more was shown in some room."""
+        """Make the next `save` write the file."""
         self._changed = True
 
     def called(self, name: str) -> str | None:
-        """The id of the room that `name` means, if it ever meant one."""
+        """Return the id of the room that `name` is pinned to, if any."""
         return self._names.get(name)
 
     def call(self, name: str, room: str) -> None:
-        """From now on `name` means `room`: written at once, if it is news."""
+        """Pin `name` to a room, and save immediately if that is a change."""
         if self._names.get(name) != room:
             self._names[name] = self._named[name] = room
             self._changed = True
             self.save()
 
     def save(self) -> None:
-        """Write what changed. What another process of the same identity has learned meanwhile is kept.
+        """Write any changes, merged with those of other processes.
 
-        Raises KeyStoreError when the file cannot be read or written, WrongBusError when it has become another bus's.
+        Raises:
+            KeyStoreError: The file cannot be read or written.
+            WrongBusError: The file now belongs to another bus.
         """
         if self._path is None or not self._changed or self.bus is None:
             return
@@ -170,7 +177,7 @@ class TrustStore:
         self._changed = False
 
     def recall(self) -> None:
-        """Read what another process with the same identity has written since the last access. Raises as `save`."""
+        """Merge what other processes have written since the last access. See `save` for the errors."""
         if self._path is None or (content := _read(self._path)) == self._content:
             return
         changed = self._changed
@@ -179,9 +186,9 @@ class TrustStore:
 
     def _take_over(self, found: _State) -> None:
         if found.bus is not None and found.bus != self.bus:
-            raise WrongBusError(f"{self._path} now belongs to another bus: use a state file for each")
+            raise WrongBusError(f"{self._path} now belongs to another bus; use a separate state file for each bus")
         for log, head in found.heads.items():
-            # Of two with one number the other's stays: whoever looks at the log next then finds that it was forked.
+            # On equal sequences keep the other process's head, so that the next sync detects a fork.
             if log not in self.heads or head.sequence >= self.heads[log].sequence:
                 self.heads[log] = head
         for room, seen in found.seen.items():
@@ -197,7 +204,7 @@ class TrustStore:
 
 @contextlib.contextmanager
 def _locked(path: Path, patience: float) -> Iterator[None]:
-    """Hold the lock on the directory of `path`: the file itself is replaced, and a lock on it would lock nothing."""
+    """Lock the parent directory. A lock on the file would be lost when the file is replaced."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -212,7 +219,7 @@ def _locked(path: Path, patience: float) -> Iterator[None]:
             except BlockingIOError as error:
                 if time.monotonic() > until:
                     raise KeyStoreError(
-                        f"another process holds {path.parent}: end it, or name another place"
+                        f"another process holds the lock on {path.parent}; stop it or use another state directory"
                     ) from error
                 time.sleep(0.005)
         yield
@@ -226,7 +233,9 @@ def _read(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise KeyStoreError(f"cannot read {path}: {reason_of(error)}; move it away to begin anew") from error
+        raise KeyStoreError(
+            f"cannot read {path}: {reason_of(error)}; move it away to reset the client state"
+        ) from error
 
 
 def _parse(path: Path, content: bytes | None) -> _State:
@@ -235,9 +244,9 @@ def _parse(path: Path, content: bytes | None) -> _State:
     try:
         found = load_json(content)
     except InvalidInputError as error:
-        # It may be whatever a program named by mistake, the identity itself too: that is not to be moved away first.
+        # Suggest checking the path first: it could point to something valuable, such as the identity file.
         raise KeyStoreError(
-            f"{path} is no state file, or damaged: name another, or move it away to begin anew"
+            f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
         ) from error
     match found:
         case {"version": 1 | 2, "bus": str(bus), "heads": dict(heads), **more}:
@@ -253,14 +262,14 @@ def _parse(path: Path, content: bytes | None) -> _State:
                     load_contradictions(more.get("contradictions", [])),
                 )
             except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
-                raise KeyStoreError(f"{path} is damaged; move it away to begin anew") from error
+                raise KeyStoreError(f"{path} is damaged; move it away to reset the client state") from error
         case _:
-            raise KeyStoreError(f"{path} is not a state file that this unibus knows; move it away to begin anew")
+            raise KeyStoreError(f"{path} has an unsupported state file format; move it away to reset the client state")
 
 
 def _members(found: object) -> dict[str, object]:
     if not isinstance(found, dict):
-        raise InvalidInputError("not what a client remembers of its rooms")
+        raise InvalidInputError("malformed state: expected an object")
     return found
 
 
@@ -269,7 +278,7 @@ def _revocation(found: object) -> Revocation:
         case [int(number), int() | float() as since, int(before)]:
             return Revocation(number, since, before)
         case _:
-            raise InvalidInputError("not what a client remembers of revocations")
+            raise InvalidInputError("malformed revocation entry")
 
 
 def _visit(found: object) -> tuple[int, str | None]:
@@ -277,12 +286,12 @@ def _visit(found: object) -> tuple[int, str | None]:
         case [int(sequence), str() | None as name]:
             return sequence, name
         case _:
-            raise InvalidInputError("not what a client remembers of a room's name")
+            raise InvalidInputError("malformed room entry")
 
 
 def _write(path: Path, state: _State) -> bytes:
     facts = {
-        "version": 2,  # 1 told less of what was shown
+        "version": 2,
         "bus": state.bus,
         "heads": {log: [head.sequence, head.hash] for log, head in state.heads.items()},
         "seen": {room: seen.dump() for room, seen in state.seen.items()},
@@ -301,4 +310,4 @@ def _write(path: Path, state: _State) -> bytes:
 
 
 def _cannot_write(path: Path, error: OSError) -> KeyStoreError:
-    return KeyStoreError(f"cannot write {path}: {reason_of(error)}; make room for it, or name another state file")
+    return KeyStoreError(f"cannot write {path}: {reason_of(error)}; free up disk space or use another state file")

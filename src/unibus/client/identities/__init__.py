@@ -1,1 +1,1 @@
-"""Identities: their files, and how they come onto a bus. Seeds never leave this machine in the clear."""
+"""Identity files, and creating or joining a bus. Seeds never leave this machine unencrypted."""

@@ -25,17 +25,30 @@ async def create_bus(
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
-    """Make the bus that the daemon at `url` will serve, with `identity` as its first admin; returns the bus's id.
+    """Initialize a bus on a new daemon.
 
-    `token` is what the daemon wrote into `bootstrap-token` in its data directory; of several addresses that daemon's is
-    the first. `tls` and `ca` are as for `connect`.
+    Args:
+        url: The daemon's URL. If there are several, the first must be the node that issued `token`.
+        identity: The first admin's identity.
+        token: The content of `bootstrap-token` in the daemon's data directory.
+        handle: The first admin's handle.
+        state: The state file in which to pin the bus id.
+        timeout: Seconds per request, including retries.
+        tls: A custom TLS context; see `connect`.
+        ca: PEM file with the only CAs to trust.
 
-    Raises BootstrapTokenError for a wrong or spent token, InvalidInputError for the handle, WrongBusError if `state` knows another.
+    Returns:
+        The bus id.
+
+    Raises:
+        BootstrapTokenError: The token is wrong or already used.
+        InvalidInputError: The handle is invalid.
+        WrongBusError: `state` is already pinned to a bus.
     """
     memory = TrustStore(state)
     if memory.bus is not None:
         raise WrongBusError(
-            f"this identity is on the bus {memory.bus[:12]}… already: a second bus needs another identity"
+            f"this identity already belongs to bus {memory.bus[:12]}…; a second bus needs another identity"
         )
     record = Signer(identity, int(time.time()), secrets.token_bytes).found(handle).record
     bus = genesis_bus(record)
@@ -43,9 +56,9 @@ async def create_bus(
     api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
     await api.open()
     try:
-        await api.found(token.strip(), record)  # as it is in its file, with an end of line
+        await api.found(token.strip(), record)  # the token file ends in a newline
     except BootstrapTokenError:
-        # An answer may have been lost: the token is spent, and what it was spent on is ours.
+        # Our own earlier attempt may have used the token, with its response lost.
         if (await api.bus_view()).bus != bus:
             raise
     finally:

@@ -1,7 +1,6 @@
-"""Exports an identity to a file that is encrypted with a passphrase, and imports it on another machine.
+"""Exports and imports identities as passphrase-encrypted PKCS #8 files.
 
-Other tools can read the format. What the client remembers of a bus is not exported; it is verified again. Must never
-overwrite a file.
+The client state is not exported, so the logs are verified again after an import. Existing files are never overwritten.
 """
 
 import secrets
@@ -12,22 +11,30 @@ from unibus.crypto.identity import Identity
 from unibus.crypto.pkcs8 import IV_BYTES, SALT_BYTES, open_seed, seal_seed
 from unibus.errors import InvalidInputError, KeyStoreError, reason_of
 
-LIMIT = 16_384  # bytes of a file that can be an export
+LIMIT = 16_384
 
 
 def export_identity(identity: Identity, path: Path, passphrase: bytes) -> None:
-    """Write `identity` under `passphrase` to a new file of mode 0600. Raises KeyStoreError."""
+    """Encrypt `identity` and write it to a new file with mode 0600.
+
+    Raises:
+        KeyStoreError: The file exists or cannot be written.
+    """
     salt, iv = secrets.token_bytes(SALT_BYTES), secrets.token_bytes(IV_BYTES)
     try:
         write_private(path, seal_seed(identity.signing.seed, passphrase, salt, iv))
     except FileExistsError as error:
-        raise KeyStoreError(f"there is a file {path} already: it is kept; name another") from error
+        raise KeyStoreError(f"{path} already exists; choose another path") from error
     except OSError as error:
         raise KeyStoreError(f"cannot write {path}: {reason_of(error)}") from error
 
 
 def read_export(path: Path) -> bytes:
-    """The file's content. Raises KeyStoreError."""
+    """Read an export file.
+
+    Raises:
+        KeyStoreError: The file cannot be read.
+    """
     try:
         with path.open("rb") as file:
             return file.read(LIMIT)
@@ -36,7 +43,11 @@ def read_export(path: Path) -> bytes:
 
 
 def import_identity(content: bytes, path: Path, passphrase: bytes) -> Identity:
-    """The identity in an export, kept in a new identity file. Raises KeyStoreError for what cannot be opened, or kept."""
+    """Decrypt an export and save it as a new identity file.
+
+    Raises:
+        KeyStoreError: Decryption failed, or the file exists or cannot be written.
+    """
     try:
         identity = Identity.from_secret(open_seed(content, passphrase))
     except InvalidInputError as error:

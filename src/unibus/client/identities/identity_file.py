@@ -1,7 +1,6 @@
-"""Identity files: one secret in a file that only its owner can read.
+"""Identity files, which hold one secret seed.
 
-This is the only place where the client writes a secret to disk. Must never overwrite a file, nor read one that others
-can read.
+A file is never overwritten, and is rejected if other users can access it.
 """
 
 import errno
@@ -16,19 +15,28 @@ from unibus.files import shell_quote, write_new
 
 
 def load_identity(path: Path | str) -> Identity:
-    """The identity in the file. Raises KeyStoreError when it is missing, damaged, or open to others."""
+    """Load an identity from a file.
+
+    Args:
+        path: The identity file.
+
+    Returns:
+        The identity.
+
+    Raises:
+        KeyStoreError: The file is missing, invalid, or accessible to other users.
+    """
     try:
-        # Without waiting: a pipe is opened at once, and then refused.
+        # O_NONBLOCK keeps a FIFO from blocking before it is rejected.
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode):
                 raise KeyStoreError(f"{path} is not a file")
             if status.st_mode & 0o077:
-                closed = f"close it with chmod 600 {shell_quote(path)}"
-                raise KeyStoreError(f"others can read the identity {path}: {closed}")
+                raise KeyStoreError(f"other users can access the identity {path}; run chmod 600 {shell_quote(path)}")
             text = file.read(256).decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:
-        raise KeyStoreError(f"there is no identity at {path}: make one with unibus identity new") from error
+        raise KeyStoreError(f"there is no identity at {path}: create one with unibus identity new") from error
     except OSError as error:
         raise KeyStoreError(f"cannot read the identity {path}: {reason_of(error)}") from error
     try:
@@ -38,26 +46,38 @@ def load_identity(path: Path | str) -> Identity:
 
 
 def new_identity(path: Path | str) -> Identity:
-    """Make an identity and keep it in a new file of mode 0600. Raises KeyStoreError when there is a file already."""
+    """Generate an identity and save it.
+
+    Args:
+        path: The file to create, with mode 0600. Missing directories are created.
+
+    Returns:
+        The identity.
+
+    Raises:
+        KeyStoreError: The file exists or cannot be written.
+    """
     identity = Identity.from_secret(secrets.token_bytes(32))
     keep_identity(identity, Path(path))
     return identity
 
 
 def keep_identity(identity: Identity, path: Path) -> None:
-    """Keep `identity` in a new file of mode 0600. Raises KeyStoreError when there is a file already."""
+    """Save `identity` to a new file with mode 0600.
+
+    Raises:
+        KeyStoreError: The file exists or cannot be written.
+    """
     try:
         write_private(path, identity.seed.encode() + b"\n")
     except FileExistsError as error:
-        raise KeyStoreError(
-            f"there is an identity at {path} already: it is kept; name another place for a second"
-        ) from error
+        raise KeyStoreError(f"an identity already exists at {path}; choose another path") from error
     except OSError as error:
         raise KeyStoreError(f"cannot write an identity to {path}: {reason_of(error)}") from error
 
 
 def write_private(path: Path, content: bytes) -> None:
-    """Write a new file of mode 0600, wholly or not at all, and have it on the disk. Raises OSError."""
+    """Create a file with mode 0600, completely or not at all, and sync it to disk."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     except FileExistsError as error:
@@ -66,5 +86,5 @@ def write_private(path: Path, content: bytes) -> None:
 
 
 def state_path(identity_path: Path) -> Path:
-    """Where what this identity has verified is remembered: beside the identity."""
+    """Return the default state file for an identity file."""
     return identity_path.with_name(identity_path.name + ".state")

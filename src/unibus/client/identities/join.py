@@ -1,6 +1,6 @@
-"""Joins a bus with an invite: the newcomer signs the record, and then verifies that it is in the log.
+"""Joins a bus with an invite: the new user signs a record, then verifies that it is in the log.
 
-The bus's id comes from the invite and not from the server, which could otherwise lead newcomers to another bus.
+The bus id comes from the invite, so the server cannot direct the user to another bus.
 """
 
 import secrets
@@ -32,13 +32,30 @@ async def join_bus(
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
-    """Join by `token` as `handle`, and return the handle, which the invite may have fixed. `url` overrides the token's.
+    """Join a bus with an invite. Repeating the call with the same identity is safe.
 
-    `tls` and `ca` are as for `connect`. Who has joined by this token already gets their handle again.
+    Args:
+        token: The invite, from `read_token`.
+        identity: The new user's identity.
+        handle: The requested handle. Ignored if the invite specifies one.
+        url: Overrides the node URLs in the token.
+        state: The state file in which to pin the bus id.
+        timeout: Seconds per request, including retries.
+        tls: A custom TLS context; see `connect`.
+        ca: PEM file with the only CAs to trust.
 
-    Raises InviteUsedError, InviteExpiredError, InviteRevokedError, InviteUnknownError; InvalidInputError when neither names a handle;
-    ConstraintError for a handle that is taken; WrongBusError when the daemon serves another bus; Untrusted errors, also when it
-    says that the invite fixes a handle which it does not.
+    Returns:
+        The user's handle.
+
+    Raises:
+        InviteUnknownError: The bus has no such invite.
+        InviteUsedError: Another identity has used it.
+        InviteExpiredError: It has expired.
+        InviteRevokedError: It was withdrawn.
+        InvalidInputError: Neither the caller nor the invite specifies a handle.
+        ConstraintError: The handle is taken.
+        WrongBusError: The node serves another bus.
+        VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
     context = chosen_context(tls, ca)
     memory = TrustStore(state)
@@ -46,27 +63,29 @@ async def join_bus(
     address = url or token.url
     api = ControlApi(address, token.key, time.time, timeout, context)
     api.bus = token.bus
-    sent: list[str] = []  # as whom
+    sent: list[str] = []
     used: InviteUsedError | None = None
     await api.open()
     try:
         await until_first(lambda: _join(api, token, identity, handle, sent))
     except InviteUsedError:
-        # Perhaps by this identity: the same command before, or a try without an answer. Else somebody has read it.
-        used = InviteUsedError("somebody else has joined by this invite: tell who gave it to you, and ask for another")
+        # Either this identity used it in an earlier attempt, or the token has leaked. The directory tells which.
+        used = InviteUsedError(
+            "someone else has used this invite; tell the person who invited you and ask for a new one"
+        )
     finally:
         await api.close()
     if sent:
         memory.save()
-    # The server's word is worth nothing: the verified directory has to say that it was appended, and what was fixed.
+    # Confirm the join and the invite's handle in the verified directory.
     try:
         async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=context) as bus:
             joined, invite = bus.directory.handle_of(identity.user), bus.directory.invites.get(token.key.public)
     except UnknownUserError:
-        raise used or UnknownUserError("the server says that you have joined, and does not show it") from None
+        raise used or UnknownUserError("the server acknowledged the join, but you are not in its directory") from None
     if invite is None or not set(sent) <= {handle, invite.handle}:
         raise VerificationError(
-            f"you have joined as {joined}: the server said that your invite wants it, which it does not"
+            f"you have joined as {joined}, but the server falsely claimed that the invite requires this handle"
         )
     if used is not None and invite.used != identity.user:
         raise used
@@ -77,7 +96,7 @@ async def _join(api: ControlApi, token: InviteToken, identity: Identity, handle:
     view = await api.invitation()
     named = view.handle or handle
     if named is None:
-        raise InvalidInputError("this invite leaves the handle to you: choose one with --handle")
+        raise InvalidInputError("this invite does not specify a handle; choose one with --handle")
     head = Head(view.head.sequence, unb64u(view.head.hash, size=32))
     record = Signer(identity, int(time.time()), secrets.token_bytes).join(token, head, named)
     sent.append(named)

@@ -128,7 +128,7 @@ def test_programs_of_questions(programmer: Programmer) -> None:
             until = time.monotonic() + WAIT
             while (answers := programmer.prints("ask.py")) == off:  # it says to nobody when it begins to listen
                 assert time.monotonic() < until
-            assert answers == ["it is 21.5", "bob declines: a thermometer knows one thing"]
+            assert answers == ["it is 21.5", "bob declined the request: a thermometer knows one thing"]
         assert programmer.prints("ask.py") == off
 
 

@@ -36,7 +36,7 @@ def test_who_waits_for_the_bus_hears_why(town: Town, tmp_path: Path) -> None:
     interrupt(hasty)
     ran = ada.end(hasty)
     *_, last = filter(None, ran.err.splitlines())
-    assert json.loads(last)["note"].endswith("are not known to be stored: the connection to the bus is closed")
+    assert json.loads(last)["note"].endswith("may not have been stored: the connection to the bus is closed")
     assert (ran.status, ran.out) == (130, "")
     kill_nats_server(town.data_dir)
     assert ada.end(patient).out.startswith("sent ")

@@ -61,7 +61,7 @@ def test_what_a_newcomer_is_told_to_type_is_one_command_of_unibus(ada: Person, s
     (made,) = ada.values("user", "invite", "--handle", "jim")
     honest = read_token(made["token"])
     hostile = InviteToken(honest.bus, honest.key, f"{honest.url},http://x;touch$IFS'here'")
-    assert stranger.refused("join", hostile.text).startswith("the URL of a daemon looks like ")
+    assert stranger.refused("join", hostile.text).startswith("invalid node URL ")
     *_, told = stranger.does("join", made["token"], "--at", f"{honest.url}, {honest.url}").splitlines()
     following, program, *arguments = shlex.split(told)
     assert (following, program) == ("next", "unibus")

@@ -92,7 +92,7 @@ def test_the_port_of_nats_is_told_from_that_of_http(tmp_path: Path) -> None:
         person = Person(tmp_path / "eve", f"http://{nats}")
         for command in ("health", "posture"):
             said = person.run(command).err
-            assert said.endswith("what answers speaks no http; name the daemon's http port, not that of nats\n")
+            assert said.endswith("the response is not HTTP; use the daemon's HTTP port, not the NATS port\n")
             assert said.count("\n") == 1
     finally:
         town.end()
@@ -102,10 +102,10 @@ def test_what_is_missing_is_named_in_one_line(guarded: Town, authority: Authorit
     person = Person(tmp_path / "eve", guarded.url.replace("http://", "https://"))
     for given, said in (
         ((), "; specify its certificate authority with --ca"),
-        (("--url", person.environment["UNIBUS_URL"].replace("https", "http")), "if it has tls, its address begins"),
-        (("--ca", str(authority.ca)), "if it wants a certificate of yours, name it with --client-cert"),
-        (("--ca", str(tmp_path / "none")), "cannot use the authorities in"),
-        (("--ca", str(authority.ca), "--client-cert", str(authority.ca)), "cannot use the certificate and key in"),
+        (("--url", person.environment["UNIBUS_URL"].replace("https", "http")), "if it has TLS, use https://"),
+        (("--ca", str(authority.ca)), "if it requires a client certificate, pass --client-cert"),
+        (("--ca", str(tmp_path / "none")), "cannot load the CA certificates in"),
+        (("--ca", str(authority.ca), "--client-cert", str(authority.ca)), "cannot load the certificate and key in"),
     ):
         ran = person.run(*given, "health")
         assert (ran.status, ran.err.count("\n")) == (1, 1)

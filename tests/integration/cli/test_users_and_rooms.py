@@ -129,7 +129,7 @@ def test_who_was_removed_or_has_left_is_told_so_and_warned_of_nothing(
     (id_,) = (found["room"] for found in grace.values("room", "list"))
     ada.does("room", "remove", room, "grace-gone")
     assert grace.values("room", "list") == []  # and no warning
-    gone = f"you are no longer in the room {room!r}, as its log says"
+    gone = f"you are no longer in the room {room!r}"
     assert grace.refused("send", id_, "hello") == gone
     ada.does("room", "add", room, "grace-gone")
     assert [found["name"] for found in grace.values("room", "list")] == [room]
@@ -142,9 +142,9 @@ def test_rooms_and_users_that_are_not_there(ada: Person, room: str, newcomer: Ne
     grace = newcomer("grace-n")
     for command in (["show"], ["add", "ada"], ["remove", "ada"]):
         said = grace.refused("room", command[0], room, *command[1:])
-        assert said == f"you are in no room called '{room}': see unibus room list"
+        assert said == f"you are not in a room called '{room}': see unibus room list"
     assert ada.refused("room", "add", room, "nobody") == "there is no user 'nobody': see unibus user list"
-    assert ada.refused("send", "\x1b[2J", "x") == "you are in no room called '\\x1b[2J': see unibus room list"
+    assert ada.refused("send", "\x1b[2J", "x") == "you are not in a room called '\\x1b[2J': see unibus room list"
 
 
 def named_by(person: Person, rooms: list[str]) -> list[str]:
@@ -173,7 +173,7 @@ def test_an_ambiguous_room_is_named_by_its_id(ada: Person, newcomer: Newcomer) -
     for room in ids:
         ada.does("room", "add", room, "grace-twin")
     said = grace.refused("send", "twins", "which?")
-    assert said.startswith("several rooms are called 'twins': name one by its id, of ")
+    assert said.startswith("several rooms are called 'twins'; use one of these ids: ")
     assert all(room in said for room in ids)
     assert named_by(grace, ids) == ["id", "id"]
     assert ada.does("send", ids[1], "this one").startswith("sent ")
@@ -183,8 +183,8 @@ def test_an_ambiguous_room_is_named_by_its_id(ada: Person, newcomer: Newcomer) -
 def test_a_second_room_of_one_name_has_to_be_asked_for(ada: Person, room: str) -> None:
     id_ = ada.values("room", "show", room)[0]["room"]
     taken = (
-        f"you are in a room called {room!r} already, {id_}: take another name. with --same-name {room!r} goes on "
-        "meaning that room, and this one is named by its id"
+        f"you are already in a room called {room!r} ({id_}); choose another name, or pass --same-name "
+        "and refer to the second room by its id"
     )
     assert ada.refused("room", "create", room) == taken
     other = ada.values("room", "create", f"not-{room}")[0]["room"]

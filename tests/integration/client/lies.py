@@ -114,20 +114,20 @@ def admission(name: str, handle: str) -> UserAdmit:
 ROOM = "room/{}"
 REWRITTEN = {
     log: [
-        Lie("rolled back by one", rolled_back(log, -1), LogRolledBackError, "before"),
-        Lie("emptied", rolled_back(log, 0), LogRolledBackError, "before"),
-        Lie("forked", forked(longer=False), LogForkedError, "another"),
+        Lie("rolled back by one", rolled_back(log, -1), LogRolledBackError, "were verified"),
+        Lie("emptied", rolled_back(log, 0), LogRolledBackError, "were verified"),
+        Lie("forked", forked(longer=False), LogForkedError, "does not match its records|differs from the verified log"),
         Lie("forked and longer", forked(longer=True), LogForkedError, "log"),
     ]
     for log in (DIRECTORY, ROOM)
 }
 MADE_UP = {
     log: [
-        Lie("another hash for the head", head(log, 0), LogForkedError, "another head"),
-        Lie("more records named than shown", head(log, 3), LogInvalidError, "names"),
-        Lie("a signature with a bit changed", spoiled(log, other_signature), LogInvalidError, "does not hold"),
-        Lie("no record at all", spoiled(log, garbage), LogInvalidError, "does not hold"),
-        Lie("text that is in no record", spoiled(log, lambda raw: raw + b"\n"), LogInvalidError, "does not hold"),
+        Lie("another hash for the head", head(log, 0), LogForkedError, "does not match its records"),
+        Lie("more records named than shown", head(log, 3), LogInvalidError, "but returned"),
+        Lie("a signature with a bit changed", spoiled(log, other_signature), LogInvalidError, "is invalid"),
+        Lie("no record at all", spoiled(log, garbage), LogInvalidError, "is invalid"),
+        Lie("text that is in no record", spoiled(log, lambda raw: raw + b"\n"), LogInvalidError, "is invalid"),
     ]
     for log in (DIRECTORY, ROOM)
 }

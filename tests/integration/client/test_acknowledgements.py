@@ -48,9 +48,9 @@ def test_what_is_longer_than_any_answer_is_not_read() -> None:
 @pytest.mark.parametrize(
     ("data", "error", "told"),
     [
-        (refused(503, INSUFFICIENT_RESOURCES), StorageUnavailableError, "no room for more messages"),
-        (refused(503, 10077, "maximum bytes exceeded"), StorageUnavailableError, "no room for more messages"),
-        (refused(503, 10077, "maximum messages exceeded"), StorageUnavailableError, "no room for more messages"),
+        (refused(503, INSUFFICIENT_RESOURCES), StorageUnavailableError, "out of storage for messages"),
+        (refused(503, 10077, "maximum bytes exceeded"), StorageUnavailableError, "out of storage for messages"),
+        (refused(503, 10077, "maximum messages exceeded"), StorageUnavailableError, "out of storage for messages"),
         (refused(400, 10054, "message size exceeds maximum allowed"), LimitReachedError, "message size exceeds"),
     ],
 )

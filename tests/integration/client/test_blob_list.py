@@ -97,5 +97,5 @@ async def test_a_list_that_goes_on_with_nothing_in_it_is_given_up(server: Server
     server.answers[f"/v1/rooms/{plans}/blobs"] = page
     async with asyncio.timeout(10), connect(server.url, identity("bob")) as bus:
         room = await bus.room(plans)
-        with pytest.raises(VerificationError, match="nothing in it"):
+        with pytest.raises(VerificationError, match="does not advance"):
             await room.blobs()

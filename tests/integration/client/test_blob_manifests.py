@@ -116,17 +116,17 @@ def test_heads_that_are_not_in_the_log_are_not_believed(
     ],
 )
 def test_a_members_nonsense_is_named(room: RoomStory, text: bytes) -> None:
-    with pytest.raises(BlobInvalidError, match="required form"):
+    with pytest.raises(BlobInvalidError, match="is malformed"):
         judged(view(forged(room, text)), room)
 
 
 @pytest.mark.parametrize(
     ("change", "name"),
     [
-        ({"blob": OTHER}, "altered or swapped"),
-        ({"by": "ada"}, "somebody else"),
-        ({"size": sealed_size(11)}, "another size"),
-        ({"size": sealed_size(10) - COMMITMENT}, "an older unibus stored: have bob put it again"),
+        ({"blob": OTHER}, "modified or belongs to another blob"),
+        ({"by": "ada"}, "reported uploader"),
+        ({"size": sealed_size(11)}, "reported size"),
+        ({"size": sealed_size(10) - COMMITMENT}, "reported size"),
     ],
 )
 def test_what_a_server_shows_with_it_has_to_fit(room: RoomStory, change: dict[str, str], name: str) -> None:

@@ -117,7 +117,7 @@ def test_what_changed_is_never_sealed_again_with_the_key(source: Path, at: int) 
         for number in range(3):
             make(parts, number)
         altered(source, at)
-        with pytest.raises(InvalidInputError, match="changed while it was being stored"):
+        with pytest.raises(InvalidInputError, match="changed during the upload"):
             make(parts, at // PLAIN)
 
 
@@ -128,7 +128,7 @@ def test_a_file_that_grows_or_is_written_while_it_is_read_is_refused(source: Pat
         with parts_of(source, Notes()) as parts:
             make(parts, 0)
             change()
-            with pytest.raises(InvalidInputError, match="changed while it was being stored"):
+            with pytest.raises(InvalidInputError, match="changed during the upload"):
                 make(parts, 1)
 
 
@@ -174,7 +174,7 @@ def test_a_note_is_there_before_the_part_is_given_out(source: Path) -> None:
         make(parts, 0)
         assert len(kept(source).parts) == 1
         (source.parent / "resume").rename(source.parent / "elsewhere")
-        with pytest.raises(KeyStoreError, match="needs to resume"):
+        with pytest.raises(KeyStoreError, match="resume state"):
             make(parts, 1)
 
 

@@ -29,7 +29,7 @@ async def test_a_server_that_loses_what_it_took_gets_it_a_few_times(server: Serv
     server.upload = take
     async with asyncio.timeout(20), connect(server.url, identity("bob")) as bus:
         room = await bus.room(plans)
-        with pytest.raises(VerificationError, match="keeps losing"):
+        with pytest.raises(VerificationError, match="repeatedly lost"):
             await room.put_blob(io.BytesIO(DATA), "x")
     begun = [seen for seen in server.seen if seen.startswith("PUT ")]
     assert len(begun) == LOSSES + 2
@@ -44,5 +44,5 @@ async def test_a_server_that_has_more_than_was_sent_is_not_followed(server: Serv
     server.upload = take
     async with asyncio.timeout(20), connect(server.url, identity("bob")) as bus:
         room = await bus.room(plans)
-        with pytest.raises(VerificationError, match="more of this upload than was sent"):
+        with pytest.raises(VerificationError, match="more data than was sent"):
             await room.put_blob(io.BytesIO(DATA), "x")

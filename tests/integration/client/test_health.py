@@ -32,5 +32,5 @@ async def test_what_is_no_node_is_told_from_one(server: Server, body: bytes) -> 
         return web.Response(body=body)
 
     server.answers["/healthz"] = other
-    with pytest.raises(VerificationError, match="does not answer as a unibus node does"):
+    with pytest.raises(VerificationError, match="is it a unibus node"):
         await fetch_health(server.url, 5)

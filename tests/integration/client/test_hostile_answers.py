@@ -130,7 +130,7 @@ async def test_an_endless_answer_is_cut_off(server: Server, api: ControlApi) -> 
     finally:
         await api.close()
     assert type(error) is VerificationError
-    assert "more than" in error.message
+    assert "bytes" in error.message
     assert sent < 2 * ANSWER_LIMIT
 
 
@@ -141,7 +141,7 @@ async def test_an_answer_full_of_members_is_refused_before_each_is_looked_at(
     server.answers[RECORDS] = always(status, b'{"records":[' + b"0," * 1_000_000 + b"0]}")
     error = await fails(api)
     assert type(error) is VerificationError
-    assert "more members" in error.message
+    assert "JSON items" in error.message
 
 
 async def test_an_answer_that_comes_in_pieces_is_read_whole(server: Server, api: ControlApi) -> None:
@@ -276,7 +276,7 @@ async def test_a_list_of_rooms_that_goes_round_in_circles_ends(server: Server) -
     room = next(iter(server.world.rooms))
     server.answers["/v1/rooms"] = always(200, f'{{"rooms":["{room}"],"next":"{room}"}}'.encode())
     async with asyncio.timeout(5), connect(server.url, BOB) as bus:
-        with pytest.raises(VerificationError, match="circles"):
+        with pytest.raises(VerificationError, match="repeated or out of order"):
             await bus.rooms()
 
 

@@ -216,7 +216,7 @@ async def test_what_an_owner_said_against_the_server_holds_for_all_processes_and
             assert [type(refusal.error) for refusal in refused] == [error]
         await running.users()
         for _ in range(2):
-            with pytest.raises(error, match=r"ada .* until they agree: ask"):
+            with pytest.raises(error, match=r"ada .* until the logs agree"):
                 await new_sealer(running, elsewhere).ready(False)
         async with connect(server.url, identity("bob"), state=state) as sending:
             with pytest.raises(error, match="ada"):
@@ -282,7 +282,7 @@ async def test_what_is_not_its_senders_is_refused_and_stops_nobody(
     room, refused = await bob.room(plans), list[RejectedFrame]()
     assert [message async for message in room.messages("start", follow=False, on_rejected=refused.append)] == []
     assert [type(refusal.error) for refusal in refused] == [FrameInvalidError] * 3
-    for refusal, why in zip(refused, ("somebody else published", "signature", "may not write"), strict=True):
+    for refusal, why in zip(refused, ("not published by its signer", "signature", "no write access"), strict=True):
         assert why in refusal.error.message
     await new_sealer(bob, room).ready(False)
 

@@ -159,7 +159,7 @@ async def test_the_right_bus_named_over_a_directory_of_the_servers_own(server: S
     server.world.take(server.world.admission("bob", BOB, by="mallory"))
     error = await refused(server.url, world.bus, None)
     assert type(error) is LogForkedError
-    assert "does not begin with the record that makes" in error.message
+    assert "does not start with the genesis record" in error.message
 
 
 async def test_the_first_contact_is_told_once(server: Server, state: Path, world: World) -> None:
@@ -181,7 +181,7 @@ async def test_a_room_of_others_is_not_taken_for_an_own_one(server: Server) -> N
     theirs = server.world.create("plans", by="mallory")
     async with connect(server.url, BOB) as bus:
         server.rooms = [theirs]
-        with pytest.raises(VerificationError, match="not in"):
+        with pytest.raises(VerificationError, match="not a member"):
             await bus.room("plans")
 
 

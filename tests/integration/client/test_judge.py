@@ -70,12 +70,12 @@ def test_who_may_write_is_believed(scene: Scene) -> None:
 def test_a_frame_is_believed_once(scene: Scene) -> None:
     frame = scene.frame("bob")
     scene.accept(frame)
-    scene.refuses(frame, FrameReplayedError, "shown again")
+    scene.refuses(frame, FrameReplayedError, "already delivered$")
 
 
 def test_a_refused_frame_does_not_use_up_its_number(scene: Scene) -> None:
     envelope, content = scene.frame("bob")
-    scene.refuses((envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not show")
+    scene.refuses((envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not have")
     scene.accept((envelope, content))
 
 
@@ -84,16 +84,16 @@ def test_who_names_records_that_are_not_shown_here(scene: Scene, ahead: int) -> 
     envelope, content = scene.frame("bob")
     room = content._replace(room_head=Head(content.room_head.sequence + ahead, bytes(32)))
     directory = content._replace(directory_head=Head(content.directory_head.sequence + ahead, bytes(32)))
-    scene.refuses((envelope, room), LogRolledBackError, "bob names records")
-    scene.refuses((envelope, directory), LogRolledBackError, "bob names records")
+    scene.refuses((envelope, room), LogRolledBackError, "bob refers to records")
+    scene.refuses((envelope, directory), LogRolledBackError, "bob refers to records")
 
 
 @pytest.mark.parametrize("sequence", [0, 1, 3])
 def test_who_was_shown_another_log(scene: Scene, sequence: int) -> None:
     envelope, content = scene.frame("bob")
     other = Head(sequence, bytes(32))
-    scene.refuses((envelope, content._replace(room_head=other)), LogForkedError, "another log of this room")
-    scene.refuses((envelope, content._replace(directory_head=other)), LogForkedError, "another directory")
+    scene.refuses((envelope, content._replace(room_head=other)), LogForkedError, "different log of this room")
+    scene.refuses((envelope, content._replace(directory_head=other)), LogForkedError, "different directory")
 
 
 @pytest.mark.parametrize("who", ["rae", "dan", "stranger"])
@@ -140,7 +140,7 @@ def test_who_has_gone_dates_back_with_the_time_of_then_or_is_refused(scene: Scen
             case "archived":
                 world.take(ada.in_room(state, world.directory, RoomArchive()))
         sent = content._replace(sent_at=(AT + late) * 1000)
-        with nullcontext() if believed else pytest.raises(FrameInvalidError, match="dated back, or a clock was wrong"):
+        with nullcontext() if believed else pytest.raises(FrameInvalidError, match="after bob lost write access"):
             FrameValidator().accept(envelope, sent, state, world.directory)
         if how == "removed":  # who is taken back speaks for themselves again
             world.add(scene.room, "bob")
@@ -165,18 +165,18 @@ def test_a_revoked_user_is_not_heard_once_the_revocation_is_known(scene: Scene) 
     scene.accept(before)
     scene.world.rotate(scene.room)
     scene.accept(scene.frame("ada"))
-    scene.refuses(later, FrameInvalidError, "bob was not on the bus")
+    scene.refuses(later, FrameInvalidError, "bob was not an active user")
 
 
 def test_a_revoked_user_who_names_their_own_revocation(scene: Scene) -> None:
     scene.world.revoke("bob")
-    scene.refuses(scene.frame("bob"), FrameInvalidError, "bob was not on the bus")
+    scene.refuses(scene.frame("bob"), FrameInvalidError, "bob was not an active user")
 
 
 def test_who_knows_of_a_removal_and_goes_on_under_the_old_key(scene: Scene) -> None:
     scene.world.remove(scene.room, "rae")
     envelope, content = scene.frame("bob")
-    scene.refuses((envelope._replace(epoch=1), content), OldEpochError, "epoch 1, which was not the room's")
+    scene.refuses((envelope._replace(epoch=1), content), OldEpochError, "epoch 1, which was not current")
 
 
 def test_who_uses_an_epoch_before_it_began(scene: Scene) -> None:
@@ -189,7 +189,7 @@ def test_who_knows_of_a_revocation_and_uses_a_key_that_the_revoked_user_holds(sc
     unknowing = scene.frame("ada")
     scene.world.revoke("bob")
     scene.accept(unknowing)
-    scene.refuses(scene.frame("ada"), OldEpochError, "knew")
+    scene.refuses(scene.frame("ada"), OldEpochError, "knowingly")
     scene.world.rotate(scene.room)
     scene.accept(scene.frame("ada"))
 
@@ -206,7 +206,7 @@ def test_who_has_not_heard_of_a_newcomer_is_heard_though_they_know_of_that_ones_
     scene.world.add(scene.room, "dan")
     scene.world.revoke("dan")
     scene.accept((envelope, content._replace(directory_head=scene.world.directory.head)))
-    scene.refuses(scene.frame("bob"), OldEpochError, "knew")
+    scene.refuses(scene.frame("bob"), OldEpochError, "knowingly")
 
 
 @pytest.mark.parametrize("came_back", [False, True])
@@ -217,7 +217,7 @@ def test_who_knows_that_somebody_left_and_uses_a_key_that_they_hold(scene: Scene
     unknowing = scene.frame("ada")
     scene.world.leave(scene.room, "bob")
     scene.accept(unknowing)
-    scene.refuses(scene.frame("ada"), OldEpochError, "knew that somebody had gone")
+    scene.refuses(scene.frame("ada"), OldEpochError, "knowingly used a key")
     scene.world.rotate(scene.room)
     scene.accept(scene.frame("ada"))
 
@@ -257,7 +257,7 @@ def test_what_was_known_for_long_while_nobody_spoke_the_next_run_knows_too(scene
     scene.judge = FrameValidator(load_seen(json.loads(json.dumps(seen.dump()))))
     for number, frame in enumerate((earlier, on_its_way), 1):
         scene.accept(frame, at=number)  # history is what it was
-    words = "bob was not on the bus" if revoked else "bob could not write"
+    words = "bob was not an active user" if revoked else "bob could not write"
     scene.refuses(kept_back, FrameInvalidError, words, at=3)
 
 
@@ -288,7 +288,7 @@ def test_what_was_known_for_long_counts_under_low_numbers_too(scene: Scene) -> N
     scene.world.revoke("bob")
     known = scene.world.rooms[scene.room], scene.world.directory
     assert [scene.judge.waited(seconds, *known) for seconds in (0, QUIET)] == [False, True]
-    scene.refuses(kept_back, FrameInvalidError, "bob was not on the bus", at=6)
+    scene.refuses(kept_back, FrameInvalidError, "bob was not an active user", at=6)
 
 
 def test_what_is_new_cannot_be_given_a_number_from_before_a_removal_became_known(scene: Scene) -> None:
@@ -309,9 +309,9 @@ def test_what_one_run_was_shown_is_not_shown_to_the_next_elsewhere(scene: Scene)
     frame = scene.frame("bob")
     scene.accept(frame, at=1)
     scene.judge = FrameValidator(seen)
-    scene.refuses(frame, FrameReplayedError, "shown before, elsewhere", at=2)
+    scene.refuses(frame, FrameReplayedError, "at another position", at=2)
     scene.judge = FrameValidator(seen, begun=1)
-    scene.refuses(frame, FrameReplayedError, "shown before, elsewhere", at=1)
+    scene.refuses(frame, FrameReplayedError, "at another position", at=1)
 
 
 def test_what_is_shown_as_new_was_sent_lately(scene: Scene) -> None:
@@ -320,7 +320,7 @@ def test_what_is_shown_as_new_was_sent_lately(scene: Scene) -> None:
     oldest = content._replace(sent_at=(now - LATELY) * 1000)
     older = content._replace(sent_at=oldest.sent_at - 1)
     scene.judge = FrameValidator(begun=0, now=now)
-    scene.refuses((envelope, older), FrameReplayedError, "shown as new, and was sent long ago", at=1)
+    scene.refuses((envelope, older), FrameReplayedError, "as new but sent long ago", at=1)
     scene.accept((envelope, oldest), at=1)
     scene.judge = FrameValidator(now=now)
     scene.accept((envelope, older), at=1)  # which is history
@@ -331,7 +331,7 @@ def test_what_is_not_stored_comes_in_any_order(scene: Scene) -> None:
     for signal in reversed(signals):
         scene.accept(signal)
     for signal in signals:
-        scene.refuses(signal, FrameReplayedError, "shown again")
+        scene.refuses(signal, FrameReplayedError, "already delivered$")
 
 
 def test_a_refused_frame_is_not_remembered(scene: Scene) -> None:
@@ -339,7 +339,7 @@ def test_a_refused_frame_is_not_remembered(scene: Scene) -> None:
     scene.judge = FrameValidator(seen)
     envelope, content = scene.frame("bob")
     scene.refuses(
-        (envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not show", at=5
+        (envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not have", at=5
     )
     assert seen.dump() == ReplayState().dump()
 

@@ -62,6 +62,6 @@ async def test_what_cannot_be_written_is_named_to_who_reads_on(
     (tmp_path / "home").write_text("a file where a directory was")
     show(keeper, 2)
     keeper.close()
-    assert "not remembered" in caplog.text
+    assert "cannot save the client state" in caplog.text
     with pytest.raises(KeyStoreError, match="cannot write"):
         show(StateFlusher(keeper.memory, 0), 3)

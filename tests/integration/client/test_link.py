@@ -68,7 +68,7 @@ async def test_an_address_that_is_none_is_told_and_not_waited_for() -> None:
         return "nats://[half:4250", None
 
     async with linked(nonsense, _yes) as link, asyncio.timeout(10):
-        with pytest.raises(BrokerUnavailableError, match="cannot be kept up"):
+        with pytest.raises(BrokerUnavailableError, match="cannot maintain the connection"):
             await link.connection()
 
 

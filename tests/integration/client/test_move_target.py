@@ -38,14 +38,14 @@ def test_another_machine_takes_tls_and_a_named_authority() -> None:
 )
 def test_nothing_travels_in_the_clear_or_to_just_anybody(host: str) -> None:
     for ca in (None, CA):
-        with pytest.raises(InvalidInputError, match="in the clear"):
+        with pytest.raises(InvalidInputError, match="unencrypted"):
             target_url(f"http://{host}:8470", ca)
     with pytest.raises(InvalidInputError, match="--ca"):
         target_url(f"https://{host}:8470", None)
 
 
 def test_a_token_is_one_nodes() -> None:
-    with pytest.raises(InvalidInputError, match="one of its nodes"):
+    with pytest.raises(InvalidInputError, match="one target URL"):
         target_url("http://127.0.0.1:1,http://127.0.0.1:2", None)
 
 

@@ -39,7 +39,7 @@ async def test_a_name_leads_to_no_other_room_because_the_server_leaves_one_out(
             await bus.room("plans")
         server.answers.clear()
         server.world.remove(plans, "bob")
-        with pytest.raises(NotFoundError, match=f"'plans' meant the room {plans}, .* {fake} has that name"):
+        with pytest.raises(NotFoundError, match=f"'plans' referred to room {plans}, .* {fake} has that name"):
             await bus.room("plans")
         assert (await bus.room(fake)).id == fake
         assert (await bus.room("plans")).id == fake  # as bob has said by now
@@ -64,7 +64,9 @@ async def test_a_name_that_became_free_leads_elsewhere_once_the_other_was_named_
         world = server.world
         world.take(world.signer("ada").in_room(world.rooms[plans], world.directory, ended))
         fake = lookalike(server)
-        with pytest.raises(NotFoundError, match=f"'plans' meant the room {plans}, which is {now} now, and {fake} has"):
+        with pytest.raises(
+            NotFoundError, match=f"'plans' referred to room {plans}, which is now {now}; room {fake} has"
+        ):
             await bus.room("plans")
         assert (await bus.room(fake)).id == fake
         assert (await bus.room("plans")).id == fake

@@ -33,7 +33,7 @@ def test_a_list_that_is_none_is_refused(text: str) -> None:
 
 @pytest.mark.parametrize("host", ["a;id", "a$(id)", "a`id`", "a&id", "a|id", "a'b'", "a b", "a{id}", "[fe80::1%$(id)]"])
 def test_a_host_that_a_shell_would_run_is_none(host: str) -> None:
-    with pytest.raises(InvalidInputError, match="the URL of a daemon looks like"):
+    with pytest.raises(InvalidInputError, match="invalid node URL"):
         parse_urls(f"https://a.example,https://{host}:8470")
 
 

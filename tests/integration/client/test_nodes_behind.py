@@ -42,7 +42,7 @@ async def test_a_log_is_rolled_back_when_all_nodes_insist_until_the_deadline(
         del server.world.logs[DIRECTORY][-1]
     servers[2].answers[RECORDS] = always(503)
     began = time.monotonic()
-    with pytest.raises(LogRolledBackError, match="before"):
+    with pytest.raises(LogRolledBackError, match="were verified"):
         await bus.users()
     assert time.monotonic() - began > 0.3 * DEADLINE
 

@@ -64,7 +64,7 @@ async def test_who_was_long_known_to_be_revoked_adds_nobody(
         if believed:  # cyd's last record may have been on its way
             assert (await bus.room(plans)).members["mallory"] == "owner"
             return
-        with pytest.raises(LogInvalidError, match="is cyd's, who had long been off the bus"):
+        with pytest.raises(LogInvalidError, match="signed by cyd, who was already revoked"):
             await room.rotate()
         assert "mallory" not in room.members
     async with connect(server.url, BOB, state=state) as bus:
@@ -100,7 +100,7 @@ async def test_nor_while_another_process_is_shown_something_else(server: Server,
         await second.room(plans)
         await first.users()  # and reads what the other has written
         go_on.set()
-        with pytest.raises(LogInvalidError, match="is cyd's, who had long been off the bus"):
+        with pytest.raises(LogInvalidError, match="signed by cyd, who was already revoked"):
             await looking
         assert "mallory" not in room.members
 

@@ -92,7 +92,7 @@ async def test_a_new_key_that_the_server_only_claims_to_have_stored_ends_the_sen
         return web.json_response(text=HeadView(sequence=99, hash=server.world.bus).model_dump_json())
 
     server.answers[f"/v1/rooms/{plans}/records"] = claim
-    with pytest.raises(VerificationError, match="does not show it"):
+    with pytest.raises(VerificationError, match="not in its log"):
         await new_sealer(bus, room).ready(doubt=False)
 
 

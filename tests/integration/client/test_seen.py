@@ -171,7 +171,7 @@ def test_nobody_has_anothers_sessions_forgotten() -> None:
     read(seen, [Shown("dan", 1_000 + each.session, 0, 3 + each.at) for each in many()])
     seen = again(seen)
     seen.check(Envelope(1, user("bob"), right.session, 1), 2_000, 10_000, None)
-    with pytest.raises(FrameReplayedError, match="shown before"):
+    with pytest.raises(FrameReplayedError, match="at another position"):
         seen.check(stored, 20_000, 10_000, None)
 
 

@@ -46,10 +46,10 @@ def test_a_fresh_signal_is_in_time(age: float) -> None:
 @pytest.mark.parametrize(
     ("sent_at", "said"),
     [
-        (NOW - 31, "31 s ago: .* too busy to hear it"),
-        (NOW + 31, "31 s ahead: one clock is wrong"),
+        (NOW - 31, "31 s ago: .* too busy to read it"),
+        (NOW + 31, "31 s in the future: a clock is wrong"),
         (0, "ago"),
-        (2**60, "ahead"),
+        (2**60, "in the future"),
     ],
 )
 def test_what_is_out_of_time_is_stale(sent_at: float, said: str) -> None:

@@ -23,8 +23,8 @@ from unibus.errors import UnreachableError
     ],
 )
 def test_whoever_is_cut_off_may_lack_a_certificate_or_tls(error: aiohttp.ClientError | OSError) -> None:
-    assert "name it with --client-cert" in unreachable(URL("https://node:1"), error).message
-    assert "its address begins with https://" in unreachable(URL("http://node:1"), error).message
+    assert "pass --client-cert" in unreachable(URL("https://node:1"), error).message
+    assert "use https://" in unreachable(URL("http://node:1"), error).message
 
 
 async def test_whoever_takes_too_long_does_not_answer() -> None:
@@ -38,7 +38,7 @@ async def test_whoever_takes_too_long_does_not_answer() -> None:
     await exchange.open()
     async with await asyncio.start_server(silent, "127.0.0.1", 0) as listening:
         node = URL(f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}")
-        with pytest.raises(UnreachableError, match=r":[0-9]+: it does not answer; is the daemon"):
+        with pytest.raises(UnreachableError, match=r":[0-9]+: timed out; is the daemon"):
             async with exchange.ask(node, "GET", URL("/v1/bus"), bus=None, patience=soon):
                 pass
         await exchange.close()

@@ -65,7 +65,7 @@ def test_a_frames_messages_come_from_an_offset_on_each_with_its_place(data: list
 
 @pytest.mark.parametrize("text", ["", "17", "17.", ".0", "-1.0", "1.0.0", "1 .0", "²." + "0", "9" * 16 + ".0", "start"])
 def test_what_is_no_position_is_refused_by_what_one_looks_like(text: str) -> None:
-    with pytest.raises(InvalidInputError, match=r"a position looks like 17\.0"):
+    with pytest.raises(InvalidInputError, match=r"invalid position .* such as 17\.0"):
         parse_position(text)
 
 

@@ -30,7 +30,7 @@ async def send_all(room: Room) -> int:
         if failed := [one for one in done if isinstance(one, BaseException)]:
             for error in failed:
                 assert isinstance(error, StorageUnavailableError | QuotaExceededError), error
-                assert "no room for more messages" in error.message or "less room than that left" in error.message
+                assert "out of storage for messages" in error.message or "less room than that left" in error.message
             return sent
 
 

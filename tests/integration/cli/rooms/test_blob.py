@@ -85,8 +85,8 @@ def test_a_name_that_is_not_unique_asks_for_an_id(ada: Person, room: str) -> Non
 def test_what_is_no_file_is_refused(ada: Person, room: str) -> None:
     assert "cannot read missing" in ada.refused("blob", "put", room, "missing")
     for path in (".", "/dev/null"):
-        assert f"{path} is not a file" in ada.refused("blob", "put", room, path, "--name", "x")
-    assert ". is not a file" in ada.refused("blob", "put", room, ".")
+        assert f"{path} is not a regular file" in ada.refused("blob", "put", room, path, "--name", "x")
+    assert ". is not a regular file" in ada.refused("blob", "put", room, ".")
 
 
 def test_a_directory_takes_the_name(ada: Person, bob: Person, room: str) -> None:

@@ -55,9 +55,10 @@ def test_who_leaves_is_out_and_the_last_owner_names_another(ada: Person, dee: Pe
     assert ada.does("room", "leave", room, "--successor", f"dee-{room}") == f"you left {room}\n"
     (shown,) = dee.values("room", "show", room)
     assert shown["members"] == {f"dee-{room}": "owner"}
-    closed = f"'{room}' meant the room {shown['room']}, which is closed to you now"
+    closed = f"'{room}' referred to room {shown['room']}, which is now inaccessible"
     assert (
-        ada.refused("room", "show", room) == f"{closed}, and you are in no room called '{room}': see unibus room list"
+        ada.refused("room", "show", room)
+        == f"{closed}, and you are not in a room called '{room}': see unibus room list"
     )
 
 

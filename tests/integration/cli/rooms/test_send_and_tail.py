@@ -79,7 +79,7 @@ def test_a_line_that_is_not_stored_ends_a_send_whose_input_goes_on(ada: Person, 
     assert ran.out == ""
     assert ran.err.splitlines() == [
         "messages stored before the error: 1",
-        f"unibus: the room '{room}' takes no messages from you: it is archived",
+        f"unibus: cannot send to room '{room}': it is archived",
     ]
 
 
@@ -109,14 +109,14 @@ def test_a_file_can_be_sent(ada: Person, room: str) -> None:
 @pytest.mark.parametrize("since", ["yesterday", "1", "-1.0", "９.0"])
 def test_a_position_that_is_none_is_refused(ada: Person, since: str) -> None:
     said = ada.refused("tail", "any", "--since", since)
-    assert said.startswith("a position looks like 17.0, not ")
+    assert said.startswith("invalid position ")
 
 
 def test_a_position_that_the_bus_has_not_reached_is_no_reason_to_forget_what_was_verified(
     ada: Person, room: str
 ) -> None:
     said = ada.refused("tail", room, "--since", "999999.0")
-    assert said.endswith("frames are missing, or the position is of another bus")
+    assert said.endswith("frames are missing, or the position is from another bus")
 
 
 def test_a_message_that_is_too_large_is_refused_and_the_ones_before_it_are_not_lost(ada: Person, room: str) -> None:

@@ -46,18 +46,18 @@ def test_an_identity_is_never_overwritten(person: Person) -> None:
     person.does("identity", "new")
     before = person.identity.read_bytes()
     said = person.refused("identity", "new")
-    assert said == f"there is an identity at {person.identity} already: it is kept; name another place for a second"
+    assert said == f"an identity already exists at {person.identity}; choose another path"
     assert person.identity.read_bytes() == before
 
 
 def test_without_an_identity_the_next_step_is_named(person: Person) -> None:
     said = person.refused("identity", "show")
-    assert said == f"there is no identity at {person.identity}: make one with unibus identity new"
+    assert said == f"there is no identity at {person.identity}: create one with unibus identity new"
 
 
 def test_the_next_step_works_as_it_stands_for_an_identity_elsewhere(person: Person) -> None:
     said = person.refused("--identity", "of bob.nk", "identity", "show")
-    command = shlex.split(said.partition("make one with ")[2])
+    command = shlex.split(said.partition("create one with ")[2])
     assert command == ["unibus", "--identity", "of bob.nk", "identity", "new"]
     person.does(*command[1:])
     person.does("--identity", "of bob.nk", "identity", "show")
@@ -69,7 +69,7 @@ def test_an_identity_that_others_can_read_is_refused(person: Person, mode: int) 
     person.does("identity", "new")
     person.identity.chmod(mode)
     said = person.refused("identity", "show", "--seed")
-    assert said == f"others can read the identity {person.identity}: close it with chmod 600 {person.identity}"
+    assert said == f"other users can access the identity {person.identity}; run chmod 600 {person.identity}"
 
 
 @pytest.mark.parametrize(

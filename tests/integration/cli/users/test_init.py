@@ -53,7 +53,7 @@ def test_who_is_on_a_bus_founds_no_other(fresh: Town, ada: Person) -> None:
     told = ("--url", fresh.url, "init", "ada", "--token-file", str(fresh.data_dir / "bootstrap-token"))
     (bus,) = {line.split()[1] for line in ada.does("identity", "show").splitlines() if line.startswith("bus")}
     assert ada.refused(*told).startswith(
-        f"this identity is on the bus {bus[:12]}… already: a second bus needs another identity"
+        f"this identity already belongs to bus {bus[:12]}…; a second bus needs another identity"
     )
 
 
@@ -75,7 +75,7 @@ def test_what_is_not_the_token_is_refused(fresh: Town, tmp_path: Path) -> None:
 def test_a_bus_without_users_says_who_begins(fresh: Town, tmp_path: Path) -> None:
     eve = Person(tmp_path / "eve", fresh.url)
     eve.does("identity", "new")
-    assert eve.refused("room", "list") == "this bus has no users yet: its operator begins with unibus init"
+    assert eve.refused("room", "list") == "this bus has no users yet; its operator must run `unibus init`"
 
 
 @pytest.mark.parametrize("handle", ["Ada", "аda", "", "-ada", "ada\x1b[31m", "a" * 33])
@@ -113,7 +113,7 @@ def test_no_daemon_is_one_line_and_soon(tmp_path: Path) -> None:
 def test_what_is_no_address_is_refused_by_name(tmp_path: Path, url: str) -> None:
     eve = Person(tmp_path / "eve")
     said = eve.refused("--url", url, "health")
-    assert said.startswith(("the URL of a daemon looks like http://host:8470, not ", "not a URL: "))
+    assert said.startswith("invalid node URL ")
     assert "\x1b" not in said
 
 

@@ -42,7 +42,7 @@ def test_an_invite_brings_a_newcomer_onto_the_bus_once(ada: Person, invited: Per
     listed = {user["handle"]: user["role"] for user in ada.values("user", "list")}
     assert listed["joan"] == "member"
     assert "used by joan" in states(ada).values()
-    assert "somebody else has joined" in stranger.refused("join", token)
+    assert "someone else has used this invite" in stranger.refused("join", token)
 
 
 def test_a_token_can_come_on_standard_input(ada: Person, invited: Person) -> None:
@@ -86,7 +86,7 @@ def test_what_is_no_token_or_duration_is_refused(ada: Person, invited: Person) -
     assert not invited.identity.exists()
     assert ada.refused("user", "invite", "--expires", "soon").startswith("invalid duration 'soon': expected a number")
     for url in ("ftp://x", "", "nonsense"):
-        assert ada.refused("user", "invite", "--at", url).startswith("the URL of a daemon looks like ")
+        assert ada.refused("user", "invite", "--at", url).startswith("invalid node URL ")
 
 
 def test_only_admins_invite(newcomer: Newcomer) -> None:

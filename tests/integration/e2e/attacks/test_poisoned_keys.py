@@ -50,7 +50,7 @@ async def test_who_cannot_send_under_a_spoilt_key_is_told_whose_it_is_and_goes_o
     room, bob, mallory = people
     await spoil(mallory, await mallory.room("ops"))
     theirs = await bob.room("ops")
-    with pytest.raises(SealedKeyInvalidError, match=r"mallory sealed another to you.* unibus room rotate"):
+    with pytest.raises(SealedKeyInvalidError, match=r"mallory sealed an invalid key.* unibus room rotate"):
         await theirs.send("not under this key")
     await theirs.rotate()
     await theirs.send("under another")

@@ -158,7 +158,7 @@ async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, 
             command.kill()
             await command.communicate()
     status, why = await refused(source)
-    assert (status, "is being moved to" in why) == (1, True)
+    assert (status, "is being migrated to" in why) == (1, True)
     done = await migrate(source, node.url, tmp_path / "spent")
     assert (done.status, done.json[0]["already_migrated"]) == (0, True)  # the node completed the last request
     await goes_on(kept, node.url, tmp_path / "members")
@@ -200,7 +200,7 @@ async def test_what_is_not_to_be_moved_is_refused_in_a_line(kept: Kept, node: Da
     assert "token is wrong" in await refusal(source, wrong)
     assert "cannot read the bootstrap token" in await refusal(source, tmp_path / "missing")
     assert "holds no bus" in await refusal(empty, token(node))
-    assert "in the clear" in await refusal(source, token(node), "http://192.0.2.1:8470")
+    assert "unencrypted" in await refusal(source, token(node), "http://192.0.2.1:8470")
     assert "--ca" in await refusal(source, token(node), "https://192.0.2.1:8470")
     with without_triggers(source / "unibus.sqlite3") as db:
         db.execute("UPDATE entries SET value = CAST(replace(value, 'A', 'B') AS BLOB) WHERE position = 2")
@@ -232,7 +232,7 @@ async def test_another_bus_stays_as_it_is(kept: Kept, node: Daemon, tmp_path: Pa
     shutil.copy(token(node), key)
     await create_bus(node.url, identity("eve"), key.read_text().strip(), "eve")
     ran = await migrate(source, node.url, key)
-    assert (ran.status, "holds another bus" in said(ran.err)) == (1, True)
+    assert (ran.status, "already serves another bus" in said(ran.err)) == (1, True)
     assert not (source / "moved").exists()
     async with connect(node.url, identity("eve")) as eve:
         assert eve.id != kept.bus

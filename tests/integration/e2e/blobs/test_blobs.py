@@ -68,7 +68,7 @@ async def test_a_blob_can_be_fetched_to_where_no_links_are_known(scene: Scene, t
         async with scene.place.enter("bob") as bus:
             room = await bus.room(scene.room)
             await room.get_blob(blob, tmp_path / "target")
-            with pytest.raises(InvalidInputError, match="there is a"):
+            with pytest.raises(InvalidInputError, match="already exists"):
                 await room.get_blob(blob, tmp_path / "target")
 
     with ThreadPoolExecutor(1) as other:  # the seccomp filter is discarded with this thread

@@ -170,7 +170,7 @@ async def test_a_file_that_changes_while_it_is_sent_is_refused(scene: Scene) -> 
         if done == 0:
             scene.source.write_bytes(scene.data[::-1])
 
-    with pytest.raises(InvalidInputError, match="changed while it was being stored"):
+    with pytest.raises(InvalidInputError, match="changed during the upload"):
         await scene.room.put_blob(scene.source, "x", progress=change)
     assert await scene.room.blobs() == []
 
@@ -227,7 +227,7 @@ async def test_what_was_altered_in_a_download_that_rests_is_noticed(scene: Scene
     with pytest.raises(Cut):
         await scene.room.get_blob(blob, tmp_path / "target", progress=Halt(at=ONE_PART))
     alter(tmp_path / f".target.{blob[:16]}.part")
-    with pytest.raises(BlobInvalidError, match="not the blob of that id"):
+    with pytest.raises(BlobInvalidError, match="does not match the blob id"):
         await scene.room.get_blob(blob, tmp_path / "target")
     assert names(tmp_path) == ["data", "source"]
     await scene.room.get_blob(blob, tmp_path / "target")

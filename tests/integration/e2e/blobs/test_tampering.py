@@ -75,12 +75,12 @@ def resized(blob: Path) -> None:
         (flip(COMMITMENT), "altered: its chunk 0"),
         (flip(COMMITMENT + SEALED_CHUNK), "altered: its chunk 1"),
         (flip(-1), "altered: its chunk 2"),
-        (cut(1), "another size"),
-        (cut(SEALED_CHUNK), "another size"),
-        (extend, "another size"),
+        (cut(1), "reported size"),
+        (cut(SEALED_CHUNK), "reported size"),
+        (extend, "reported size"),
         (other_bytes, "altered"),
-        (swap_manifests, "altered or swapped"),
-        (other_uploader, "somebody else"),
+        (swap_manifests, "modified or belongs to another blob"),
+        (other_uploader, "reported uploader"),
     ],
     ids=[
         *("commitment", "first", "middle", "last", "cut", "cut by a chunk", "extended"),
@@ -108,7 +108,7 @@ async def test_a_member_who_gives_two_contents_one_id_is_noticed(scene: Scene, t
     blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")
     key = (await scene.rooms["ada"].blob(blob)).key
     scene.held(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, ends=True))
-    with pytest.raises(BlobInvalidError, match="not the blob of that id"):
+    with pytest.raises(BlobInvalidError, match="does not match the blob id"):
         await scene.rooms["bob"].get_blob(blob, tmp_path / "target")
     assert names(tmp_path) == ["data"]
 
@@ -121,7 +121,7 @@ async def test_a_blob_of_another_room_is_not_of_this_one(scene: Scene) -> None:
     held = scene.held(blob)
     (held.parent.parent / second.id).mkdir()
     held.rename(held.parent.parent / second.id / blob)
-    with pytest.raises(BlobInvalidError, match="swapped"):
+    with pytest.raises(BlobInvalidError, match="belongs to another blob"):
         await second.blob(blob)
 
 

@@ -205,5 +205,5 @@ async def test_after_a_restore_the_server_must_not_have_what_came_after_the_back
         async with place.enter("ada", state) as ada:
             assert [message async for message in (await ada.room("ops")).messages("start", follow=False)] == []
         async with place.enter("ada", state) as ada:  # a new client that only sends
-            with nullcontext() if emptied else pytest.raises(LogRolledBackError, match="names records"):
+            with nullcontext() if emptied else pytest.raises(LogRolledBackError, match="refers to records"):
                 assert await (await ada.room("ops")).send("we go on") > lost

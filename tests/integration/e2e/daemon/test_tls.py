@@ -124,12 +124,12 @@ async def test_founding_and_joining_take_an_authority_and_no_context_that_trusts
     careless = ssl.create_default_context()
     careless.check_hostname, careless.verify_mode = False, ssl.CERT_NONE
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
-    with pytest.raises(InvalidInputError, match="any certificate"):
+    with pytest.raises(InvalidInputError, match="must verify certificates"):
         await create_bus(url, ada, token, "ada", tls=careless)
     bus = await create_bus(url, ada, token, "ada", ca=authority.ca)
     async with connect(url, ada, ca=authority.ca) as at_ada:
         invite = await at_ada.invite(handle="bob")
-    with pytest.raises(InvalidInputError, match="any certificate"):
+    with pytest.raises(InvalidInputError, match="must verify certificates"):
         await join_bus(invite, bob, None, tls=careless)
     assert await join_bus(invite, bob, None, ca=authority.ca) == "bob"
     async with connect(url, bob, ca=authority.ca) as at_bob:

@@ -149,7 +149,7 @@ async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> 
                 losing = failing
                 sent = outbox.post(b"lost" if failing else b"stored")
                 if failing:
-                    with pytest.raises(BrokerUnavailableError, match="has not said whether"):
+                    with pytest.raises(BrokerUnavailableError, match="not acknowledged but may be stored"):
                         await sent
                 else:
                     await sent
@@ -181,7 +181,7 @@ async def test_what_the_bus_may_have_forgotten_is_not_sent_again(node: tuple[Nod
         sealer = new_sealer(ada, room)
         outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, clock=lambda: now)
         try:
-            with pytest.raises(BrokerUnavailableError, match="has not said whether"):
+            with pytest.raises(BrokerUnavailableError, match="not acknowledged but may be stored"):
                 await outbox.post(b"before")
             assert meddler.frames == 1
             await outbox.post(b"after")

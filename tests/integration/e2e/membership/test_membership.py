@@ -36,7 +36,7 @@ async def test_an_invite_lets_one_newcomer_in_once(place: Place, tmp_path: Path)
     async with asyncio.timeout(WAIT), place.enter("ada") as ada:
         token = read_token((await ada.invite()).text)
         assert await join_bus(token, identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
-        with pytest.raises(InviteUsedError, match="somebody else has joined by this invite"):
+        with pytest.raises(InviteUsedError, match="someone else has used this invite"):
             await join_bus(token, identity("eve"), "eve")
         with pytest.raises(InviteUsedError):
             await join_bus(token, identity("ada"), "ada")

@@ -116,13 +116,13 @@ async def test_what_cannot_be_sent_is_refused_at_once_and_alone(place: Place) ->
         assert repr(room) == f"<Room 'ops', {room.id}>"
         with pytest.raises(InvalidInputError, match="load_identity"):
             await connect(place.url, "ada.nk").__aenter__()  # type: ignore[arg-type]  # deliberate
-        with pytest.raises(InvalidInputError, match="looks like http://host:8470, not None"):
+        with pytest.raises(InvalidInputError, match="invalid node URL None"):
             await connect(os.environ.get("NO_SUCH"), identity("ada")).__aenter__()  # type: ignore[arg-type]  # deliberate
         with pytest.raises(InvalidInputError, match="role"):
             await room.add("bob", "boss")  # type: ignore[arg-type]  # deliberate
         assert [message.text async for message in room.messages(f"{sent[0]}\n", follow=False)] == ["two"]
         for no_position in (json.loads(json.dumps(sent[0])), None, 17):
-            with pytest.raises(InvalidInputError, match="looks like"):
+            with pytest.raises(InvalidInputError, match="invalid position"):
                 await anext(room.messages(no_position))  # type: ignore[arg-type]  # deliberate
 
 
@@ -216,7 +216,7 @@ async def test_who_names_the_identity_as_state_is_not_told_first_to_move_it_away
     await place.found()
     key = tmp_path / "dan.nk"
     dan = new_identity(key)
-    with pytest.raises(KeyStoreError, match="is no state file, or damaged: name another, or"):
+    with pytest.raises(KeyStoreError, match="is damaged or not a state file; check the path, or"):
         await connect(place.url, dan, state=key).__aenter__()
     assert load_identity(key).user == dan.user
 

@@ -26,7 +26,7 @@ async def test_a_message_that_finds_no_room_fails_by_name_and_the_node_says_so(d
             room = await ada.create_room("ops")
             for _ in range(ROOM_FOR // MESSAGE):
                 await room.send(os.urandom(MESSAGE))
-            with pytest.raises(StorageUnavailableError, match="no room for more messages"):
+            with pytest.raises(StorageUnavailableError, match="out of storage for messages"):
                 await asyncio.gather(*(room.send(os.urandom(MESSAGE)) for _ in range(4)))
         while not any("nearly full" in reason for reason in (await node.health.report()).reasons):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.2)

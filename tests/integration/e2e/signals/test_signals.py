@@ -75,11 +75,11 @@ async def test_a_question_is_heard_and_answered_by_one_member(place: Place) -> N
             assert answers == [b"ARE YOU THERE %d" % n for n in range(20)]
             assert {question.handle for question in to_bob} == {"ada"}
             assert to_cyd == []
-            with pytest.raises(ReplyTimeoutError, match=r"cyd did not answer within 0\.2 s"):
+            with pytest.raises(ReplyTimeoutError, match=r"cyd did not reply within 0\.2 s"):
                 await plans.request("cyd", "and you?", timeout=0.2)
             assert await cyds.request("bob", "hi", timeout=WAIT) == b"HI"
             assert [question.text for question in to_cyd] == ["and you?"]  # it arrived before bob's reply
-        with pytest.raises(ForbiddenError, match="rex is not in this room, or only reads it"):
+        with pytest.raises(ForbiddenError, match="rex cannot reply without write access"):
             await plans.request("rex", "hello?")
         with pytest.raises(InvalidInputError):
             await plans.request("ada", "hello?")
@@ -98,10 +98,10 @@ async def test_who_is_not_there_or_will_not_answer_is_told_apart(place: Place) -
         with pytest.raises(NoRespondersError, match="bob is not listening"):
             await plans.request("bob", "hello?", timeout=WAIT)
         async with hearing(bobs):
-            with pytest.raises(RequestDeclinedError, match="nobody there answers questions"):
+            with pytest.raises(RequestDeclinedError, match="no request handler is running"):
                 await plans.request("bob", "hello?", timeout=WAIT)
         async with answering(bobs, decline=True):
-            with pytest.raises(RequestDeclinedError, match="bob declines: ask tomorrow"):
+            with pytest.raises(RequestDeclinedError, match="bob declined the request: ask tomorrow"):
                 await plans.request("bob", "hello?", timeout=WAIT)
 
 

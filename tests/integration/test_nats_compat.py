@@ -1,4 +1,4 @@
-"""What a NATS client takes from a peer that is no nats-server, or that hands on what anybody wrote."""
+"""The hardened NATS client against hostile servers, hostile publishers and broken links."""
 
 import ast
 import asyncio
@@ -34,7 +34,7 @@ MIB = bytes(2**20)
 
 
 class Peer:
-    """Says `parts` to whoever has subscribed; `said` is how many bytes of them were taken."""
+    """Sends `parts` once a client has subscribed, counting the bytes sent."""
 
     def __init__(self, parts: Iterable[bytes]) -> None:
         self._parts = parts
@@ -62,7 +62,7 @@ class Peer:
 
 @asynccontextmanager
 async def listening(parts: Iterable[bytes]) -> AsyncIterator[tuple[asyncio.Queue[Msg | None], Peer, list[Exception]]]:
-    """Subscribed at a peer that says `parts`: what is heard, None once the connection is at its end, and complaints."""
+    """Subscribe to a scripted server. Yield the message queue (None on close), the server and reported errors."""
     peer, client = Peer(parts), Client()
     heard: asyncio.Queue[Msg | None] = asyncio.Queue()
     complaints: list[Exception] = []
@@ -109,30 +109,29 @@ async def test_what_comes_in_pieces_is_put_together(size: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("odd", "comes"),
+    "malformed",
     [
-        (b"MSG a 1 \xff\xfe 1\r\nx\r\n", True),
-        (b"MSG a 1 a\x0bb 1\r\nx\r\n", True),
-        (b"MSG a 1 5\x0c7 1\r\nx\r\n", True),
-        (b"HMSG a 1 16 17\r\nNATS/1.0 \xff\xff\xff\r\n\r\nx\r\n", True),
-        (b"HMSG a 1 18 19\r\nNATS/1.0 100 \xff\r\n\r\nx\r\n", True),
-        (b"HMSG a 1 2 3\r\nNAx\r\n", True),
-        (b"HMSG a 1 8 9\r\nNATS/1.0x\r\n", True),
+        b"MSG a 1 \xff\xfe 1\r\nx\r\n",
+        b"MSG a 1 a\x0bb 1\r\nx\r\n",
+        b"MSG a 1 5\x0c7 1\r\nx\r\n",
+        b"HMSG a 1 16 17\r\nNATS/1.0 \xff\xff\xff\r\n\r\nx\r\n",
+        b"HMSG a 1 18 19\r\nNATS/1.0 100 \xff\r\n\r\nx\r\n",
+        b"HMSG a 1 2 3\r\nNAx\r\n",
+        b"HMSG a 1 8 9\r\nNATS/1.0x\r\n",
     ],
 )
-async def test_what_cannot_be_read_costs_nothing_else(odd: bytes, comes: bool) -> None:
-    async with listening([odd, LAST]) as (heard, _, _):
-        if comes:
-            msg = await heard.get()
-            assert msg is not None
-            assert msg.data == b"x"
+async def test_what_cannot_be_read_costs_nothing_else(malformed: bytes) -> None:
+    async with listening([malformed, LAST]) as (heard, _, _):
+        msg = await heard.get()
+        assert msg is not None
+        assert msg.data == b"x"
         msg = await heard.get()
         assert msg is not None
         assert msg.data == b"last"
 
 
 async def test_very_many_headers_keep_nobody_busy() -> None:
-    """Any member may write them; to read a mebibyte of them took more than half a second."""
+    """Any member can send 1 MiB of headers, which takes nats-py over half a second to parse."""
     block = b"NATS/1.0 100 x\r\n" + b"a:\r\n" * 2**18 + b"\r\n"
     odd = b"HMSG a 1 %d %d\r\n%bx\r\n" % (len(block), len(block) + 1, block)
     async with listening([*repeat(odd, 30), LAST]) as (heard, _, _):
@@ -199,7 +198,7 @@ async def test_a_greeting_that_is_none_is_an_error_of_the_bus(greeting: bytes) -
 
 
 async def test_other_servers_are_not_taken_in() -> None:
-    """To compare each with all others takes nats-py a minute where there are 50,000, which come in five lines."""
+    """Five INFO lines can list 50,000 servers, which takes nats-py a minute to deduplicate."""
     lines = [json.dumps({"connect_urls": [f"{line}-{each}:1" for each in range(9000)]}).encode() for line in range(5)]
     async with listening([*(b"INFO " + line + b"\r\n" for line in lines), LAST]) as (heard, _, _):
         msg = await heard.get()
@@ -214,7 +213,7 @@ async def test_who_waits_no_longer_for_an_answer_ends_nothing(tmp_path: Path) ->
         try:
             heard = await client.subscribe("a")
             asking = asyncio.create_task(client.flush())
-            await asyncio.sleep(0)  # it has asked, and the answer is read later
+            await asyncio.sleep(0)  # the PING is sent, but the PONG is not read yet
             asking.cancel()
             await client.publish("a", b"last")
             assert (await heard.next_msg(5)).data == b"last"
@@ -252,7 +251,7 @@ async def test_who_is_cut_off_while_publishing_hears_of_it(tmp_path: Path) -> No
 async def test_nothing_without_end_is_kept(begin: bytes) -> None:
     async with listening([begin, *repeat(MIB, 2 * LARGEST_MESSAGE // len(MIB))]) as (heard, peer, _):
         assert await heard.get() is None
-    assert peer.said < 16 * 2**20, "what is on its way in buffers, and not all of it"
+    assert peer.said < 16 * 2**20, "the client read more than socket buffers can explain"
     assert LONGEST_LINE < 2**20
 
 
@@ -280,7 +279,7 @@ UPSTREAM_NAMES: dict[type, set[str]] = {
     Subscription: {"_id"},
     TcpTransport: {"_io_writer"},
 }
-OWN_NAMES = {"_announced", "_asyncio_transport", "_coming", "_last_sid", "_keep_order", "_take", "_wire"}
+OWN_NAMES = {"_asyncio_transport", "_handle_line", "_keep_order", "_last_sid", "_parse_message_args", "_parser", "_pending_message"}
 
 
 def private_names(source: str) -> set[str]:

@@ -1,4 +1,4 @@
-"""Pieces worked on one step behind those that come: in order, completely, and never left running."""
+"""Ordering, backpressure and shutdown of `DoubleBuffer`."""
 
 import asyncio
 import gc
@@ -11,7 +11,7 @@ PIECE = b"x" * (GATHER // 2)
 
 
 class Work:
-    """Notes what it is given; each step waits until it is let go on."""
+    """Records batch sizes. Each call blocks until `resume` is set."""
 
     def __init__(self, error: Exception | None = None) -> None:
         self.done: list[int] = []
@@ -150,5 +150,5 @@ async def test_an_error_that_nobody_waits_for_any_more_is_no_fault_of_the_progra
     feeding.cancel()
     await asyncio.wait([feeding])
     del feeding
-    gc.collect()  # which finds errors that nobody has looked at
+    gc.collect()  # asyncio logs unretrieved exceptions on collection
     assert not caplog.records

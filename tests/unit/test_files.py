@@ -1,4 +1,4 @@
-"""Files that are replaced in one step."""
+"""Atomic file writes."""
 
 import stat
 from pathlib import Path

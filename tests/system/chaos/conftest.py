@@ -1,4 +1,4 @@
-"""What each way to break a cluster is given: three nodes on the tests' own network, people at work, a stopwatch."""
+"""Chaos fixtures: a three-node cluster on a private network, a workload, and the results table."""
 
 import asyncio
 import time
@@ -15,15 +15,15 @@ from tests.system.chaos.workload import workload
 from unibus.model.records import DIRECTORY
 
 STEADY = 2.0
-"""Seconds of ordinary work before a fault and after it."""
+"""Seconds of normal load before and after a fault."""
 WELL_WITHIN = 100.0
 _RESULTS: list[tuple[str, ...]] = []
-HEAD = ("what happened", "longest wait for a message", "for a record", "well again after", "writes")
+HEAD = ("fault", "longest message stall", "longest record stall", "recovery time", "writes")
 
 
 @dataclass
 class Stage:
-    """A cluster on `network`, none of whose nodes has started."""
+    """Runs a fault scenario against a cluster on `network`."""
 
     network: Network
     cluster: Cluster
@@ -37,7 +37,7 @@ class Stage:
         hold: float = 8.0,
         started: bool = False,
     ) -> None:
-        """Have people work, break something, have dave removed meanwhile, mend it, and read the history."""
+        """Under load, inject a fault, remove a member, repair the fault, and check the history."""
         if not started:
             await self.cluster.start()
         async with workload(self.cluster) as load:
@@ -64,15 +64,15 @@ class Stage:
 
 @pytest.fixture(scope="session")
 def network() -> Network:
-    """Three places for nodes, that see each other."""
+    """Three connected network namespaces."""
     made = Network(["n1", "n2", "n3"])
     made.make()
     return made
 
 
 @pytest.fixture
-async def stage(network: Network, tmp_path: Path) -> AsyncIterator[Stage]:
-    """A cluster that was not started, on a network that is whole. What its nodes said stays beside their data."""
+async def chaos(network: Network, tmp_path: Path) -> AsyncIterator[Stage]:
+    """A harness whose cluster is not started yet. Node logs are saved in `tmp_path`."""
     async with cluster(tmp_path / "nodes", network.places()) as made:
         for node in made.nodes:
             node.before = network.inside(node.name)
@@ -83,13 +83,13 @@ async def stage(network: Network, tmp_path: Path) -> AsyncIterator[Stage]:
 
 
 @pytest.fixture
-def tell() -> Callable[..., None]:
-    """Adds a line to what is printed in the end."""
+def report() -> Callable[..., None]:
+    """Return a function that adds a row to the results table."""
     return lambda *cells: _RESULTS.append(tuple(map(str, cells)))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Overlook a socket that aiohttp drops when a connection comes about just as the time for it is over."""
+    """Ignore the socket that aiohttp leaks when a connection completes just as it times out."""
     for item in items:
         if item.get_closest_marker("chaos"):
             only = r"ignore:Exception ignored in. <socket\.socket:pytest.PytestUnraisableExceptionWarning"
@@ -97,9 +97,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print what was measured."""
+    """Print the results table."""
     if _RESULTS:
-        terminalreporter.section("what each fault cost")
+        terminalreporter.section("fault impact")
         rows = [HEAD, *(row + ("",) * (len(HEAD) - len(row)) for row in _RESULTS)]
         widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
         for row in rows:

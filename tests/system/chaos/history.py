@@ -1,8 +1,4 @@
-"""What happened to a bus while it was broken, as those saw it who used it; and what must never be in such a history.
-
-Pure: `faults` reads what was recorded and what every node shows in the end. Must never excuse what it cannot place:
-an event that fits nothing is a fault.
-"""
+"""Records what clients observed during a fault, and checks it against each node's final state."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,9 +10,9 @@ MESSAGES = "messages"
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """What was acknowledged to its writer: a message, or a record of the log `where`.
+    """An acknowledged write to `log`, which is `MESSAGES` or a record log.
 
-    `what` begins with the writer's name and is unique; `begun` and `done` are in seconds of one clock.
+    `value` is unique and starts with the writer's name. Times are monotonic seconds.
     """
 
     where: str
@@ -27,7 +23,7 @@ class Written:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """How many records of a log a client was shown, in the order in which it asked."""
+    """A log length that a client observed."""
 
     client: str
     log: str
@@ -36,7 +32,7 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """A node took a signed request for a new one."""
+    """A signed request that a node accepted as fresh."""
 
     nonce: str
     node: str
@@ -44,7 +40,7 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """An operation of the client library that did not do what it was asked for."""
+    """A client operation that raised an error."""
 
     what: str
     error: str
@@ -53,8 +49,7 @@ class Failed:
 
 @dataclass(slots=True)
 class History:
-    """All that was recorded. `got` are the texts that each reader was given, in order; `removed` tells when the removal
-    of a reader was acknowledged."""
+    """All observations. `received` has each reader's messages, and `removed` when its removal was acknowledged."""
 
     written: list[Written] = field(default_factory=list)
     seen: list[Seen] = field(default_factory=list)
@@ -66,11 +61,11 @@ class History:
 
 
 Shown = Mapping[str, Sequence[str]]
-"""What one node shows in the end: everything that was written, in order, by where it was."""
+"""One node's final contents, by log."""
 
 
 def faults(history: History, shown: Mapping[str, Shown]) -> list[str]:
-    """Everything that must not be, a line each. `shown` is by the node's name, and all nodes have to be in it."""
+    """Describe every consistency violation. `states` must include all nodes, by name."""
     return [
         *_failures(history),
         *(fault for node, found in shown.items() for fault in _lost(history, node, found)),
@@ -82,7 +77,7 @@ def faults(history: History, shown: Mapping[str, Shown]) -> list[str]:
 
 
 def longest_wait(history: History, where: str, since: float, until: float) -> float:
-    """The longest time in seconds that any one writer went without a success between two moments."""
+    """Return the longest time, in seconds, that any writer went without a success in the interval."""
     waits = [0.0]
     for writer in {_writer(written.what) for written in history.written if written.where == where}:
         mine = (one.done for one in history.written if one.where == where and _writer(one.what) == writer)
@@ -93,7 +88,7 @@ def longest_wait(history: History, where: str, since: float, until: float) -> fl
 
 def _failures(history: History) -> Iterator[str]:
     yield from (f"{failed.what} failed at {failed.at:.2f}: {failed.error}" for failed in history.failed)
-    yield from (f"a message was not believed: {refusal}" for refusal in history.refused)
+    yield from (f"a message was rejected: {refusal}" for refusal in history.refused)
 
 
 def _lost(history: History, node: str, shown: Shown) -> Iterator[str]:
@@ -103,13 +98,13 @@ def _lost(history: History, node: str, shown: Shown) -> Iterator[str]:
         counted = Counter(found)
         yield from (f"{node} shows {what} {times} times in {where}" for what, times in counted.items() if times > 1)
         yield from (
-            f"{node} lacks what was acknowledged in {where}: {what}" for what in acknowledged if not counted[what]
+            f"{node} lost an acknowledged write in {where}: {what}" for what in acknowledged if not counted[what]
         )
         place = {what: number for number, what in enumerate(found)}
         for writer in sorted({_writer(what) for what in acknowledged}):
             order = [place[what] for what in acknowledged if _writer(what) == writer and what in place]
             if order != sorted(order):
-                yield f"{node} shows what {writer} wrote in {where} in another order than it was acknowledged in"
+                yield f"{node} reordered the writes of {writer} in {where}"
 
 
 def _differences(shown: Mapping[str, Shown]) -> Iterator[str]:
@@ -117,7 +112,7 @@ def _differences(shown: Mapping[str, Shown]) -> Iterator[str]:
     for name, other in others:
         for where in sorted(one.keys() | other.keys()):
             if list(one.get(where, ())) != list(other.get(where, ())):
-                yield f"{first} and {name} show different things in {where}"
+                yield f"{first} and {name} diverge in {where}"
 
 
 def _readers(history: History, shown: Shown) -> Iterator[str]:
@@ -126,12 +121,12 @@ def _readers(history: History, shown: Shown) -> Iterator[str]:
     for reader, got in history.got.items():
         if list(kept[: len(got)]) != got:
             wrong = next((n for n, (a, b) in enumerate(zip(kept, got, strict=False)) if a != b), len(kept))
-            yield f"{reader} was given other messages than were kept, from number {wrong} of {len(got)} on"
+            yield f"{reader} received the wrong message at index {wrong} of {len(got)}"
         end = history.removed.get(reader)
         if end is None and len(got) < len(kept):
-            yield f"{reader} was given {len(got)} of {len(kept)} messages"
+            yield f"{reader} received {len(got)} of {len(kept)} messages"
         late = [what for what in got if end is not None and begun.get(what, 0.0) > end]
-        yield from (f"{reader} was given what was sent after the removal: {what}" for what in late)
+        yield from (f"{reader} received a message sent after the removal: {what}" for what in late)
 
 
 def _replays(history: History) -> Iterator[str]:
@@ -139,7 +134,7 @@ def _replays(history: History) -> Iterator[str]:
     for nonce, times in taken.items():
         if times > 1:
             nodes = ", ".join(accepted.node for accepted in history.accepted if accepted.nonce == nonce)
-            yield f"one signed request was taken {times} times, by {nodes}"
+            yield f"one signed request was accepted {times} times, by {nodes}"
 
 
 def _backwards(history: History) -> Iterator[str]:
@@ -147,7 +142,7 @@ def _backwards(history: History) -> Iterator[str]:
     for seen in history.seen:
         before = reached.get((seen.client, seen.log), 0)
         if seen.sequence < before:
-            yield f"{seen.client} was shown {seen.log} up to {seen.sequence}, after {before}"
+            yield f"{seen.client} read {seen.log} up to {seen.sequence}, after {before}"
         reached[seen.client, seen.log] = max(before, seen.sequence)
 
 

@@ -1,6 +1,6 @@
-"""A network of the test's own: one namespace for each node, all on a bridge, with ways to break it. Needs root.
+"""A bridged network with one namespace per node, and ways to break it. Needs root.
 
-`make chaos` starts the tests in namespaces of their own, so that nothing of this machine changes and nothing is left.
+`make chaos` runs the tests in private namespaces, so the host is not modified.
 """
 
 import contextlib
@@ -16,33 +16,33 @@ NET = "10.77.0"
 
 
 def run(*command: str | Path) -> str:
-    """What a command prints, which has to succeed."""
+    """Run a command that must succeed and return its output."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{' '.join(map(str, command))}: {done.stderr}"
     return done.stdout
 
 
 class Network:
-    """While entered, namespaces `names` have the addresses 10.77.0.1, 10.77.0.2, … and reach each other and us."""
+    """Namespaces at 10.77.0.1, 10.77.0.2 and so on, reachable from each other and from the test."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self.names = list(names)
 
     def address(self, name: str) -> str:
-        """The address of a namespace."""
+        """Return a namespace's IP address."""
         return f"{NET}.{self.names.index(name) + 1}"
 
     def places(self) -> list[LocalNode]:
-        """A node for each namespace, on the usual ports."""
+        """Return one node per namespace, on the default ports."""
         return [LocalNode(name, 8470, 4250, 6250, self.address(name)) for name in self.names]
 
     def inside(self, name: str) -> tuple[str, ...]:
-        """What to begin a command with that is to run in a namespace."""
+        """Return the command prefix that runs a program in a namespace."""
         return ("ip", "netns", "exec", name)
 
     def make(self) -> None:
-        """Make it, in a network namespace that has nothing in it yet."""
-        assert [name for _, name in socket.if_nameindex()] == ["lo"], "run these by make chaos, in their own namespaces"
+        """Create the network. The current network namespace must be empty."""
+        assert [name for _, name in socket.if_nameindex()] == ["lo"], "run these tests with `make chaos`"
         run("mount", "--make-rprivate", "/")
         Path("/run/netns").mkdir(exist_ok=True)
         run("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
@@ -59,11 +59,11 @@ class Network:
             run("ip", "-n", name, "link", "set", "eth0", "up")
 
     def drop(self, source: str, target: str) -> None:
-        """From now on nothing that `source` sends arrives at `target`."""
+        """Drop all packets from `source` to `target`."""
         run(*self.inside(target), "iptables", "-w", "-A", "INPUT", "-s", self.address(source), "-j", "DROP")
 
     def lose(self, source: str, share: float) -> None:
-        """From now on so much of what `source` sends to other nodes is lost, such as 0.2: packets at random."""
+        """Randomly drop packets from `source` to the other nodes."""
         chance = ("-m", "statistic", "--mode", "random", "--probability", f"{share}")
         for target in self.names:
             if target != source:
@@ -71,17 +71,17 @@ class Network:
                 run(*self.inside(target), "iptables", "-w", "-A", "INPUT", *dropping)
 
     def cut(self, one: str, other: str) -> None:
-        """From now on the two do not reach each other."""
+        """Drop all packets between two nodes."""
         self.drop(one, other)
         self.drop(other, one)
 
     def slow(self, name: str, rate: str) -> None:
-        """From now on `name` sends no faster than `rate`, such as 1mbit."""
+        """Limit a node's outgoing bandwidth to `rate`, such as 1mbit."""
         shaping = ("root", "tbf", "rate", rate, "burst", "32kbit", "latency", "400ms")
         run("tc", "-n", name, "qdisc", "replace", "dev", "eth0", *shaping)
 
     def heal(self) -> None:
-        """Let everything through again."""
+        """Remove all faults."""
         for name in self.names:
             run(*self.inside(name), "iptables", "-w", "-F", "INPUT")
             run("tc", "-n", name, "qdisc", "replace", "dev", "eth0", "root", "pfifo")
@@ -89,7 +89,7 @@ class Network:
 
 @contextmanager
 def mounted(*options: str | Path, at: Path) -> Iterator[None]:
-    """Something mounted while the block lasts."""
+    """Mount a file system for the duration of the block."""
     at.mkdir(exist_ok=True)
     run("mount", *options, at)
     try:
@@ -99,7 +99,7 @@ def mounted(*options: str | Path, at: Path) -> Iterator[None]:
 
 
 def fill(directory: Path) -> Path:
-    """Use up what room is left there; the file that takes it."""
+    """Fill the directory's file system and return the filler file."""
     path = directory / "filler"
     with path.open("wb", buffering=0) as file:
         for size in (2**20, 2**12):

@@ -17,17 +17,17 @@ FAULTS: dict[str, Callable[[Path], None]] = {"truncated": truncate, "corrupted":
 @pytest.mark.parametrize(
     ("content", "fault"), [("messages", "truncated"), ("messages", "corrupted"), ("records", "deleted")]
 )
-async def test_a_damaged_replica_is_rebuilt(stage: Stage, content: str, fault: str) -> None:
-    await stage.cluster.start()
-    node = await stage.cluster.leader(content)
+async def test_a_damaged_replica_is_rebuilt(chaos: Stage, content: str, fault: str) -> None:
+    await chaos.cluster.start()
+    node = await chaos.cluster.leader(content)
 
     async def damage() -> None:
-        await stage.cluster.until(lambda _: first_block(node.data_dir, content).stat().st_size > 4096, [node])
+        await chaos.cluster.until(lambda _: first_block(node.data_dir, content).stat().st_size > 4096, [node])
         await node.stop()
         await asyncio.to_thread(FAULTS[fault], first_block(node.data_dir, content))
 
     async def restart() -> None:
         await node.start()
-        await stage.cluster.until(lambda _: "replica intact" in node.running.said, [node], WELL_WITHIN)
+        await chaos.cluster.until(lambda _: "replica intact" in node.running.said, [node], WELL_WITHIN)
 
-    await stage.play(f"a file of one node's {content} is {fault}", damage, restart, started=True)
+    await chaos.play(f"a file of one node's {content} is {fault}", damage, restart, started=True)

@@ -1,4 +1,4 @@
-"""The checker itself: it finds nothing in a good history, and each kind of fault in one that has it."""
+"""The history checker accepts a valid history and detects each kind of violation."""
 
 from dataclasses import replace
 
@@ -10,7 +10,7 @@ LOG = "directory"
 
 
 def good() -> tuple[History, dict[str, Shown]]:
-    """Two who write and read, one who is removed, one who asks; and two nodes that show all of it."""
+    """Return a valid history and the matching state of two nodes."""
     written = [
         Written(MESSAGES, "ada 0", 0.0, 0.1),
         Written(MESSAGES, "bob 0", 0.0, 0.2),
@@ -37,10 +37,10 @@ def test_a_good_history_has_no_fault() -> None:
 @pytest.mark.parametrize(
     ("messages", "fault"),
     [
-        (["bob 0", "ada 0", "unsure 0", "ada 2"], "n2 lacks what was acknowledged in messages: ada 1"),
+        (["bob 0", "ada 0", "unsure 0", "ada 2"], "n2 lost an acknowledged write in messages: ada 1"),
         (["bob 0", "ada 0", "ada 1", "ada 1", "unsure 0", "ada 2"], "n2 shows ada 1 2 times in messages"),
-        (["bob 0", "ada 1", "ada 0", "unsure 0", "ada 2"], "n2 shows what ada wrote in messages in another order"),
-        (["bob 0", "ada 0", "ada 1", "ada 2"], "n1 and n2 show different things in messages"),
+        (["bob 0", "ada 1", "ada 0", "unsure 0", "ada 2"], "n2 reordered the writes of ada in messages"),
+        (["bob 0", "ada 0", "ada 1", "ada 2"], "n1 and n2 diverge in messages"),
     ],
     ids=["lost", "twice", "out of order", "different"],
 )
@@ -53,27 +53,27 @@ def test_a_node_that_shows_something_else(messages: list[str], fault: str) -> No
 def test_a_record_that_was_lost() -> None:
     history, shown = good()
     shown = {name: {**one, LOG: ["ada admits 0"]} for name, one in shown.items()}
-    assert "n1 lacks what was acknowledged in directory: ada admits 1" in faults(history, shown)
+    assert "n1 lost an acknowledged write in directory: ada admits 1" in faults(history, shown)
 
 
 @pytest.mark.parametrize(
     ("change", "fault"),
     [
         (
-            {"accepted": [Accepted("one", "n1"), Accepted("one", "n3")]},
-            "one signed request was taken 2 times, by n1, n3",
+            {"requests": [Accepted("one", "n1"), Accepted("one", "n3")]},
+            "one signed request was accepted 2 times, by n1, n3",
         ),
-        ({"seen": [Seen("erin", LOG, 2), Seen("erin", LOG, 1)]}, "erin was shown directory up to 1, after 2"),
-        ({"failed": [Failed("ada 3", "no-quorum", 1.0)]}, "ada 3 failed at 1.00: no-quorum"),
-        ({"refused": ["frame-invalid"]}, "a message was not believed: frame-invalid"),
-        ({"got": {"bob": ["bob 0", "ada 0"]}}, "bob was given 2 of 5 messages"),
-        ({"got": {"bob": ["ada 0", "bob 0"]}}, "bob was given other messages than were kept, from number 0 of 2 on"),
+        ({"reads": [Seen("erin", LOG, 2), Seen("erin", LOG, 1)]}, "erin read directory up to 1, after 2"),
+        ({"failures": [Failed("ada 3", "no-quorum", 1.0)]}, "ada 3 failed at 1.00: no-quorum"),
+        ({"rejections": ["frame-invalid"]}, "a message was rejected: frame-invalid"),
+        ({"received": {"bob": ["bob 0", "ada 0"]}}, "bob received 2 of 5 messages"),
+        ({"received": {"bob": ["ada 0", "bob 0"]}}, "bob received the wrong message at index 0 of 2"),
         (
-            {"got": {"dave": ["bob 0", "ada 0", "ada 1", "unsure 0", "ada 2"]}},
-            "dave was given what was sent after the removal: ada 2",
+            {"received": {"dave": ["bob 0", "ada 0", "ada 1", "unsure 0", "ada 2"]}},
+            "dave received a message sent after the removal: ada 2",
         ),
     ],
-    ids=["replay", "backwards", "failed", "refused", "not all", "another order", "after the removal"],
+    ids=["replay", "backwards", "failed", "rejected", "not all", "another order", "after the removal"],
 )
 def test_what_must_never_be_in_a_history(change: dict[str, object], fault: str) -> None:
     history, shown = good()

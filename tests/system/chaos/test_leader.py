@@ -1,4 +1,4 @@
-"""How long nothing is written after `kill -9` of who leads: unibus, raw JetStream KV and etcd, in turn in one run."""
+"""Compares write downtime after `kill -9` of the leader for unibus, raw JetStream KV and etcd."""
 
 import asyncio
 import base64
@@ -28,13 +28,13 @@ pytestmark = [pytest.mark.chaos, pytest.mark.timeout(420)]
 
 ROUNDS = 5
 _AGAIN = 0.02  # seconds
-_SHORT = 0.5  # seconds for one raw try
+_SHORT = 0.5  # seconds
 
 
 async def first_success(attempt: Callable[[], Awaitable[bool]], since: float) -> float:
-    """Seconds from `since` to the first attempt that succeeds."""
+    """Return the seconds from `since` until an attempt succeeds."""
     async with asyncio.timeout(60):
-        while not await attempt():  # noqa: ASYNC110 - an election is announced to nobody
+        while not await attempt():  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(_AGAIN)
     return time.monotonic() - since
 
@@ -52,7 +52,7 @@ class RawKv:
         assert "error" not in created, created
 
     async def leader(self) -> Server:
-        """The server that leads the bucket, once all have all of it."""
+        """Return the bucket's leader once all replicas are current."""
         async with asyncio.timeout(60):
             while True:
                 group = (await kv_servers.jetstream(self._servers[0], "STREAM.INFO.KV_raw"))["cluster"]
@@ -84,7 +84,7 @@ class RawKv:
 
 
 class Etcd:
-    """Three etcd servers, asked by their JSON gateway."""
+    """Three etcd servers, accessed through their JSON gateway."""
 
     def __init__(self, binary: str, base: Path) -> None:
         self._binary, self._base = binary, base
@@ -149,7 +149,7 @@ class Etcd:
 
 @contextmanager
 def etcd(binary: str, base: Path) -> Iterator[Etcd]:
-    """A cluster of etcd, until the block ends."""
+    """Run an etcd cluster for the duration of the block."""
     base.mkdir()
     made = Etcd(binary, base)
     try:
@@ -163,10 +163,10 @@ def etcd(binary: str, base: Path) -> Iterator[Etcd]:
                 process.wait()
 
 
-async def unibus_round(stage: Stage, ada: Client, number: int) -> float:
-    """Kill the leader's node, and have the client library admit somebody."""
-    await stage.cluster.well()
-    leader = await stage.cluster.leader()
+async def unibus_round(chaos: Stage, ada: Client, number: int) -> float:
+    """Kill the leader's node and time the next `add_user`."""
+    await chaos.cluster.well()
+    leader = await chaos.cluster.leader()
     began = time.monotonic()
     await leader.kill()
     name = f"user-{number}"
@@ -176,25 +176,25 @@ async def unibus_round(stage: Stage, ada: Client, number: int) -> float:
     return took
 
 
-async def test_the_leader_is_killed_again_and_again(stage: Stage, tmp_path: Path, tell: Callable[..., None]) -> None:
-    """No operation of the client fails, and it waits hardly longer than whoever uses JetStream's KV itself."""
+async def test_the_leader_is_killed_again_and_again(chaos: Stage, tmp_path: Path, report: Callable[..., None]) -> None:
+    """No client operation may fail. Downtime is reported, not asserted."""
     took: dict[str, list[float]] = {"unibus": [], "JetStream KV": [], "etcd": []}
     binary = shutil.which("etcd")
-    assert binary is not None, "run these by make chaos, which fetches etcd"
-    await stage.cluster.start()
-    await stage.cluster.found()
+    assert binary is not None, "run these tests with `make chaos`, which fetches etcd"
+    await chaos.cluster.start()
+    await chaos.cluster.found()
     with ExitStack() as stack:
         raw = RawKv(stack.enter_context(kv_servers.running(tmp_path / "raw", 3)))
         other = stack.enter_context(etcd(binary, tmp_path / "etcd"))
         await raw.begin()
-        async with stage.cluster.enter("ada") as ada, aiohttp.ClientSession() as wire:
+        async with chaos.cluster.enter("ada") as ada, aiohttp.ClientSession() as wire:
             for number in range(ROUNDS):
-                took["unibus"].append(await unibus_round(stage, ada, number))
+                took["unibus"].append(await unibus_round(chaos, ada, number))
                 took["JetStream KV"].append(await raw.round())
                 took["etcd"].append(await other.round(wire))
-            await stage.cluster.well()
+            await chaos.cluster.well()
             assert {user.handle for user in await ada.users()} == {"ada", *(f"user-{n}" for n in range(ROUNDS))}
     medians = {name: statistics.median(times) for name, times in took.items()}
     for name, times in took.items():
         spread = ", ".join(f"{one:.1f}" for one in sorted(times))
-        tell(f"leader killed {ROUNDS} times, {name}", "", f"median {medians[name]:.1f} s", "", spread)
+        report(f"leader killed {ROUNDS} times, {name}", "", f"median {medians[name]:.1f} s", "", spread)

@@ -1,4 +1,4 @@
-"""What happens to machines: clocks apart, full disks, power cuts, while people work."""
+"""Clock skew, full disks and power loss under load."""
 
 import asyncio
 import signal
@@ -20,15 +20,15 @@ IMAGE = 256 * 2**20
 
 @pytest.fixture
 def mounts() -> Iterator[ExitStack]:
-    """Takes what is mounted, for as long as the test lasts. Asked for before the stage, it outlasts the daemons."""
+    """Owns the test's mounts. Request it before `chaos`, so that it outlives the daemons."""
     with ExitStack() as stack:
         yield stack
 
 
-async def test_clocks_are_apart(stage: Stage, tmp_path: Path) -> None:
-    """One node's clock is put 45 s ahead and another's 45 s back, which is 90 s apart, while they run."""
+async def test_clocks_are_apart(chaos: Stage, tmp_path: Path) -> None:
+    """One running node's clock jumps 45 s ahead and another's 45 s back."""
     clocks = {}
-    for node in stage.cluster.nodes[1:]:
+    for node in chaos.cluster.nodes[1:]:
         clocks[node.name] = tmp_path / f"clock-of-{node.name}"
         clocks[node.name].write_text("+0")
         node.variables |= {
@@ -46,11 +46,11 @@ async def test_clocks_are_apart(stage: Stage, tmp_path: Path) -> None:
         for clock in clocks.values():
             clock.write_text("+0")
 
-    await stage.play("clocks 45 s ahead and 45 s behind", part, agree)
+    await chaos.play("clocks 45 s ahead and 45 s behind", part, agree)
 
 
-async def test_a_disk_is_full(mounts: ExitStack, stage: Stage) -> None:
-    node = stage.cluster["n3"]
+async def test_a_disk_is_full(mounts: ExitStack, chaos: Stage) -> None:
+    node = chaos.cluster["n3"]
     mounts.enter_context(mounted("-t", "tmpfs", "-o", "size=256m,mode=700", "tmpfs", at=node.data_dir))
     filler: list[Path] = []
 
@@ -60,11 +60,11 @@ async def test_a_disk_is_full(mounts: ExitStack, stage: Stage) -> None:
     async def make_room() -> None:
         filler[0].unlink()
 
-    await stage.play("a full disk on one node", fill_it, make_room, hold=10.0)
+    await chaos.play("a full disk on one node", fill_it, make_room, hold=10.0)
 
 
 class Disk:
-    """The ext4 disk of a node, in a file that can be copied as it is at any moment, without what was not synced."""
+    """A node's ext4 image. A copy of it lacks unsynced data, like a disk after power loss."""
 
     def __init__(self, node: ClusterNode, images: Path) -> None:
         self._node = node
@@ -74,23 +74,23 @@ class Disk:
         run("mkfs.ext4", "-q", "-F", self._image)
 
     def attach(self, mounts: ExitStack) -> None:
-        """Give it to the node."""
+        """Mount the image as the node's data directory."""
         mounts.enter_context(mounted("-o", "loop", self._image, at=self._node.data_dir))
         self._node.data_dir.chmod(0o700)
 
     def copy(self) -> None:
-        """Take it as it is now."""
+        """Snapshot the image."""
         run("cp", "--sparse=always", self._image, self._copy)
 
     def go_back(self, mounts: ExitStack) -> None:
-        """Give the node what was copied, in the place of what it had."""
+        """Mount the snapshot over the data directory."""
         mounts.enter_context(mounted("-o", "loop", self._copy, at=self._node.data_dir))
 
 
 @pytest.mark.parametrize("names", [["n1"], ["n1", "n2", "n3"]], ids=["of one node", "of all nodes"])
-async def test_the_power_goes(mounts: ExitStack, stage: Stage, tmp_path: Path, names: list[str]) -> None:
-    """All stop at one moment, and their disks are what was written by then: what was not synced is gone."""
-    nodes = [stage.cluster[name] for name in names]
+async def test_the_power_goes(mounts: ExitStack, chaos: Stage, tmp_path: Path, names: list[str]) -> None:
+    """The nodes stop simultaneously and lose all unsynced data."""
+    nodes = [chaos.cluster[name] for name in names]
     disks = [Disk(node, tmp_path) for node in nodes]
     for disk in disks:
         disk.attach(mounts)
@@ -108,4 +108,4 @@ async def test_the_power_goes(mounts: ExitStack, stage: Stage, tmp_path: Path, n
         await asyncio.gather(*(node.start() for node in nodes))
 
     title = "power cut of all nodes" if len(nodes) > 1 else "power cut of one node"
-    await stage.play(title, cut, start, hold=2.0)
+    await chaos.play(title, cut, start, hold=2.0)

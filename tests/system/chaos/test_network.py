@@ -1,4 +1,4 @@
-"""Partitions in all shapes, slow and lossy links, while people work who still reach every node."""
+"""Partitions, slow links and packet loss under load. Clients can still reach every node."""
 
 from collections.abc import Callable
 
@@ -10,7 +10,7 @@ from tests.system.chaos.network import Network
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
 
 Shape = Callable[[Network, str, str, str], None]
-"""Breaks a network of the leader, and of two others."""
+"""Partitions a network, given the leader and the two followers."""
 
 
 def leader_alone(network: Network, leader: str, one: str, other: str) -> None:
@@ -55,50 +55,50 @@ def leader_bridges(network: Network, leader: str, one: str, other: str) -> None:
 
 
 SHAPES: dict[str, Shape] = {
-    "the leader is cut off from both": leader_alone,
-    "another node is cut off from both": follower_alone,
-    "the leader is not heard by the others": leader_unheard,
-    "the leader does not hear the others": leader_deaf,
-    "one node does not hear the leader": follower_deaf,
-    "only one node sees both, and does not lead": follower_bridges,
-    "only the leader sees both": leader_bridges,
-    "nobody sees anybody": all_alone,
+    "leader isolated": leader_alone,
+    "follower isolated": follower_alone,
+    "leader cannot send": leader_unheard,
+    "leader cannot receive": leader_deaf,
+    "one follower cannot receive from the leader": follower_deaf,
+    "only one follower reaches both peers": follower_bridges,
+    "only the leader reaches both peers": leader_bridges,
+    "all nodes isolated": all_alone,
 }
 
 
 @pytest.mark.parametrize("title", SHAPES)
-async def test_a_partition(stage: Stage, title: str) -> None:
-    await stage.cluster.start()
-    leader = (await stage.cluster.leader()).name
-    one, other = (node.name for node in stage.cluster.others(leader))
+async def test_a_partition(chaos: Stage, title: str) -> None:
+    await chaos.cluster.start()
+    leader = (await chaos.cluster.leader()).name
+    one, other = (node.name for node in chaos.cluster.others(leader))
 
     async def break_it() -> None:
-        SHAPES[title](stage.network, leader, one, other)
+        SHAPES[title](chaos.network, leader, one, other)
 
     async def heal() -> None:
-        stage.network.heal()
+        chaos.network.heal()
 
-    await stage.play(title, break_it, heal, hold=12.0, started=True)
+    await chaos.play(title, break_it, heal, hold=12.0, started=True)
 
 
-async def test_a_slow_link(stage: Stage) -> None:
+async def test_a_slow_link(chaos: Stage) -> None:
     async def slow() -> None:
-        stage.network.slow("n3", "256kbit")
+        chaos.network.slow("n3", "256kbit")
 
     async def heal() -> None:
-        stage.network.heal()
+        chaos.network.heal()
 
-    await stage.play("a node sends at 256 kbit/s", slow, heal)
+    await chaos.play("a node sends at 256 kbit/s", slow, heal)
 
 
-async def test_a_link_loses_packets(stage: Stage) -> None:
-    await stage.cluster.start()
-    leader = (await stage.cluster.leader()).name
+async def test_a_link_loses_packets(chaos: Stage) -> None:
+    await chaos.cluster.start()
+    leader = (await chaos.cluster.leader()).name
 
     async def lose() -> None:
-        stage.network.lose(leader, 0.2)
+        chaos.network.lose(leader, 0.2)
 
     async def heal() -> None:
-        stage.network.heal()
+        chaos.network.heal()
 
-    await stage.play("a fifth of what the leader sends is lost", lose, heal, started=True)
+    await chaos.play("20% packet loss from the leader", lose, heal, started=True)

@@ -1,7 +1,7 @@
-"""What goes on while a bus is broken: people send, read, append and ask, and somebody replays what they overheard.
+"""The chaos workload: clients send, read and append records while an attacker replays captured requests.
 
-All goes through the client library with all nodes given, so that none of it may fail; only the overheard requests are
-sent raw, to one node after another. Everything is recorded.
+Clients know all nodes, so no operation may fail. Only the replays bypass the client library. Everything is recorded in
+a `History`.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from unibus.model.bodies import UserAdmit, UserRename
 from unibus.model.records import DIRECTORY, read_record
 
 PAUSE = 0.01
-"""Seconds between two operations of one person: the load is to be steady, not the most there can be."""
+"""Seconds between one client's operations. The goal is steady load, not peak throughput."""
 ASK_PAUSE = 0.05
 OVERHEARD = 800
 LAST = "ada says goodbye"
@@ -35,7 +35,7 @@ PEOPLE = (*READERS, "dave", "erin")
 
 
 class Workload:
-    """Made by `workload`. `history` grows while it runs; `finish` ends it and gives the readers time to read all."""
+    """Background client activity that is recorded in `history`. Create it with `workload`."""
 
     def __init__(self, cluster: Cluster, buses: dict[str, Client], room: str) -> None:
         self.cluster = cluster
@@ -49,7 +49,7 @@ class Workload:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def begin(self) -> None:
-        """Start all of it."""
+        """Start all background tasks."""
         for name, bus in self._buses.items():
             if name != "erin":
                 self._rooms[name] = await bus.room("ops")
@@ -66,9 +66,7 @@ class Workload:
         loops: list[Awaitable[None]] = [
             self._send("ada"),
             self._send("carol"),
-            self._append(
-                "ada", lambda number: ada.add_user(f"user-{number}", identity(f"user-{number}").card()), "admits user"
-            ),
+            self._append("ada", admit, "admits user"),
             self._append("bob", rename, "is bob"),
             self._ask_heads(),
             self._ask_raw(wire),
@@ -76,12 +74,12 @@ class Workload:
         self._tasks = [asyncio.ensure_future(loop) for loop in loops]
 
     async def remove_dave(self) -> None:
-        """Have ada take dave out of the room, and note when that was acknowledged."""
+        """Remove dave from the room and record when that was acknowledged."""
         await self._rooms["ada"].remove("dave")
         self.history.removed["dave"] = time.monotonic()
 
     async def finish(self) -> History:
-        """End it, and return the history once all that was sent is read, or will not be."""
+        """Stop writing, wait for the readers to catch up, and return the history."""
         self._over.set()
         await asyncio.gather(*self._tasks)
         begun = time.monotonic()
@@ -102,7 +100,7 @@ class Workload:
         return self.history
 
     async def shown(self, node: str) -> Shown:
-        """What one node shows in the end."""
+        """Read one node's final state."""
         async with self.cluster.enter("bob", node, only=True) as bus:
             room = await bus.room("ops")
             texts: list[str] = []
@@ -152,7 +150,7 @@ class Workload:
             number += 1
 
     async def _ask_heads(self) -> None:
-        """Read as a client does that goes from node to node and knows what it has seen."""
+        """Poll the directory head, switching nodes after each request."""
         api, known = context_of(self._buses["erin"]).api, 0
         while not self._over.is_set():
             try:
@@ -164,7 +162,7 @@ class Workload:
             await asyncio.sleep(ASK_PAUSE)
 
     async def _ask_raw(self, wire: aiohttp.ClientSession) -> None:
-        """Send a request to one node, and at once and later to others, as one who has overheard it."""
+        """Send each signed request to all nodes at once, and replay old ones at random."""
         asking: set[asyncio.Task[None]] = set()
         async with wire:
             while not self._over.is_set():
@@ -172,8 +170,8 @@ class Workload:
                 for node in self.cluster.nodes:
                     asking.add(asyncio.create_task(self._present(wire, fresh, node.name)))
                 if self._overheard:
-                    old = random.choice(self._overheard)  # noqa: S311 - any will do
-                    asking.add(asyncio.create_task(self._present(wire, old, random.choice(self.cluster.nodes).name)))  # noqa: S311 - likewise
+                    old = random.choice(self._overheard)  # noqa: S311 - not used for security
+                    asking.add(asyncio.create_task(self._present(wire, old, random.choice(self.cluster.nodes).name)))  # noqa: S311 - same
                 self._overheard.append(fresh)
                 await asyncio.sleep(ASK_PAUSE)
                 asking = {task for task in asking if not task.done()}
@@ -187,7 +185,7 @@ class Workload:
 
 @asynccontextmanager
 async def workload(cluster: Cluster) -> AsyncIterator[Workload]:
-    """A workload on a founded cluster, begun: each person prefers another node."""
+    """Create a bus and start a workload whose clients are spread across the nodes."""
     await cluster.found(*PEOPLE)
     async with AsyncExitStack() as stack:
         at = dict(zip(("ada", "bob", "carol", "dave", "erin"), ("n1", "n2", "n3", "n2", "n3"), strict=True))

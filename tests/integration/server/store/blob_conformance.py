@@ -1,8 +1,4 @@
-"""The specification of `unibus.server.store.blobs.interface.BlobStore`, as tests that every engine passes unchanged.
-
-An engine is put under it by a subclass that overrides two fixtures, `open_blobs` and `kept`. Nothing here may know an
-engine, reach below the port, or be relaxed for one of them.
-"""
+"""Conformance tests that every `BlobStore` engine must pass unchanged, using only the interface."""
 
 import asyncio
 import tracemalloc
@@ -23,7 +19,7 @@ from tests.integration.server.store.blob_samples import (
     MIB,
     NOTE,
     PLACE,
-    Kept,
+    ListStorage,
     OpenBlobs,
     read,
     stored,
@@ -41,7 +37,7 @@ from unibus.server.store.blobs.interface import BlobStore, Held, Place
 
 
 class BlobConformance(BlobPartsConformance):
-    """All that a store of blobs promises. Subclasses override `open_blobs` and `kept`; the rest stays as it is."""
+    """Subclass this and override the `open_blobs` and `list_storage` fixtures."""
 
     async def test_an_upload_becomes_a_blob(self, store: BlobStore) -> None:
         await store.begin(PLACE, len(DATA))
@@ -59,7 +55,7 @@ class BlobConformance(BlobPartsConformance):
         assert await store.page("room", "", 10) == [held]
         assert await store.upload(PLACE) is None
 
-    async def test_an_upload_by_another_name_becomes_the_blob_that_it_is(self, store: BlobStore, kept: Kept) -> None:
+    async def test_an_upload_by_another_name_becomes_the_blob_that_it_is(self, store: BlobStore, list_storage: ListStorage) -> None:
         name, held = PLACE._replace(blob=b64u(bytes(32))), Held(PLACE, 3000, NOTE, 7)
         await store.begin(name, len(DATA))
         await store.receive(name, 0, blocks(DATA))
@@ -67,21 +63,21 @@ class BlobConformance(BlobPartsConformance):
         assert await store.find("room", name.blob) is None
         assert await store.upload(name) is None
         assert await read(store) == DATA
-        # The same bytes once more, under a third name: the first stays, and nothing is left of what came.
-        before = await kept()
+        # Uploading the same bytes again keeps the first blob and leaves no extra data.
+        before = await list_storage()
         await store.begin(name, len(DATA))
         await store.receive(name, 0, blocks(DATA))
         assert await store.finish(name, b"another note", 9, ID) == held
-        assert await kept() == before
+        assert await list_storage() == before
 
-    async def test_an_upload_by_another_name_is_no_other_blob(self, store: BlobStore, kept: Kept) -> None:
-        name, before = PLACE._replace(blob=b64u(bytes(32))), await kept()
+    async def test_an_upload_by_another_name_is_no_other_blob(self, store: BlobStore, list_storage: ListStorage) -> None:
+        name, before = PLACE._replace(blob=b64u(bytes(32))), await list_storage()
         for wanted in (LARGE_PLACE.blob, None):
             await store.begin(name, len(DATA))
             await store.receive(name, 0, blocks(DATA))
             with pytest.raises(DigestMismatchError):
                 await store.finish(name, NOTE, 7, wanted)
-            assert await kept() == before
+            assert await list_storage() == before
         await store.begin(name, len(DATA))
         await store.receive(name, 0, blocks(DATA))
         with pytest.raises((DigestMismatchError, InvalidInputError)):
@@ -121,7 +117,7 @@ class BlobConformance(BlobPartsConformance):
         assert seen == ids
 
     async def test_a_page_is_full_where_there_are_more_whatever_is_removed_meanwhile(self, store: BlobStore) -> None:
-        """Whoever gets fewer than they asked for takes them for the last."""
+        """Callers treat a short page as the last one."""
         for number in range(120):
             data = b"%d" % number
             await stored(store, Place("room", b64u(sha256(data).digest()), "ada"), data)
@@ -129,12 +125,12 @@ class BlobConformance(BlobPartsConformance):
             page, _ = await asyncio.gather(store.page("room", "", 80), store.remove("room", held.place.blob))
             assert len(page) == 80
 
-    async def test_a_blob_is_removed_whole(self, store: BlobStore, kept: Kept) -> None:
+    async def test_a_blob_is_removed_whole(self, store: BlobStore, list_storage: ListStorage) -> None:
         held = await stored(store)
         assert await store.remove("room", ID) == held
         assert await store.remove("room", ID) is None
         assert await store.find("room", ID) is None
-        assert not await kept()
+        assert not await list_storage()
         with pytest.raises(NotFoundError):
             await read(store)
         assert await stored(store) == held
@@ -160,12 +156,12 @@ class BlobConformance(BlobPartsConformance):
                 assert LARGE.startswith(await anext(found))
         assert await read(store, 0, len(LARGE), LARGE_PLACE) == LARGE
 
-    async def test_bytes_of_another_hash_leave_nothing(self, store: BlobStore, kept: Kept) -> None:
+    async def test_bytes_of_another_hash_leave_nothing(self, store: BlobStore, list_storage: ListStorage) -> None:
         await store.begin(PLACE, len(DATA))
         await store.receive(PLACE, 0, blocks(DATA[:-1] + b"?"))
         with pytest.raises(DigestMismatchError):
             await store.finish(PLACE, NOTE, 7)
-        assert not await kept()
+        assert not await list_storage()
         with pytest.raises(NotFoundError):
             await store.finish(PLACE, NOTE, 7)
 
@@ -227,7 +223,7 @@ class BlobConformance(BlobPartsConformance):
         name = bobs._replace(blob="another-name")
         await other.begin(name, len(DATA))
         await other.receive(name, 0, blocks(DATA))
-        await other.finish(name, NOTE, 7, ID)  # which is another's blob now
+        await other.finish(name, NOTE, 7, ID)  # bob now owns the blob
         assert await store.sizes() == {bobs: len(DATA), LARGE_PLACE: len(LARGE)}
 
     async def test_many_readers_who_take_nothing_more_hold_little_memory(self, store: BlobStore) -> None:
@@ -236,7 +232,7 @@ class BlobConformance(BlobPartsConformance):
         tracemalloc.start()
         try:
             begun = [await anext(reader) for reader in readers]
-            await asyncio.sleep(0.5)  # for what is read ahead
+            await asyncio.sleep(0.5)  # let prefetching finish
             held, _ = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
@@ -249,12 +245,12 @@ class BlobConformance(BlobPartsConformance):
     async def test_a_snapshot_keeps_what_is_removed_afterwards(self, store: BlobStore, tmp_path: Path) -> None:
         small, large = await stored(store), await stored(store, LARGE_PLACE, LARGE)
         await store.begin(Place("room", ID, "bob"), len(DATA))
-        target = tmp_path / "kept"
+        target = tmp_path / "snapshot"
         seen = {held async for held in store.snapshot(target)}
         assert seen == {small, large}
         await store.remove("room", ID)
         with pytest.raises(StorageUnavailableError):
-            await anext(store.snapshot(target))  # it has to be a new one
+            await anext(store.snapshot(target))  # the target already exists
         contents = {path.name: path.read_bytes() for path in target.iterdir()}
         assert contents == {f"room.{ID}": DATA, f"room.{LARGE_PLACE.blob}": LARGE}
 
@@ -275,7 +271,7 @@ class BlobConformance(BlobPartsConformance):
         ],
         ids=ascii,
     )
-    async def test_no_place_leads_elsewhere(self, store: BlobStore, kept: Kept, parts: Sequence[str]) -> None:
+    async def test_no_place_leads_elsewhere(self, store: BlobStore, list_storage: ListStorage, parts: Sequence[str]) -> None:
         scope, blob = parts
         for place in (Place(scope, blob, "ada"), Place("room", ID, blob if scope == "room" else scope)):
             for attempt in (store.begin(place, 5), store.upload(place), store.abandon(place)):
@@ -284,4 +280,4 @@ class BlobConformance(BlobPartsConformance):
         for look in (store.find(scope, blob), store.remove(scope, blob), anext(store.read(scope, blob, 0, 1))):
             with pytest.raises(InvalidInputError):
                 await look
-        assert not await kept()
+        assert not await list_storage()

@@ -1,7 +1,4 @@
-"""The half of `tests.integration.server.store.blob_conformance` that is about how an upload grows: in parts, cut, doubled or early.
-
-As there, nothing here may know an engine.
-"""
+"""`BlobStore` conformance tests for multipart uploads: interrupted, duplicate and out-of-order parts."""
 
 import asyncio
 import tracemalloc
@@ -18,7 +15,7 @@ from tests.integration.server.store.blob_samples import (
     MIB,
     NOTE,
     PLACE,
-    Kept,
+    ListStorage,
     OpenBlobs,
     read,
 )
@@ -29,16 +26,16 @@ from unibus.server.store.blobs.interface import BlobStore, Held
 
 
 class BlobPartsConformance:
-    """What a store of blobs promises of parts. Subclasses override `open_blobs` and `kept`; the rest stays as it is."""
+    """Base class of `BlobConformance`."""
 
     @pytest.fixture
     def open_blobs(self) -> OpenBlobs:
-        """Opens one more store on this test's data, the first on none, as a process of its own would."""
+        """Return a factory for independent stores that share this test's initially empty data."""
         raise NotImplementedError
 
     @pytest.fixture
-    def kept(self) -> Kept:
-        """Names whatever the engine keeps for uploads and blobs, so that the tests see when nothing is left."""
+    def list_storage(self) -> ListStorage:
+        """Return a function that lists the engine's files or subjects, to detect leaks."""
         raise NotImplementedError
 
     @pytest.fixture
@@ -55,7 +52,7 @@ class BlobPartsConformance:
             with pytest.raises(DigestMismatchError):
                 await store.receive(PLACE, 1000, blocks(data), said)
             assert await store.upload(PLACE) == await (await open_blobs()).upload(PLACE)
-        # Another process has to read what is there to know the hash so far.
+        # A new instance must rehash the stored prefix.
         again = await open_blobs()
         assert (await again.receive(PLACE, 1000, blocks(DATA[1000:2000]), through[1])).received == 2000
         assert (await again.receive(PLACE, 2000, blocks(DATA[2000:]), through[2])).received == 3000
@@ -188,7 +185,7 @@ class BlobPartsConformance:
         await store.finish(PLACE, NOTE, 7)
         assert await read(store) == DATA
 
-    async def test_who_gives_up_while_sending_leaves_nothing(self, store: BlobStore, kept: Kept) -> None:
+    async def test_who_gives_up_while_sending_leaves_nothing(self, store: BlobStore, list_storage: ListStorage) -> None:
         await store.begin(LARGE_PLACE, len(LARGE))
         stuck = Stuck(LARGE[: 3 * MIB], after=LARGE[3 * MIB :])
         sending = asyncio.create_task(store.receive(LARGE_PLACE, 0, stuck.blocks()))
@@ -199,10 +196,10 @@ class BlobPartsConformance:
             await sending
         assert await store.upload(LARGE_PLACE) is None
         assert await store.survey() == ([], [])
-        assert not await kept()
+        assert not await list_storage()
 
     async def test_what_silent_senders_have_sent_is_not_held_in_memory(self, store: BlobStore) -> None:
-        """Each sends a little less than is written at once, and then nothing."""
+        """Each sender stalls just short of a full batch."""
         sent, silent, go_on = 31 * 64 * 1024, asyncio.Semaphore(0), asyncio.Event()
 
         async def send() -> AsyncIterator[bytes]:
@@ -221,7 +218,7 @@ class BlobPartsConformance:
             for _ in places:
                 await silent.acquire()
             async with asyncio.timeout(15):
-                while tracemalloc.get_traced_memory()[0] > 6 * MIB:  # noqa: ASYNC110 - memory sends no event
+                while tracemalloc.get_traced_memory()[0] > 6 * MIB:  # noqa: ASYNC110 - no event to wait for
                     await asyncio.sleep(0.05)
         finally:
             tracemalloc.stop()

@@ -1,4 +1,4 @@
-"""What the tests of stores of blobs store: a small blob, a large one, and the steps that each of them takes."""
+"""Sample blobs and helpers for blob store tests."""
 
 import os
 from collections.abc import Awaitable, Callable, Collection
@@ -10,9 +10,9 @@ from unibus.crypto.encoding import b64u
 from unibus.server.store.blobs.interface import BlobStore, Held, Place
 
 OpenBlobs = Callable[[], Awaitable[BlobStore]]
-Kept = Callable[[], Awaitable[Collection[str]]]
+ListStorage = Callable[[], Awaitable[Collection[str]]]
 
-DATA = bytes(range(250)) * 12  # the same in every process that collects these tests
+DATA = bytes(range(250)) * 12  # deterministic, so that all pytest workers collect the same test IDs
 ID = b64u(sha256(DATA).digest())
 PLACE = Place("room", ID, "ada")
 NOTE = b"sealed manifest"

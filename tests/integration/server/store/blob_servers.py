@@ -1,4 +1,4 @@
-"""Connections to real nats-servers (`kv_servers`) for tests that keep blobs in them, and ones that end at any step."""
+"""NATS connection providers for object store tests."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ WAIT = 30.0
 
 @dataclass
 class Dial:
-    """A node's way to its server: called, it gives the connection that there is, as the store wants it."""
+    """A reconnectable `client` callable for `ObjectBlobStore`."""
 
     server: Server
     client: Client | None = field(default=None)
@@ -28,7 +28,7 @@ class Dial:
         return self.client
 
     async def connect(self) -> None:
-        """Connect, within WAIT seconds, however often it is refused."""
+        """Connect, retrying until the server is up."""
         await self.close()
         async with asyncio.timeout(WAIT):
             while True:
@@ -40,13 +40,13 @@ class Dial:
                     return
 
     async def ready(self) -> None:
-        """Return once JetStream makes a stream with as many replicas as there are to be had."""
+        """Wait until JetStream is available."""
         async with asyncio.timeout(WAIT):
-            while "error" in await self.api("INFO"):  # noqa: ASYNC110 - another process's doing, which sends no event
+            while "error" in await self.api("INFO"):  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.05)
 
     async def api(self, call: str, body: object = None) -> dict[str, object]:
-        """JetStream's answer, an error too."""
+        """Return the JetStream API response, including errors."""
         data = b"" if body is None else json.dumps(body).encode()
         try:
             answer = json.loads((await self().request(f"$JS.API.{call}", data, timeout=5)).data)
@@ -62,7 +62,7 @@ class Dial:
 
 
 class DyingDial:
-    """A node's connection that is gone for good after so many uses: as if the node had died at that step."""
+    """Simulates a node crash by failing permanently after `uses` requests."""
 
     def __init__(self, dial: Dial, uses: int) -> None:
         self._dial = dial
@@ -77,7 +77,7 @@ class DyingDial:
 
 @asynccontextmanager
 async def dialled(server: Server) -> AsyncIterator[Dial]:
-    """A connection to a server whose JetStream is ready, closed in the end."""
+    """Yield a connection once the server's JetStream is ready."""
     dial = Dial(server)
     try:
         await dial.connect()

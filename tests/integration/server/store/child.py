@@ -1,4 +1,4 @@
-"""A process of its own for the durability tests: `child.py write|fill|race PATH`. Never imported."""
+"""Subprocess for the durability tests: `child.py write|fill|race PATH`."""
 
 import asyncio
 import json
@@ -15,11 +15,11 @@ WRITERS = 8
 
 
 def say(**facts: object) -> None:
-    print(json.dumps(facts), flush=True)  # noqa: T201 - this is how it speaks to the test
+    print(json.dumps(facts), flush=True)  # noqa: T201 - read by the test
 
 
 async def write(path: Path) -> None:
-    """Append to several logs for ever, and say so after each append and each claim that was acknowledged."""
+    """Write to several logs forever, reporting each acknowledged append and claim."""
     store = await SqliteStore.open(path)
 
     async def one(log: str) -> None:
@@ -30,7 +30,7 @@ async def write(path: Path) -> None:
             value = b"%d" % position
             await store.append(
                 Append(log, position, value * 50, {"a": value}, {f"{log}/last": value}),
-                Append("trail", None, f"{log} {position}".encode()),
+                Append("audit", None, f"{log} {position}".encode()),
             )
             say(log=log, position=position)
             if await store.claim(f"{log} {position}", 100):
@@ -40,12 +40,12 @@ async def write(path: Path) -> None:
 
 
 async def fill(path: Path) -> None:
-    """Let the disk run out of room by a limit on the size of files, and come back."""
+    """Simulate a full disk and its recovery with a file size limit."""
     store = await SqliteStore.open(path)
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     await store.append(Append("log", 1, b"before"))
 
-    # Room for a few pages and no more: that these still fit must not pass for a disk that takes writes.
+    # Only a few pages fit, which the probe must not mistake for a writable disk.
     wal = path.with_name(path.name + "-wal")
     large = Append("large", 1, b"x" * 1024 * 1024, {"a": b"x"}, {"large": b"x"})
     resource.setrlimit(resource.RLIMIT_FSIZE, (wal.stat().st_size + 64 * 1024, hard))
@@ -54,7 +54,7 @@ async def fill(path: Path) -> None:
     except StorageUnavailableError as error:
         say(tight=error.message, reasons=(await store.posture()).reasons)
 
-    # Room for small writes, but not for the large one that waits in the same batch.
+    # Small writes fit, but the large one in the same batch does not.
     resource.setrlimit(resource.RLIMIT_FSIZE, (wal.stat().st_size + 512 * 1024, hard))
     results = await asyncio.gather(
         store.append(large),
@@ -80,7 +80,7 @@ async def fill(path: Path) -> None:
 
 
 async def race(path: Path) -> None:
-    """Add 50 entries to a log that others add to as well, each wherever its end is then."""
+    """Append 50 entries to a contended log, retrying on conflict."""
     store = await SqliteStore.open(path)
     position = 1
     added = 0

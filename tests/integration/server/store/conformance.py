@@ -1,8 +1,4 @@
-"""The specification of `unibus.server.store.interface.Store`, as tests that every engine passes unchanged.
-
-An engine is put under it by a subclass that overrides one fixture, `open_store`. Nothing here may know an engine,
-reach below the port, or be relaxed for one of them.
-"""
+"""Conformance tests that every `Store` engine must pass unchanged, using only the interface."""
 
 import asyncio
 from pathlib import Path
@@ -49,7 +45,7 @@ async def fill(store: Store, log: str, length: int) -> None:
 
 
 class StoreConformance(RacingConformance):
-    """All that a store promises. Subclasses override `open_store`; the rest stays as it is."""
+    """Subclass this and override the `open_store` fixture."""
 
     async def test_a_new_store_is_empty(self, store: Store) -> None:
         assert await store.last("log") is None
@@ -72,7 +68,7 @@ class StoreConformance(RacingConformance):
         await fill(store, "another", 2)
         with pytest.raises(PositionTaken):
             await store.append(Append("log", 1, b"again"))
-        # Very many of a kind may be counted in another way.
+        # An engine may count large ranges differently.
         await asyncio.gather(*(store.append(Append(f"room/{number}", 1, b"first")) for number in range(150)))
         await fill(store, "logbook", 1)
         assert await store.counts("") == (153, 158)
@@ -286,10 +282,10 @@ class StoreConformance(RacingConformance):
         for handle in (store, other):
             await handle.sync()
             assert 99 <= await handle.forgotten() < 150
-            assert not await handle.claim("nonce", 99)  # a request of then, whose time is now once more
-            assert not await handle.claim("another of then", 98)
+            assert not await handle.claim("nonce", 99)  # a replay whose timestamp looks fresh again
+            assert not await handle.claim("another old nonce", 98)
             assert not await handle.claim("later", 200)
-        assert await store.claim("of now", 150)
+        assert await store.claim("new nonce", 150)
         assert await other.claim("nonce", 210)
 
     async def test_everything_is_there_after_a_reopen(self, store: Store, reopen: Reopen) -> None:

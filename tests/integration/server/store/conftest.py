@@ -1,4 +1,4 @@
-"""Real nats-servers for the tests of one module: one alone, and three that are a cluster."""
+"""Module-scoped nats-server fixtures."""
 
 from collections.abc import AsyncIterator, Iterator
 from uuid import uuid4
@@ -10,7 +10,7 @@ from tests.integration.server.store.kv_servers import Server, jetstream, running
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """One server, alone."""
+    """A standalone server."""
     with running(tmp_path_factory.mktemp("server"), 1) as (one,):
         yield one
 
@@ -24,7 +24,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
 
 @pytest.fixture
 async def bucket(server: Server) -> AsyncIterator[str]:
-    """The name of a KV bucket on `server`, which goes after the test."""
+    """The name of a KV bucket on `server` that is deleted after the test."""
     name = uuid4().hex
     yield name
     await jetstream(server, f"STREAM.DELETE.KV_{name}")

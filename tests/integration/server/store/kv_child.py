@@ -1,4 +1,4 @@
-"""A writer in a process of its own, to be held up or killed: `python -m tests.integration.server.store.kv_child PORT REPLICA BUCKET R`."""
+"""A writer subprocess for tests to stall or kill. Arguments: PORT REPLICA BUCKET REPLICAS."""
 
 import asyncio
 import sys
@@ -11,7 +11,7 @@ from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore
 
 LARGE = 4 * 1024 * 1024
-"""Bytes of the entry that it writes: many parts."""
+"""Large enough to need many parts."""
 
 
 async def durable() -> bool:
@@ -19,7 +19,7 @@ async def durable() -> bool:
 
 
 async def main(port: int, replica: Path, bucket: str, replicas: int) -> None:
-    """Write one large entry, as number 2 of `log`, and say what became of it."""
+    """Write one large entry at position 2 and print the outcome."""
     store = await KvStore.open(
         replica,
         partial(connect, port),
@@ -34,9 +34,9 @@ async def main(port: int, replica: Path, bucket: str, replicas: int) -> None:
     await store.wait_current()
     try:
         await store.append(Append("log", 2, b"c" * LARGE))
-        print("written", flush=True)  # noqa: T201 - this is how it speaks to the test
+        print("written", flush=True)  # noqa: T201 - read by the test
     except StorageUnavailableError as error:
-        print(error.message, flush=True)  # noqa: T201 - the same
+        print(error.message, flush=True)  # noqa: T201 - read by the test
     await store.close()
 
 

@@ -1,6 +1,6 @@
-"""Real nats-servers for the KV engine's tests, one alone or a cluster on loopback, and stores on them.
+"""Runs real nats-servers, standalone or clustered, and opens KV stores on them.
 
-Servers end with the test that wanted them, also when that is killed.
+The servers exit with the test process, even if it is killed.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ class Server:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env={}, start_new_session=True)
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal; one that ends the server is waited for."""
+        """Send a signal, and wait for the server to exit if the signal is fatal."""
         assert self.process is not None
         self.process.send_signal(number)
         if number in (signal.SIGKILL, signal.SIGTERM):
@@ -57,11 +57,11 @@ class Server:
             self.process = None
 
     async def dial(self) -> Client:
-        """A connection that does not come back when it breaks."""
+        """Connect with reconnects disabled."""
         return await connect(self.port)
 
     async def durable(self) -> bool:
-        """Whether the server syncs before it acknowledges, read back from it."""
+        """Return whether the server reports that it syncs before acknowledging."""
 
         def ask() -> bool:
             with urlopen(f"http://127.0.0.1:{self.monitor}/varz") as answer:
@@ -93,10 +93,7 @@ async def connect(port: int) -> Client:
 
 @contextmanager
 def running(base: Path, count: int, **jetstream: object) -> Iterator[list[Server]]:
-    """`count` servers, as one cluster if there are several. What is stopped is ended, too.
-
-    `jetstream` are more settings of theirs.
-    """
+    """Run `count` servers, clustered if there are several, with extra `jetstream` settings."""
     ports, monitors, routes = (free_ports(count) for _ in range(3))
     servers = [Server(f"n{number}", base / f"n{number}", ports[number], monitors[number]) for number in range(count)]
     for server, route in zip(servers, routes, strict=True):
@@ -124,7 +121,7 @@ def running(base: Path, count: int, **jetstream: object) -> Iterator[list[Server
 
 
 async def jetstream(server: Server, call: str, body: object = None) -> dict[str, Any]:
-    """What JetStream answers to `call`, asked again while it has no leader."""
+    """Send a JetStream API request, retrying while there is no leader."""
     async with asyncio.timeout(WAIT):
         while True:
             try:
@@ -158,7 +155,7 @@ async def node(
     current: bool = True,
     dial: Callable[[], Awaitable[Client]] | None = None,
 ) -> AsyncIterator[KvStore]:
-    """A store on `server`, current unless that is not waited for; `dial` connects to it in the test's own way."""
+    """Open a store on `server` and, if `wait_current` is set, wait until it can serve."""
     store = await KvStore.open(
         replica,
         dial or server.dial,
@@ -182,7 +179,7 @@ async def node(
 
 
 def quiet() -> structlog.typing.FilteringBoundLogger:
-    """A log that keeps nothing."""
+    """Return a logger that discards everything."""
     made: structlog.typing.FilteringBoundLogger = structlog.wrap_logger(
         structlog.PrintLogger(), [_drop], wrapper_class=structlog.make_filtering_bound_logger(0)
     )
@@ -191,3 +188,25 @@ def quiet() -> structlog.typing.FilteringBoundLogger:
 
 def _drop(_logger: object, _level: str, _event: structlog.typing.EventDict) -> structlog.typing.EventDict:
     raise structlog.DropEvent
+
+
+async def put_raw(server: Server, bucket: str, key: str, value: bytes, **headers: str) -> None:
+    """Write a key directly, as an attacker with the cluster's credentials could."""
+    client = await server.dial()
+    nats_headers = {name.replace("_", "-"): text for name, text in headers.items()}
+    await client.request(f"$KV.{bucket}.{key}", value, headers=nats_headers or None, timeout=WAIT)
+    await client.close()
+
+
+async def get_raw(server: Server, bucket: str, key: str) -> bytes:
+    """Read a key directly."""
+    client = await server.dial()
+    reply = await client.request(f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.{key}", timeout=WAIT)
+    await client.close()
+    return reply.data
+
+
+async def list_keys(server: Server, bucket: str, pattern: str) -> dict[str, int]:
+    """Return the message count of each matching subject."""
+    info = await jetstream(server, f"STREAM.INFO.KV_{bucket}", {"subjects_filter": f"$KV.{bucket}.{pattern}"})
+    return dict(info["state"].get("subjects") or {})

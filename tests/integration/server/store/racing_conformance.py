@@ -1,7 +1,4 @@
-"""The half of `tests.integration.server.store.conformance` that is about many who write at once: one wins, and nothing is lost.
-
-As there, nothing here may know an engine.
-"""
+"""`Store` conformance tests for concurrent writes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -15,11 +12,11 @@ Reopen = Callable[[Store], Awaitable[Store]]
 
 
 class RacingConformance:
-    """What a store promises of writes at one time. Subclasses override `open_store`; the rest stays as it is."""
+    """Base class of `StoreConformance`."""
 
     @pytest.fixture
     def open_store(self) -> OpenStore:
-        """Opens one more handle on this test's data, the first on none, as a process of its own would. Closes all."""
+        """Return a factory for independent stores that share this test's data and are closed afterwards."""
         raise NotImplementedError
 
     @pytest.fixture
@@ -28,7 +25,7 @@ class RacingConformance:
 
     @pytest.fixture
     def reopen(self, open_store: OpenStore) -> Reopen:
-        """Closes a handle and opens another on the same data."""
+        """Return a function that closes a store and opens another on the same data."""
 
         async def reopen(store: Store) -> Store:
             await store.close()
@@ -88,7 +85,7 @@ class RacingConformance:
             try:
                 await handles[n % 2].append(
                     Append(f"log {n % 10}", 1, b"%d" % n, {}, {f"by {n % 10}": b"%d" % n}),
-                    Append(f"trail {n % 2}", None, b"%d" % n),
+                    Append(f"audit {n % 2}", None, b"%d" % n),
                 )
             except PositionTaken:
                 return False
@@ -97,7 +94,7 @@ class RacingConformance:
         won = {n for n, wins in enumerate(await asyncio.gather(*map(write, range(40)))) if wins}
         for handle in handles:
             await handle.sync()
-            lines = [int(entry.value) for n in (0, 1) for entry in await handle.entries(f"trail {n}", 0, 99)]
+            lines = [int(entry.value) for n in (0, 1) for entry in await handle.entries(f"audit {n}", 0, 99)]
             first = [int(entry.value) for n in range(10) for entry in await handle.entries(f"log {n}", 0, 99)]
             assert sorted(lines) == sorted(first) == sorted(won)
             assert [int(value) for _, value in await handle.marks("by ", "", 99)] == first

@@ -1,4 +1,4 @@
-"""Blobs in files: under the port's specification, and what is theirs alone: the disk, and what a crash leaves."""
+"""The file blob store: conformance, disk errors and crash recovery."""
 
 import asyncio
 import os
@@ -17,7 +17,7 @@ from tests.integration.server.store.blob_samples import (
     LARGE_PLACE,
     MIB,
     PLACE,
-    Kept,
+    ListStorage,
     OpenBlobs,
     read,
     stored,
@@ -46,17 +46,15 @@ async def store(path: Path) -> FileBlobs:
 
 
 def names(path: Path) -> list[str]:
-    """All files and directories below, but for the three that are always there."""
+    """List everything below `path` except the top-level and scope directories."""
     return sorted(str(p.relative_to(path)) for p in path.rglob("*") if p.parent != path and p.parent.name != "held")
 
 
 def modes(path: Path) -> set[int]:
-    """The rights of all files and directories below."""
     return {stat.S_IMODE(p.stat().st_mode) for p in path.rglob("*")}
 
 
 def data_in(path: Path) -> Path:
-    """The one file of bytes below."""
     (found,) = path.rglob("data")
     return found
 
@@ -74,11 +72,11 @@ class TestFiles(BlobConformance):
         return open_blobs
 
     @pytest.fixture
-    def kept(self, path: Path) -> Kept:
-        async def kept() -> Collection[str]:
+    def list_storage(self, path: Path) -> ListStorage:
+        async def list_storage() -> Collection[str]:
             return names(path)
 
-        return kept
+        return list_storage
 
 
 async def test_a_blob_is_its_bytes_and_its_facts_for_the_owner_only(store: FileBlobs, path: Path) -> None:
@@ -181,7 +179,7 @@ async def test_a_disk_that_hangs_takes_no_thread_of_others(store: FileBlobs, pat
     (upload,) = (path / "uploads").iterdir()
     progress, pipe = upload / "progress", path / "pipe"
     progress.unlink()
-    os.mkfifo(progress)  # whoever reads it waits for a writer
+    os.mkfifo(progress)  # reads block until there is a writer
     reading = [asyncio.create_task(store.upload(PLACE)) for _ in range(33)]  # more than there are threads
     try:
         done, _ = await asyncio.wait(reading, timeout=0.2)
@@ -214,14 +212,14 @@ async def test_a_file_in_its_place_stops_the_start(path: Path) -> None:
 
 
 async def test_after_a_sync_that_failed_no_part_that_waits_counts(store: FileBlobs, path: Path) -> None:
-    """The disk tells of a lost page once: the next sync would succeed, and vouch for what is not there."""
+    """The kernel reports a writeback error only once, so the next sync would falsely succeed."""
     await store.begin(PLACE, len(DATA))
     (upload,) = (path / "uploads").iterdir()
     progress, whole, pipe = upload / "progress", upload / "whole", path / "pipe"
 
     async def hindered() -> AsyncIterator[bytes]:
         progress.rename(whole)
-        os.mkfifo(progress)  # to be written to, it waits for a reader; and it has no place to be written at
+        os.mkfifo(progress)  # open blocks until there is a reader, and then pwrite fails
         yield DATA[:1000]
 
     first = asyncio.create_task(store.receive(PLACE, 0, hindered()))
@@ -248,7 +246,7 @@ async def test_of_many_uploads_few_are_in_memory_and_all_go_on(store: FileBlobs)
     await store.receive(PLACE, 0, blocks(DATA[:1000]))
     for number in range(REMEMBERED):
         await store.begin(PLACE._replace(blob=f"{number}"), 0)
-    assert len(store._going) == REMEMBERED  # noqa: SLF001 - what it remembers is what is asked here
+    assert len(store._going) == REMEMBERED  # noqa: SLF001 - checks the cache size
     await store.receive(PLACE, 1000, blocks(DATA[1000:]))
     await store.finish(PLACE, b"", 7)
     assert await read(store) == DATA

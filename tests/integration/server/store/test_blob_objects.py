@@ -1,4 +1,4 @@
-"""Blobs in the object store of one nats-server: under the port's specification, and what is theirs alone."""
+"""The object blob store on one nats-server: conformance, interoperability, races and crash recovery."""
 
 import asyncio
 import itertools
@@ -20,7 +20,7 @@ from tests.integration.server.store.blob_samples import (
     MIB,
     NOTE,
     PLACE,
-    Kept,
+    ListStorage,
     OpenBlobs,
     read,
     stored,
@@ -57,8 +57,8 @@ def open_blobs(dial: Dial, bucket: str) -> OpenBlobs:
 
 
 @pytest.fixture
-def kept(dial: Dial, bucket: str) -> Kept:
-    async def kept() -> Collection[str]:
+def list_storage(dial: Dial, bucket: str) -> ListStorage:
+    async def list_storage() -> Collection[str]:
         info = await dial.api(f"STREAM.INFO.OBJ_{bucket}", {"subjects_filter": ">"})
         match info:
             case {"state": {"subjects": dict(subjects)}}:
@@ -66,7 +66,7 @@ def kept(dial: Dial, bucket: str) -> Kept:
             case _:
                 return []
 
-    return kept
+    return list_storage
 
 
 @pytest.fixture
@@ -80,15 +80,15 @@ class TestObjects(BlobConformance):
         return open_blobs
 
     @pytest.fixture
-    def kept(self, kept: Kept, bucket: str) -> Kept:
+    def list_storage(self, list_storage: ListStorage, bucket: str) -> ListStorage:
         async def without_barrier() -> Collection[str]:
-            return [name for name in await kept() if name != Subjects(bucket).barrier]
+            return [name for name in await list_storage() if name != Subjects(bucket).barrier]
 
         return without_barrier
 
 
-async def chunks_kept(kept: Kept) -> list[str]:
-    return [name for name in await kept() if ".C." in name]
+async def chunks_kept(list_storage: ListStorage) -> list[str]:
+    return [name for name in await list_storage() if ".C." in name]
 
 
 async def test_a_stock_client_lists_gets_and_deletes_blobs(store: BlobStore, dial: Dial, bucket: str) -> None:
@@ -151,7 +151,7 @@ async def test_memory_does_not_grow_with_the_blob(store: BlobStore) -> None:
 
 
 async def test_a_node_that_dies_at_any_step_leaves_an_upload_or_a_blob(
-    store: BlobStore, dial: Dial, bucket: str, kept: Kept
+    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
 ) -> None:
     data, half = LARGE[:600_000], 300_000
     place, states = Place("room", b64u(sha256(data).digest()), "ada"), set()
@@ -173,14 +173,14 @@ async def test_a_node_that_dies_at_any_step_leaves_an_upload_or_a_blob(
         if uploads or blobs:
             assert await read(store, 0, len(data), place) == data
             await store.remove("room", place.blob)
-        assert await kept() == [Subjects(bucket).barrier]
+        assert await list_storage() == [Subjects(bucket).barrier]
         if dying.uses >= 0:
             break
     assert states == {(0, 0), (1, 0), (0, 1)}
 
 
 async def test_a_node_that_dies_while_giving_up_leaves_what_the_survey_clears(
-    store: BlobStore, dial: Dial, bucket: str, kept: Kept
+    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
 ) -> None:
     left = set()
     for uses in range(1, 7):
@@ -192,7 +192,7 @@ async def test_a_node_that_dies_while_giving_up_leaves_what_the_survey_clears(
         uploads, _ = await store.survey()
         left.add(len(uploads))
         if not uploads:
-            assert await kept() == [Subjects(bucket).barrier]
+            assert await list_storage() == [Subjects(bucket).barrier]
     assert left == {0, 1}
 
 
@@ -261,7 +261,7 @@ async def test_of_two_who_remove_one_did(open_blobs: OpenBlobs) -> None:
     assert sorted(removed, key=bool) == [None, held]
 
 
-async def test_of_two_who_end_one_blob_the_first_is_it(open_blobs: OpenBlobs, kept: Kept) -> None:
+async def test_of_two_who_end_one_blob_the_first_is_it(open_blobs: OpenBlobs, list_storage: ListStorage) -> None:
     one, other = await open_blobs(), await open_blobs()
     places = [PLACE, Place("room", ID, "bob")]
     for node, place in zip((one, other), places, strict=True):
@@ -269,33 +269,33 @@ async def test_of_two_who_end_one_blob_the_first_is_it(open_blobs: OpenBlobs, ke
         await node.receive(place, 0, blocks(DATA))
     ended = await asyncio.gather(one.finish(places[0], NOTE, 7), other.finish(places[1], NOTE, 8))
     assert ended[0] == ended[1] == await one.find("room", ID)
-    assert len(await chunks_kept(kept)) == 1
+    assert len(await chunks_kept(list_storage)) == 1
     assert await read(other) == DATA
 
 
 @pytest.mark.parametrize("damage", ["a chunk is lost", "a chunk is added"])
 async def test_an_upload_whose_chunks_changed_does_not_become_a_blob(
-    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, kept: Kept, damage: str
+    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, list_storage: ListStorage, damage: str
 ) -> None:
     await store.begin(LARGE_PLACE, len(LARGE))
     await store.receive(LARGE_PLACE, 0, blocks(LARGE))
-    (chunks,) = await chunks_kept(kept)
+    (chunks,) = await chunks_kept(list_storage)
     if damage == "a chunk is lost":
         await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks, "keep": 1})
     else:
         await dial().jetstream().publish(chunks, b"planted", headers={"Unibus-Offset": "0"})
     with pytest.raises(DigestMismatchError):
         await store.finish(LARGE_PLACE, NOTE, 7)
-    assert await kept() == []
+    assert await list_storage() == []
     assert await (await open_blobs()).find("room", LARGE_PLACE.blob) is None
 
 
 async def test_chunks_that_were_swapped_are_noticed_when_read_back(
-    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, kept: Kept
+    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, list_storage: ListStorage
 ) -> None:
     await store.begin(PLACE, len(DATA))
     await store.receive(PLACE, 0, blocks(DATA))
-    (chunks,) = await chunks_kept(kept)
+    (chunks,) = await chunks_kept(list_storage)
     await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks})
     await dial().jetstream().publish(chunks, bytes(len(DATA)), headers={"Unibus-Offset": "0"})
     with pytest.raises(DigestMismatchError):
@@ -303,12 +303,12 @@ async def test_chunks_that_were_swapped_are_noticed_when_read_back(
 
 
 async def test_a_blob_that_lost_chunks_says_so_and_gives_no_wrong_byte(
-    store: BlobStore, dial: Dial, bucket: str, kept: Kept
+    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
 ) -> None:
     await stored(store, LARGE_PLACE, LARGE)
-    (chunks,) = await chunks_kept(kept)
+    (chunks,) = await chunks_kept(list_storage)
     await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks, "keep": 20})
-    with pytest.raises(StorageUnavailableError, match="a part of a blob is on no server"):
+    with pytest.raises(StorageUnavailableError, match="no reachable replica"):
         await anext(store.read("room", LARGE_PLACE.blob, 0, len(LARGE)))
     assert await read(store, len(LARGE) - 5, len(LARGE), LARGE_PLACE) == LARGE[-5:]
 
@@ -323,15 +323,15 @@ async def test_damaged_facts_are_named(store: BlobStore, dial: Dial, bucket: str
             await attempt
 
 
-async def test_the_survey_clears_what_belongs_to_nothing(store: BlobStore, dial: Dial, bucket: str, kept: Kept) -> None:
+async def test_the_survey_clears_what_belongs_to_nothing(store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage) -> None:
     held = await stored(store)
-    before = {*await kept(), Subjects(bucket).barrier}
+    before = {*await list_storage(), Subjects(bucket).barrier}
     publish = dial().jetstream().publish
     await publish(Subjects(bucket).chunks("nobodys"), b"x")
     await publish(Subjects(bucket).listed("room", "nothing"), b"")
     assert await store.page("room", "", 10) == [held]
     assert await store.survey() == ([], [held])
-    assert set(await kept()) == before
+    assert set(await list_storage()) == before
 
 
 async def test_sizes_are_not_read_of_each_upload_again(store: BlobStore, dial: Dial, bucket: str) -> None:
@@ -352,7 +352,7 @@ async def test_sizes_of_another_bucket_than_before_are_read_anew(store: BlobStor
     assert len(await store.sizes()) == 5
     await dial.api(f"STREAM.DELETE.OBJ_{bucket}")
     with suppress(StorageUnavailableError):
-        await store.upload(PLACE)  # it finds out
+        await store.upload(PLACE)  # notices that the bucket is gone
     await store.begin(PLACE._replace(blob="upload-1"), 77)
     assert await store.sizes() == {PLACE._replace(blob="upload-1"): 77}
 

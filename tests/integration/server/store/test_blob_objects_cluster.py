@@ -1,4 +1,4 @@
-"""Blobs in the object store of three nats-servers: any node goes on where another stopped, whichever is killed."""
+"""The object blob store on three nats-servers: conformance and failover."""
 
 import asyncio
 import itertools
@@ -21,7 +21,7 @@ from tests.integration.server.store.blob_samples import (
     MIB,
     NOTE,
     PLACE,
-    Kept,
+    ListStorage,
     OpenBlobs,
     read,
     stored,
@@ -64,7 +64,7 @@ async def through(node: Dial, bucket: str) -> ObjectBlobs:
 
 
 async def settled(what: Callable[[], Awaitable[T]]) -> T:
-    """The outcome, once the cluster has a leader."""
+    """Retry `operation` until the cluster has a leader."""
     async with asyncio.timeout(WAIT):
         while True:
             try:
@@ -92,19 +92,19 @@ class TestCluster(BlobConformance):
         return open_blobs
 
     @pytest.fixture
-    def kept(self, nodes: list[Dial], bucket: str) -> Kept:
-        async def kept() -> Collection[str]:
+    def list_storage(self, nodes: list[Dial], bucket: str) -> ListStorage:
+        async def list_storage() -> Collection[str]:
             match await nodes[0].api(f"STREAM.INFO.OBJ_{bucket}", {"subjects_filter": ">"}):
                 case {"state": {"subjects": dict(subjects)}}:
                     return [name for name in subjects if name != Subjects(bucket).barrier]
                 case _:
                     return []
 
-        return kept
+        return list_storage
 
 
 async def back(nodes: list[Dial]) -> None:
-    """Start and connect what does not run."""
+    """Restart and reconnect stopped servers."""
     for node in nodes:
         if node.server.process is None:
             node.server.start()
@@ -154,7 +154,7 @@ async def test_a_download_outlives_the_leader_and_no_quorum_is_named(nodes: list
             got += piece
     assert got == LARGE
     nodes[2].server.send(signal.SIGKILL)
-    async with asyncio.timeout(15):
+    async with asyncio.timeout(WAIT):
         with pytest.raises(StorageUnavailableError):
             await store.begin(PLACE, len(DATA))
     async with asyncio.timeout(WAIT):

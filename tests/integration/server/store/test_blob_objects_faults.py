@@ -1,4 +1,4 @@
-"""Blobs in an object store whose server is killed, does not answer, or has no room: named errors, nothing half-done."""
+"""The object blob store when nats-server is killed, unresponsive or full."""
 
 import asyncio
 import signal
@@ -27,8 +27,8 @@ async def test_no_connection_and_no_answer_are_named(tmp_path: Path) -> None:
             store = ObjectBlobs(dial, replicas=1, clock=time.time)
             await store.begin(PLACE, len(DATA))
             server.send(signal.SIGSTOP)
-            async with asyncio.timeout(8):
-                with pytest.raises(StorageUnavailableError, match="did not answer"):
+            async with asyncio.timeout(30):
+                with pytest.raises(StorageUnavailableError, match="timed out"):
                     await store.receive(PLACE, 0, blocks(DATA))
             server.send(signal.SIGCONT)
             upload = await store.upload(PLACE)

@@ -1,4 +1,4 @@
-"""How blobs lie in the object store: where a chunk is looked for, how parts are cut, and what is no part of a place."""
+"""The object store layout: seek index, chunking, metadata and subjects."""
 
 import base64
 import json
@@ -41,7 +41,7 @@ PLACE = Place("room", b64u(sha256(b"").digest()), "UADA")
 
 @given(st.lists(st.tuples(st.integers(1, 3 * CHUNK), st.integers(0, 5)), min_size=1, max_size=30), st.data())
 def test_a_chunk_is_never_looked_for_after_it(parts: list[tuple[int, int]], data: st.DataObject) -> None:
-    """However parts are cut and whatever others write between them."""
+    """Holds for any part sizes and any interleaved writes."""
     size = sum(length for length, _ in parts)
     marks: Marks = ()
     chunks: list[tuple[int, int]] = []

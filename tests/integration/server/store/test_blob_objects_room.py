@@ -1,4 +1,4 @@
-"""An object store that is told to take no more, and one that is made after its cluster has grown."""
+"""The object blob store's disk space check and replica count."""
 
 import asyncio
 import time
@@ -26,7 +26,7 @@ async def test_nothing_is_received_while_it_is_full_and_the_upload_goes_on_after
             await store.begin(PLACE, len(DATA))
             await store.receive(PLACE, 0, blocks(DATA[:10]))
             full = True
-            with pytest.raises(StorageUnavailableError, match="no more room for blobs"):
+            with pytest.raises(StorageUnavailableError, match="no disk space for blobs"):
                 await store.receive(PLACE, 10, blocks(DATA[10:]))
             full = False
             upload = await store.upload(PLACE)
@@ -43,7 +43,7 @@ async def test_a_bucket_is_made_on_as_many_nodes_as_the_records_are_on_by_then(t
     with running(tmp_path, 3) as (server, *_):
         async with dialled(server) as dial:
             async with asyncio.timeout(WAIT):
-                while "error" in await dial.api(f"STREAM.CREATE.{OTHER}", SETTINGS):  # noqa: ASYNC110 - the three meet
+                while "error" in await dial.api(f"STREAM.CREATE.{OTHER}", SETTINGS):  # noqa: ASYNC110 - no event to wait for
                     await asyncio.sleep(0.1)
             store = ObjectBlobs(dial, replicas=1, clock=time.time, beside=OTHER)
             await store.begin(PLACE, len(DATA))

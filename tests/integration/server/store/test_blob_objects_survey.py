@@ -1,4 +1,4 @@
-"""Questions that are asked some at a time: answered in order, and none is left open when one of them fails."""
+"""Ordering and cancellation in `fetch_all`."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Parts that wait for those before them: in order, with nothing left, however many there are and whatever ends them."""
+"""Ordering and cleanup of concurrent upload parts."""
 
 import asyncio
 
@@ -6,17 +6,17 @@ import pytest
 
 from unibus.server.store.blobs.order import PartOrder
 
-MANY = 500  # as many connections as a node takes
+MANY = 500  # a node's connection limit
 
 
 async def come(order: PartOrder, offset: int, came: list[int]) -> None:
     async with order.after_earlier(offset):
         came.append(offset)
-        await asyncio.sleep(0)  # others may go on now
+        await asyncio.sleep(0)  # yield to the other parts
 
 
 async def wait(*tasks: "asyncio.Task[None]") -> None:
-    """Let every task come as far as it can."""
+    """Let every task run until it blocks."""
     for _ in tasks:
         await asyncio.sleep(0)
 
@@ -30,7 +30,7 @@ async def test_very_many_come_in_order_and_leave_nothing() -> None:
     async with asyncio.timeout(10):
         await asyncio.gather(*waiting)
     assert came == list(range(1, MANY + 1))
-    assert order._left == {}  # noqa: SLF001 - what it remembers is what is asked here
+    assert order._left == {}  # noqa: SLF001 - checks for leaks
 
 
 async def test_very_many_that_begin_at_one_place_hold_up_nobody() -> None:

@@ -1,7 +1,4 @@
-"""Claims in the bucket: how long they are kept, and that none is good again where clocks were ahead and are set right.
-
-What nats-server drops when its time has come is dropped here by the tests, so that they need not wait for that.
-"""
+"""Claim TTLs and clock rollback. The tests purge claims instead of waiting for nats-server to expire them."""
 
 import time
 from collections.abc import Callable
@@ -23,31 +20,32 @@ async def drop_claims(server: Server, bucket: str) -> None:
 
 
 async def test_a_claim_goes_by_itself_after_its_end_and_no_sooner(server: Server, bucket: str, tmp_path: Path) -> None:
-    async with node(server, tmp_path / "replica", bucket) as store:
-        assert await store.claim("nonce", int(time.time()) + 60)
+    now = int(time.time())
+    async with node(server, tmp_path / "replica", bucket, clock=lambda: now) as store:
+        assert await store.claim("nonce", now + 60)
         found = await jetstream(server, f"STREAM.INFO.KV_{bucket}", {"subjects_filter": f"$KV.{bucket}.claim.>"})
         (key,) = found["state"]["subjects"]
         client = await server.dial()
         reply = await client.request(f"$JS.API.DIRECT.GET.KV_{bucket}.{key}", timeout=WAIT)
         await client.close()
-        assert 60 + 600 - 5 <= int((reply.headers or {})["Nats-TTL"]) <= 60 + 600 + 1
+        assert int((reply.headers or {})["Nats-TTL"]) == 60 + 600
 
 
 async def test_a_clock_that_was_ahead_and_is_set_right_revives_no_claim(
     server: Server, bucket: str, tmp_path: Path
 ) -> None:
-    """Also where no process lives that knew of it, and for every node."""
+    """Holds on every node, and across restarts."""
     end = int(time.time()) + HOUR + 150
     async with node(server, tmp_path / "a", bucket, clock=ahead(HOUR)) as store:
         assert await store.claim("nonce", end)
     await drop_claims(server, bucket)
     async with node(server, tmp_path / "a", bucket) as store, node(server, tmp_path / "b", bucket, name="b") as other:
-        assert not await store.claim("nonce", end)  # in an hour its request is fresh once more
-        assert not await other.claim("another of then", end)
+        assert not await store.claim("nonce", end)  # the request would look fresh again in an hour
+        assert not await other.claim("another old nonce", end)
         until = await other.forgotten()
         assert end <= until <= end + 2 * 600
         assert (await other.posture()).claims_pruned_until == until
-        assert await other.claim("what is not of then", until + 1)
+        assert await other.claim("newer nonce", until + 1)
 
 
 async def test_clocks_that_differ_a_little_keep_nobody_out(server: Server, bucket: str, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The KV engine under the store's specification: on one server, and on three where every handle is another node."""
+"""Conformance of the KV engine, on one server and on a cluster."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -14,7 +14,7 @@ from unibus.server.store.interface import Store
 
 
 async def opened(servers: list[Server], directory: Path) -> AsyncIterator[OpenStore]:
-    """Opens a store on each server in turn, each with a copy of its own, in a bucket of this test's own."""
+    """Yield a factory that opens stores on the servers in turn, with separate replicas of one new bucket."""
     bucket = uuid4().hex
     async with AsyncExitStack() as ending:
         ending.push_async_callback(jetstream, servers[0], f"STREAM.DELETE.KV_{bucket}")
@@ -39,6 +39,7 @@ class TestOne(StoreConformance):
             yield open_store
 
 
+@pytest.mark.system
 class TestThree(StoreConformance):
     @pytest.fixture
     async def open_store(self, servers: list[Server], tmp_path: Path) -> AsyncIterator[OpenStore]:

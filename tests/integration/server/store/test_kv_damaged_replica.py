@@ -1,4 +1,4 @@
-"""A node that catches up gets every record, even when a damaged replica answers its reads."""
+"""A node that catches up gets every record, even when a damaged replica serves its reads."""
 
 import asyncio
 import signal
@@ -25,7 +25,7 @@ async def test_records_that_a_follower_lost_are_fetched_from_the_leader(tmp_path
         follower.send(signal.SIGTERM)
         truncate(next(follower.directory.rglob("KV_records/msgs/1.blk")))
         follower.start()
-        await asyncio.sleep(5)  # a restarted replica answers direct gets only after a few seconds
+        await asyncio.sleep(5)  # a restarted replica serves direct gets only after a few seconds
         for attempt in range(12):  # each read goes to a random replica
             async with node(follower, tmp_path / f"reader{attempt}", "records", replicas=3) as store:
                 assert [log for log in LOGS if await store.last(log) is not None] == LOGS

@@ -1,4 +1,4 @@
-"""The KV engine's keys and entries: one text for one name, one entry for one append, and nothing else is read."""
+"""Key and entry encoding in the KV engine."""
 
 import re
 from collections import Counter
@@ -42,7 +42,7 @@ APPENDS = st.builds(
 @given(TEXT | st.sampled_from(NAMES))
 def test_a_name_is_one_token_that_every_nats_tool_takes(name: str) -> None:
     token = escape(name)
-    assert re.fullmatch(r"[-/_=a-zA-Z0-9]+", token)  # NATS ADR-8, without the dot, which would divide it
+    assert re.fullmatch(r"[-/_=a-zA-Z0-9]+", token)  # NATS ADR-8, without the token separator
     assert unescape(token) == name
 
 
@@ -101,7 +101,7 @@ def test_a_cut_entry_is_not_read(change: Append, data: st.DataObject) -> None:
         read = unpack(change.log, 1, read_head(cut).body)
     except Unreadable:
         return
-    # A mark less is an entry, too: that nothing is cut off is JetStream's to say.
+    # Truncation between index updates leaves a valid entry. JetStream guarantees whole messages.
     assert read.value == change.value
     assert read.attachments == change.attachments
     assert len(read.marks) < len(change.marks)
@@ -118,8 +118,8 @@ MALFORMED_BODIES = {
     "no attachment count": length_prefixed(b"value"),
     "fewer attachments than announced": length_prefixed(b"value", b"\xff" * 4, b"name", b"data"),
     "attachment name is not UTF-8": length_prefixed(b"value", b"\0\0\0\1", b"\xff", b"data"),
-    "mark without a value": length_prefixed(b"value", bytes(4), b"name"),
-    "unknown mark type": length_prefixed(b"value", bytes(4), b"name", b"\2"),
+    "index update without a value": length_prefixed(b"value", bytes(4), b"name"),
+    "unknown index update type": length_prefixed(b"value", bytes(4), b"name", b"\2"),
 }
 
 
@@ -129,7 +129,7 @@ def test_malformed_entry_is_rejected(case: str) -> None:
         unpack("log", 1, MALFORMED_BODIES[case])
 
 
-@given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest valid mark has nine bytes
+@given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest index update has nine bytes
 def test_trailing_bytes_are_rejected(change: Append, trailing: bytes) -> None:
     body = read_head(pack([change], TAG).data).body
     with pytest.raises(Unreadable):
@@ -157,7 +157,6 @@ OTHERS = st.builds(
 
 
 def placed(changes: list[Append]) -> list[tuple[Append, int]]:
-    """The changes, each with the position that it has when all of them are appended one after another."""
     reached: Counter[str] = Counter()
     found = []
     for change in changes:
@@ -183,28 +182,28 @@ def test_what_shares_messages_comes_back_each_in_its_place_and_in_the_order_of_i
 
 def test_lines_of_a_batch_share_a_message_and_what_asks_for_a_place_has_one_of_its_own() -> None:
     changes = [
-        each for n in range(1, 9) for each in (Append(f"room/{n}", 1, b"record"), Append("trail", None, b"line"))
+        each for n in range(1, 9) for each in (Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line"))
     ]
     runs = gather(placed(changes))
     assert sorted((run.adds[0].log, run.first, run.last) for run in runs) == [
         *((f"room/{n}", 1, 1) for n in range(1, 9)),
-        ("trail", 1, 8),
+        ("audit", 1, 8),
     ]
 
 
 @pytest.mark.parametrize(("size", "messages"), [(PART_BYTES // 4 - 4, 2), (PART_BYTES // 4 - 3, 3), (PART_BYTES, 8)])
 def test_a_run_is_never_larger_than_a_message(size: int, messages: int) -> None:
-    runs = gather((Append("trail", None, b"v" * size), place) for place in range(1, 9))
+    runs = gather((Append("audit", None, b"v" * size), place) for place in range(1, 9))
     assert len(runs) == messages
     assert all(len(run.adds) == 1 or len(pack(run.adds, TAG).data) <= PART_BYTES + 17 for run in runs)
 
 
 @given(st.lists(BYTES, min_size=2, max_size=5), st.data())
 def test_a_cut_run_is_not_read_or_lacks_its_end(values: list[bytes], data: st.DataObject) -> None:
-    whole = pack([Append("trail", None, value) for value in values], TAG).data
+    whole = pack([Append("audit", None, value) for value in values], TAG).data
     cut = whole[: data.draw(st.integers(0, len(whole) - 1))]
     try:
-        read = unpack_run("trail", 1, read_head(cut).body)
+        read = unpack_run("audit", 1, read_head(cut).body)
     except Unreadable:
         return
     assert [each.value for each in read] == values[: len(read)]

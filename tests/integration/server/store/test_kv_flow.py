@@ -1,4 +1,4 @@
-"""When writes are held back: while none was answered for a moment, and never those that find out whether any is."""
+"""The write gate pauses writes while the cluster is unresponsive."""
 
 import asyncio
 
@@ -9,7 +9,6 @@ from unibus.server.store.kv.flow import HELD_AFTER, Flow
 
 
 class Clock:
-    """A time that the test sets."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -19,7 +18,7 @@ class Clock:
 
 
 def ask(flow: Flow, clock: Clock, seconds: float, end: BaseException | None = None) -> None:
-    """Ask something that ends after so many seconds, with an answer or otherwise."""
+    """Simulate a write that takes `seconds` and optionally raises `error`."""
     with flow.asking():
         clock.now += seconds
         if end is not None:

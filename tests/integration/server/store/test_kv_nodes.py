@@ -1,4 +1,4 @@
-"""What nodes tell each other through the bucket, and that one that is given up is forgotten by all."""
+"""Node heartbeats in the record bucket."""
 
 import asyncio
 from pathlib import Path
@@ -8,9 +8,8 @@ from unibus.server.store.kv.engine import KvStore
 
 
 async def known(store: KvStore, *names: str) -> None:
-    """Return once these are the nodes that `store` knows."""
     async with asyncio.timeout(10):
-        while set(store.nodes()) != set(names):  # noqa: ASYNC110 - signs of life are told to nobody
+        while set(store.nodes()) != set(names):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.02)
 
 

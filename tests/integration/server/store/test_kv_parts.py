@@ -1,4 +1,4 @@
-"""Parts that a killed writer left behind go; those of whoever still writes, or has written, stay or are never named."""
+"""Sweeping orphaned parts never leaves an entry that references a deleted part."""
 
 import asyncio
 import contextlib
@@ -12,8 +12,7 @@ from uuid import uuid4
 
 import pytest
 
-from tests.integration.server.store.kv_servers import WAIT, Server, connect, jetstream, node, running
-from tests.integration.server.store.test_kv_replica import keys, put
+from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, connect, jetstream, node, running
 from tests.support.paths import ROOT
 from unibus.deploy.ports import free_ports
 from unibus.errors import StorageUnavailableError
@@ -25,11 +24,11 @@ SECOND = Append("log", 2, b"2" * 3 * MIB)
 
 
 def later() -> float:
-    """A time by which all that is there is old."""
+    """Return a cutoff that makes every part old enough to sweep."""
     return time.time() + 3600
 
 
-@pytest.fixture(scope="module", params=[1, 3])
+@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.system)])
 def servers(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[list[Server]]:
     with running(tmp_path_factory.mktemp("servers"), request.param) as started:
         yield started
@@ -46,7 +45,7 @@ async def bucket(servers: list[Server], tmp_path: Path) -> AsyncIterator[str]:
 
 
 class Holding:
-    """A way to a server that holds what a client sends from the first line of `what` on, a key, until `release`."""
+    """A TCP proxy that stalls from the first publish to a key matching `pattern` until `release`."""
 
     def __init__(self, port: int, what: bytes) -> None:
         self._target = port
@@ -63,7 +62,7 @@ class Holding:
         self._released.set()
 
     def drop(self) -> None:
-        """What is held never arrives."""
+        """Discard the stalled data."""
         self._dropped = True
         self._released.set()
 
@@ -85,7 +84,7 @@ class Holding:
 async def writing(
     servers: list[Server], bucket: str, replica: Path
 ) -> AsyncIterator[tuple[asyncio.subprocess.Process, Holding]]:
-    """A writer whose large entry is held after three of its parts."""
+    """Run a writer subprocess that stalls after three parts of a large entry."""
     holding = Holding(servers[-1].port, rb"part\.\S+\.3")
     (port,) = free_ports(1)
     async with await asyncio.start_server(holding.serve, "127.0.0.1", port):
@@ -93,7 +92,7 @@ async def writing(
             *(
                 sys.executable,
                 "-m",
-                "tests.integration.server.store.kv_child",
+                "tests.integration.server.store.kv.child",
                 str(port),
                 str(replica),
                 bucket,
@@ -116,21 +115,21 @@ async def writing(
 async def test_what_a_killed_writer_left_is_swept_and_no_more(
     servers: list[Server], bucket: str, tmp_path: Path
 ) -> None:
-    kept = set(await keys(servers[0], bucket, "part.>"))
+    kept = set(await list_keys(servers[0], bucket, "part.>"))
     async with writing(servers, bucket, tmp_path / "child"):
         pass
-    left = set(await keys(servers[0], bucket, "part.>"))
+    left = set(await list_keys(servers[0], bucket, "part.>"))
     assert len(left) == len(kept) + 3
     async with node(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
         assert await store.sweep_parts(time.time() - 3600) == 0
-        assert set(await keys(servers[0], bucket, "part.>")) == left, "what may still be written was swept"
+        assert set(await list_keys(servers[0], bucket, "part.>")) == left, "recent parts were swept"
         assert await store.sweep_parts(later()) == 1
-        (filled,) = set(await keys(servers[0], bucket, "part.>")) - kept
+        (filled,) = set(await list_keys(servers[0], bucket, "part.>")) - kept
         assert filled not in left
         assert await store.sweep_parts(later()) == 0
     async with node(servers[-1], tmp_path / "b", bucket, name="b", replicas=len(servers)) as other:
         assert await other.sweep_parts(later()) == 0
-        assert set(await keys(servers[0], bucket, "part.>")) == kept | {filled}
+        assert set(await list_keys(servers[0], bucket, "part.>")) == kept | {filled}
         await other.append(SECOND)
     await check_all_is_read(servers, bucket, tmp_path)
 
@@ -152,7 +151,7 @@ async def test_a_writer_that_was_held_up_and_goes_on_names_no_swept_part(
 async def test_parts_of_an_entry_that_is_on_its_way_are_not_named_by_it(
     servers: list[Server], bucket: str, tmp_path: Path
 ) -> None:
-    """All is written but the entry, which has left its writer and takes its time."""
+    """The parts are stored, but the entry is delayed in the network."""
     holding = Holding(servers[-1].port, rb"log\.log\.2")
     (port,) = free_ports(1)
     async with await asyncio.start_server(holding.serve, "127.0.0.1", port):
@@ -171,15 +170,15 @@ async def test_parts_of_an_entry_that_is_on_its_way_are_not_named_by_it(
 async def test_parts_whose_entry_came_late_stay_however_often_they_are_looked_at(
     servers: list[Server], bucket: str, tmp_path: Path
 ) -> None:
-    """As nodes of earlier versions write it: all parts, what others write meanwhile, and then the entry alone."""
+    """Many other writes separate the entry from its last part."""
     tag = bytes(range(16))
     stored = pack([SECOND], tag)
     for number, part in enumerate(stored.parts):
-        await put(servers[0], bucket, part_key(tag, number), part)
+        await put_raw(servers[0], bucket, part_key(tag, number), part)
     async with node(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
         for position in range(1, 30):
             await store.append(Append("other", position, b"x"))
-        await put(servers[0], bucket, "log.log.2", stored.data)
+        await put_raw(servers[0], bucket, "log.log.2", stored.data)
         await store.sync()
         for _ in range(2):
             assert await store.sweep_parts(later()) == 0
@@ -189,7 +188,7 @@ async def test_parts_whose_entry_came_late_stay_however_often_they_are_looked_at
 
 
 async def check_all_is_read(servers: list[Server], bucket: str, tmp_path: Path) -> None:
-    """A node that has nothing yet reads the whole bucket, and the log goes on."""
+    """Check that a new node can replicate the whole bucket and extend the log."""
     async with node(servers[0], tmp_path / "fresh", bucket, name="fresh", replicas=len(servers)) as store:
         last = await store.last("log")
         assert last is not None

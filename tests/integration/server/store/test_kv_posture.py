@@ -1,4 +1,4 @@
-"""What the KV engine says of itself: never more than what its leader says and what it has proven."""
+"""The KV engine's health status."""
 
 from typing import Any
 
@@ -38,7 +38,7 @@ def test_who_is_away_is_named() -> None:
     gone = {"name": "n1", "current": True, "offline": True}
     posture = describe(info(5, silent, behind, gone, {"name": "n4", "current": True}), None, 20, durable=True)
     assert (posture.current_replicas, posture.quorum) == (2, True)
-    assert posture.reasons == ["replicas that are away or behind: n1, n2, n3"]
+    assert posture.reasons == ["offline or lagging replicas: n1, n2, n3"]
 
 
 def test_a_replica_that_takes_in_the_latest_writes_is_not_current_but_no_reason_to_worry() -> None:
@@ -50,11 +50,11 @@ def test_a_replica_that_takes_in_the_latest_writes_is_not_current_but_no_reason_
 def test_too_few_nodes_are_not_highly_available_whatever_was_asked_for() -> None:
     posture = describe(info(3, {"name": "n1", "current": True}), None, 20, durable=True)
     assert posture.ha is False
-    assert posture.reasons == ["there are 2 nodes to keep the records, which are to be on 3: add a node"]
+    assert posture.reasons == ["records need 3 replicas but only 2 nodes store them: add a node"]
 
 
 def test_without_an_answer_or_a_proof_there_is_no_quorum() -> None:
-    assert describe(None, None, 20, durable=True).reasons == ["the cluster's bucket of records does not answer"]
+    assert describe(None, None, 20, durable=True).reasons == ["the cluster's record bucket is not responding"]
     for found in (None, info(3)):
         posture = describe(found, "no proof", 20, durable=True)
         assert posture.quorum is False

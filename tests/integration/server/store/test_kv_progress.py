@@ -1,4 +1,4 @@
-"""When a node is current: only what was written after a moment, and has come back, proves that moment."""
+"""The read lease is renewed only by writes that are both acknowledged and applied."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What waits for the cluster: in groups, in order, with an answer for each, and refused when others take too long."""
+"""Batching, timeouts and error propagation in the write queue."""
 
 import asyncio
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from unibus.tasks import settle
 
 
 class Server:
-    """Notes the groups that it is handed, and answers while it is open."""
+    """Records batches and completes them once `open` is set."""
 
     def __init__(self) -> None:
         self.groups: list[list[str]] = []
@@ -44,14 +44,14 @@ async def test_what_was_not_begun_in_time_is_refused_and_never_done() -> None:
     queue = Queue(server.serve, most=1, most_bytes=10, within=0.3)
     begun = asyncio.create_task(queue.put("begun"))
     await asyncio.sleep(0)
-    with pytest.raises(StorageUnavailableError, match="slow"):
+    with pytest.raises(StorageUnavailableError, match="timed out"):
         await queue.put("late")
     left = asyncio.create_task(queue.put("left"))
     await asyncio.sleep(0)
     left.cancel()
     await asyncio.wait([left])
     server.open.set()
-    assert await begun == "BEGUN"  # however long it takes: its outcome is not known before
+    assert await begun == "BEGUN"  # an in-flight item never times out
     assert server.groups == [["begun"]]
 
 
@@ -70,7 +70,7 @@ async def test_who_was_just_answered_together_comes_again_together() -> None:
     server = Server()
     queue = Queue(server.serve, most=9, most_bytes=10, within=20, patience=20)
     asked = [asyncio.create_task(queue.put(what)) for what in "abcd"]
-    await asyncio.sleep(0.5)  # as long as they take, the next may wait
+    await asyncio.sleep(0.5)  # the next batch may linger as long as this one takes
     server.open.set()
     await asyncio.gather(*asked)
     asked = []

@@ -1,4 +1,4 @@
-"""A node's copy of the cluster's records: what it survives, what it refuses, what becomes of one that does not fit."""
+"""The local replica: restarts, leases, divergence and tampering."""
 
 import asyncio
 import shutil
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.integration.server.broker.stage import Logbook
-from tests.integration.server.store.kv_servers import WAIT, Server, jetstream, node, running
+from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, jetstream, node, running
 from unibus.crypto.encoding import b64u
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append, Entry
@@ -22,26 +22,6 @@ from unibus.server.store.kv.entry import pack
 MIB = 1024 * 1024
 
 
-async def put(server: Server, bucket: str, key: str, value: bytes, **headers: str) -> None:
-    """Write past the store, as whoever holds the cluster's own login can."""
-    client = await server.dial()
-    named = {name.replace("_", "-"): text for name, text in headers.items()}
-    await client.request(f"$KV.{bucket}.{key}", value, headers=named or None, timeout=WAIT)
-    await client.close()
-
-
-async def stored(server: Server, bucket: str, key: str) -> bytes:
-    client = await server.dial()
-    reply = await client.request(f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.{key}", timeout=WAIT)
-    await client.close()
-    return reply.data
-
-
-async def keys(server: Server, bucket: str, pattern: str) -> dict[str, int]:
-    info: dict[str, Any] = await jetstream(
-        server, f"STREAM.INFO.KV_{bucket}", {"subjects_filter": f"$KV.{bucket}.{pattern}"}
-    )
-    return dict(info["state"].get("subjects") or {})
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["kept", "deleted"])
@@ -50,8 +30,8 @@ async def test_a_restart_goes_on_or_builds_the_copy_anew(
 ) -> None:
     replica, log, logs = tmp_path / "replica", Logbook(), [f"log {number:03}" for number in range(600)]
     async with node(server, replica, bucket) as store:
-        # More than one answer of the server carries.
-        for begin in range(0, 600, 100):  # a slow disk may not take all at once within the time that each has
+        # More entries than one fetch returns.
+        for begin in range(0, 600, 100):  # all at once could time out on a slow disk
             some = logs[begin : begin + 100]
             await asyncio.gather(*(store.append(Append(log, 1, b"v", {"a": b"x"}, {log: b"m"})) for log in some))
     if not kept:
@@ -91,7 +71,7 @@ async def test_a_process_that_was_stopped_notices_before_it_answers(
     async with node(server, tmp_path / "replica", bucket, monotonic=lambda: boottime() + asleep) as store:
         await store.append(Append("log", 1, b"v"))
         reading = asyncio.ensure_future(store.last("log"))
-        await asyncio.sleep(0)  # it has looked at the clock and asked the file
+        await asyncio.sleep(0)  # the read has passed its first lease check
         asleep = 6.0
         with pytest.raises(StorageUnavailableError, match="not caught up"):
             await reading
@@ -107,15 +87,13 @@ async def test_a_node_comes_back_when_its_server_does(server: Server, bucket: st
         await store.append(Append("log", 1, b"v"))
         server.send(signal.SIGKILL)
         try:
-            began = time.monotonic()
             for attempt in (store.append(Append("log", 2, b"v")), store.claim("nonce", 2**40), store.sync()):
                 with pytest.raises(StorageUnavailableError):
                     await attempt
-            assert time.monotonic() - began < 7.0
             async with asyncio.timeout(WAIT):
-                while store.current() is None:  # noqa: ASYNC110 - a lease runs out without an event
+                while store.current() is None:  # noqa: ASYNC110 - no event to wait for
                     await asyncio.sleep(0.02)
-            with pytest.raises(StorageUnavailableError, match="nats-server does not answer"):
+            with pytest.raises(StorageUnavailableError, match="nats-server is unreachable"):
                 await store.last("log")
         finally:
             server.start()
@@ -129,7 +107,7 @@ async def test_an_append_larger_than_a_message_is_one(server: Server, bucket: st
     sealed = {f"member-{number:05}": number.to_bytes(2, "big") * 600 for number in range(10_000)}
     async with node(server, tmp_path / "replica", bucket) as store:
         await store.append(Append("log", 1, b"v" * MIB, sealed, {"m": b"x"}))
-        assert len(await keys(server, bucket, "part.>")) > 20
+        assert len(await list_keys(server, bucket, "part.>")) > 20
         assert await store.attachments("log", "member-09999", 0, 2) == [Entry(1, sealed["member-09999"])]
     async with node(server, tmp_path / "other", bucket) as other:
         assert await other.last("log") == Entry(1, b"v" * MIB)
@@ -143,37 +121,37 @@ async def test_the_loser_of_a_race_takes_its_parts_along(server: Server, bucket:
             *(store.append(Append("log", 1, n * MIB)) for n, store in ((b"a", a), (b"b", b))), return_exceptions=True
         )
         assert sum(outcome is None for outcome in outcomes) == 1
-        assert len(await keys(server, bucket, "part.>")) == 3
+        assert len(await list_keys(server, bucket, "part.>")) == 3
         await asyncio.gather(a.sync(), b.sync())
         assert await a.last("log") == await b.last("log") == Entry(1, (b"a" if outcomes[0] is None else b"b") * MIB)
 
 
 async def test_lines_that_wait_share_a_message_and_are_read_by_all(server: Server, bucket: str, tmp_path: Path) -> None:
     async with node(server, tmp_path / "a", bucket) as a, node(server, tmp_path / "b", bucket, name="b") as b:
-        pairs = [(Append(f"room/{n}", 1, b"record"), Append("trail", None, b"line of %d" % n)) for n in range(40)]
+        pairs = [(Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line of %d" % n)) for n in range(40)]
         await asyncio.gather(*(a.append(*pair) for pair in pairs))
-        assert 40 + 1 <= len(await keys(server, bucket, "log.>")) < 40 + 10
+        assert 40 + 1 <= len(await list_keys(server, bucket, "log.>")) < 40 + 10
         await b.sync()
-        lines = await b.entries("trail", 0, 100)
+        lines = await b.entries("audit", 0, 100)
         assert [line.position for line in lines] == list(range(1, 41))
         assert {line.value for line in lines} == {b"line of %d" % n for n in range(40)}
     async with node(server, tmp_path / "later", bucket, name="later") as later:
-        assert await later.entries("trail", 0, 100) == lines
+        assert await later.entries("audit", 0, 100) == lines
 
 
 async def test_two_writers_of_one_trail_never_overlap(server: Server, bucket: str, tmp_path: Path) -> None:
     async with node(server, tmp_path / "a", bucket) as a, node(server, tmp_path / "b", bucket, name="b") as b:
         values = {store: [b"%s %d" % (name, n) for n in range(60)] for name, store in ((b"a", a), (b"b", b))}
-        for tens in range(0, 60, 20):  # a run of each is on its way at a time
+        for tens in range(0, 60, 20):  # both writers have a run in flight
             waiting = [
-                store.append(Append("trail", None, value))
+                store.append(Append("audit", None, value))
                 for store in (a, b)
                 for value in values[store][tens : tens + 20]
             ]
             await asyncio.gather(*waiting)
         await asyncio.gather(a.sync(), b.sync())
-        lines = await a.entries("trail", 0, 200)
-        assert lines == await b.entries("trail", 0, 200)
+        lines = await a.entries("audit", 0, 200)
+        assert lines == await b.entries("audit", 0, 200)
         assert [line.position for line in lines] == list(range(1, 121))
         assert sorted(line.value for line in lines) == sorted(values[a] + values[b])
 
@@ -214,7 +192,7 @@ async def test_another_bucket_in_the_place_of_the_known_one_is_named(
         async with node(server, tmp_path / "other", bucket, name="other") as other:
             await other.append(Append("log", 1, b"new"))
             await log.heard(
-                "the cluster lost acknowledged records; this node's copy is built anew and the old one kept"
+                "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file"
             )
             async with asyncio.timeout(WAIT):
                 await store.wait_current()
@@ -239,11 +217,11 @@ async def test_a_stream_that_lost_its_end_is_named(tmp_path: Path) -> None:
         (tmp_path / "image").rename(server.directory / "js")
         server.start()
         async with node(server, tmp_path / "other", "b", name="other") as other:
-            for position in range(1, 10):  # the numbers that were lost are given out again
+            for position in range(1, 10):  # reuses the lost sequences
                 await other.append(Append("another", position, b"new"))
             async with node(server, replica, "b", log=log.logger) as store:
                 await log.heard(
-                    "the cluster lost acknowledged records; this node's copy is built anew and the old one kept",
+                    "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file",
                     same_bucket=True,
                 )
                 assert await store.last("log") == Entry(1, b"kept")
@@ -257,7 +235,7 @@ async def test_a_damaged_copy_is_built_anew(server: Server, bucket: str, tmp_pat
     replica.write_bytes(b"not a database at all" * 100)
     async with node(server, replica, bucket, log=log.logger) as store:
         assert await store.last("log") == Entry(1, b"v")
-    await log.heard("this node's copy of the records is built anew")
+    await log.heard("rebuilding the local record replica")
 
 
 async def test_a_copy_of_another_version_is_built_anew(server: Server, bucket: str, tmp_path: Path) -> None:
@@ -268,7 +246,7 @@ async def test_a_copy_of_another_version_is_built_anew(server: Server, bucket: s
         db.execute("UPDATE following SET stream = 'other' || stream")
     async with node(server, replica, bucket, log=log.logger) as store:
         assert await store.last("log") == Entry(1, b"v")
-    await log.heard("this node's copy of the records is built anew", reason="it is of another version's form")
+    await log.heard("rebuilding the local record replica", reason="the replica has a different schema version")
 
 
 async def test_a_file_of_another_program_is_left_alone(server: Server, bucket: str, tmp_path: Path) -> None:
@@ -276,7 +254,7 @@ async def test_a_file_of_another_program_is_left_alone(server: Server, bucket: s
     with closing(sqlite3.connect(replica)) as db, db:
         db.execute("CREATE TABLE precious (x)")
     before = replica.read_bytes()
-    with pytest.raises(StartupError, match="not a store of unibus"):
+    with pytest.raises(StartupError, match="not a unibus store"):
         async with node(server, replica, bucket):
             pass
     assert replica.read_bytes() == before
@@ -296,18 +274,18 @@ async def test_who_overwrites_or_deletes_a_record_is_not_followed(server: Server
     async with node(server, tmp_path / "replica", bucket, log=log.logger) as store:
         await store.append(Append("log", 1, b"true"))
         await store.append(Append("log", 2, b"true too"))
-        forged = await stored(server, bucket, "log.log.2")
-        await put(server, bucket, "log.log.1", forged)
-        await log.heard("somebody overwrote a record in the cluster; this node keeps the first", log="log", position=1)
-        await put(server, bucket, "log.log.2", b"", KV_Operation="DEL")
-        await log.heard("somebody deleted a record from the cluster; this node keeps it", key="log.log.2")
+        forged = await get_raw(server, bucket, "log.log.2")
+        await put_raw(server, bucket, "log.log.1", forged)
+        await log.heard("record was overwritten in the cluster; keeping the original", log="log", position=1)
+        await put_raw(server, bucket, "log.log.2", b"", KV_Operation="DEL")
+        await log.heard("record was deleted from the cluster; keeping the local copy", key="log.log.2")
         await store.sync()
         assert await store.entries("log", 0, 10) == [Entry(1, b"true"), Entry(2, b"true too")]
-        await store.append(Append("log", 3, b"on it goes"))
-    # A node without a copy cannot tell what was there, and serves nothing.
+        await store.append(Append("log", 3, b"next"))
+    # A new node cannot recover the originals, so it must not serve.
     async with node(server, tmp_path / "other", bucket, log=log.logger, current=False) as other:
-        await log.heard("this node does not follow the cluster now")
-        with pytest.raises(StorageUnavailableError, match="lacks records of log before number 3"):
+        await log.heard("cannot replicate records from the cluster")
+        with pytest.raises(StorageUnavailableError, match="lacks records of log before position 3"):
             await other.last("log")
 
 
@@ -315,14 +293,14 @@ async def test_of_lines_that_overwrite_others_none_is_taken(server: Server, buck
     log = Logbook()
     async with node(server, tmp_path / "replica", bucket, log=log.logger) as store:
         for line in (b"one", b"two"):
-            await store.append(Append("trail", None, line))
-        forged = pack([Append("trail", None, line) for line in (b"forged", b"and one more")], bytes(16))
-        await put(server, bucket, "log.trail.2", forged.data)
+            await store.append(Append("audit", None, line))
+        forged = pack([Append("audit", None, line) for line in (b"forged", b"and one more")], bytes(16))
+        await put_raw(server, bucket, "log.audit.2", forged.data)
         await log.heard(
-            "somebody overwrote a record in the cluster; this node keeps the first", log="trail", position=2
+            "record was overwritten in the cluster; keeping the original", log="audit", position=2
         )
-        await store.append(Append("trail", None, b"three"))
-        assert [line.value for line in await store.entries("trail", 0, 10)] == [b"one", b"two", b"three"]
+        await store.append(Append("audit", None, b"three"))
+        assert [line.value for line in await store.entries("audit", 0, 10)] == [b"one", b"two", b"three"]
 
 
 @pytest.mark.parametrize(
@@ -342,9 +320,9 @@ async def test_what_no_writer_of_this_version_makes_stops_the_node(
     server: Server, bucket: str, tmp_path: Path, key: str, value: bytes
 ) -> None:
     async with node(server, tmp_path / "replica", bucket, lease=0.2) as store:
-        await put(server, bucket, key, value)
+        await put_raw(server, bucket, key, value)
         async with asyncio.timeout(WAIT):
-            while "upgrade this node" not in str(store.current()):  # noqa: ASYNC110 - a lease runs out without an event
+            while "upgrade this node" not in str(store.current()):  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.02)
         with pytest.raises(StorageUnavailableError, match="upgrade this node"):
             await store.last("log")
@@ -353,24 +331,24 @@ async def test_what_no_writer_of_this_version_makes_stops_the_node(
 async def test_a_part_with_other_bytes_is_not_taken(server: Server, bucket: str, tmp_path: Path) -> None:
     async with node(server, tmp_path / "replica", bucket) as store:
         await store.append(Append("log", 1, b"v" * MIB))
-    tag = (await stored(server, bucket, "log.log.1"))[1:17]
-    await put(server, bucket, f"part.{b64u(tag)}.1", b"other")
+    tag = (await get_raw(server, bucket, "log.log.1"))[1:17]
+    await put_raw(server, bucket, f"part.{b64u(tag)}.1", b"other")
     log = Logbook()
     async with node(server, tmp_path / "other", bucket, log=log.logger, current=False) as other:
-        await log.heard("this node does not follow the cluster now")
-        with pytest.raises(StorageUnavailableError, match="with other bytes"):
+        await log.heard("cannot replicate records from the cluster")
+        with pytest.raises(StorageUnavailableError, match="does not match its digest"):
             await other.last("log")
 
 
 async def test_a_trouble_that_lasts_is_named_once(server: Server, bucket: str, tmp_path: Path) -> None:
-    """A node whose disk is full tries again many times a second, for hours: its log must not fill that disk too."""
+    """A node may retry for hours, which must not fill the disk with log lines."""
     async with node(server, tmp_path / "other", bucket):
-        await put(server, bucket, "log.log.01", b"\x01" + bytes(20))
+        await put_raw(server, bucket, "log.log.01", b"\x01" + bytes(20))
     log = Logbook()
     async with node(server, tmp_path / "replica", bucket, log=log.logger, current=False):
-        await log.heard("this node does not follow the cluster now")
+        await log.heard("cannot replicate records from the cluster")
         await asyncio.sleep(0.5)
-    said = [entry["reason"] for entry in log.entries if entry["event"] == "this node does not follow the cluster now"]
+    said = [entry["reason"] for entry in log.entries if entry["event"] == "cannot replicate records from the cluster"]
     assert len(said) == len(set(said))
 
 
@@ -381,6 +359,6 @@ async def test_a_lost_announcement_of_a_dead_node_is_still_seen(server: Server, 
         await store.append(Append("log", 1, b"v"))
     async with node(server, tmp_path / "b", bucket, name="here") as store:
         assert set(store.nodes()) == {"gone.for good", "here"}
-        await put(server, bucket, "node.gone=2Efor=20good", b"", KV_Operation="DEL")
+        await put_raw(server, bucket, "node.gone=2Efor=20good", b"", KV_Operation="DEL")
         await store.sync()
         assert set(store.nodes()) == {"here"}

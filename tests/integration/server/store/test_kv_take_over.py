@@ -1,17 +1,16 @@
-"""A follower that is stopped between the messages of a take-over: each is told of once, and none is taken twice."""
+"""A follower that fails in the middle of a batch applies and reports each entry exactly once."""
 
 import asyncio
 from pathlib import Path
 from uuid import uuid4
 
 from tests.integration.server.broker.stage import Logbook
-from tests.integration.server.store.kv_servers import WAIT, Server, jetstream, node
-from tests.integration.server.store.test_kv_replica import put
+from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, jetstream, node
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import pack
 
-OVERWROTE = "somebody overwrote a record in the cluster; this node keeps the first"
-NOT_FOLLOWED = "this node does not follow the cluster now"
+OVERWROTE = "record was overwritten in the cluster; keeping the original"
+NOT_FOLLOWED = "cannot replicate records from the cluster"
 
 
 async def test_what_was_kept_before_a_message_that_is_not_is_told_of(server: Server, tmp_path: Path) -> None:
@@ -23,8 +22,8 @@ async def test_what_was_kept_before_a_message_that_is_not_is_told_of(server: Ser
     far = pack([Append("far", 9, b"of a log that is lost")], bytes(16)).data
     async with node(server, tmp_path / "other", bucket, name="other") as other:
         await other.append(Append("log", 3, b"a removal"))
-    await put(server, bucket, "log.log.1", forged)  # with this the messages are taken over one by one
-    await put(server, bucket, "log.far.9", far)
+    await put_raw(server, bucket, "log.log.1", forged)  # forces the batch to be applied message by message
+    await put_raw(server, bucket, "log.far.9", far)
     log, told, found = Logbook(), list[tuple[str, int]](), asyncio.Event()
 
     def hear(name: str, position: int, _value: bytes) -> None:
@@ -37,14 +36,14 @@ async def test_what_was_kept_before_a_message_that_is_not_is_told_of(server: Ser
         async with asyncio.timeout(WAIT):
             await found.wait()
     assert told == [("log", 3)]
-    # Once somebody has mended the cluster, a node that was ended there goes on: nothing is told or taken twice.
+    # After the cluster is repaired, the node resumes without duplicates.
     await jetstream(server, f"STREAM.PURGE.KV_{bucket}", {"filter": f"$KV.{bucket}.log.far.9"})
     again = Logbook()
     async with node(server, replica, bucket, log=again.logger) as store:
         store.heard(hear)
-        await store.append(Append("log", 4, b"on it goes"))
+        await store.append(Append("log", 4, b"next"))
         values = [entry.value for entry in await store.entries("log", 0, 9)]
-        assert values == [b"true", b"true", b"a removal", b"on it goes"]
+        assert values == [b"true", b"true", b"a removal", b"next"]
         assert await store.last("far") is None
     assert told == [("log", 3), ("log", 4)]
     assert {entry.get("position") for entry in again.entries if entry["event"] == OVERWROTE} <= {1}

@@ -1,4 +1,4 @@
-"""A copy of the store that somebody else has had in their hands: sound and of this form, or refused."""
+"""Reading untrusted SQLite snapshots."""
 
 import sqlite3
 from contextlib import closing
@@ -14,7 +14,7 @@ from unibus.server.store.sqlite.snapshot import read_snapshot
 
 @pytest.fixture
 async def copy(tmp_path: Path) -> Path:
-    """A copy of a store with something in it."""
+    """A snapshot of a populated store."""
     store = await SqliteStore.open(tmp_path / "store.db")
     for position in range(1, 100):
         await store.append(Append("log", position, bytes(1000), {"a": bytes(100)}, {"m": b"x"}))
@@ -73,7 +73,7 @@ def test_damage_is_refused(copy: Path) -> None:
     for place in range(4096, len(whole), 16_384):
         copy.write_bytes(whole[:place] + bytes(4096) + whole[place + 4096 :])
         with pytest.raises(BackupInvalidError), read_snapshot(copy):
-            pytest.fail(f"the page at {place} was not missed")
+            pytest.fail(f"the zeroed page at {place} was not detected")
     for half in (b"", whole[: len(whole) // 2], b"no database " * 1000):
         copy.write_bytes(half)
         with pytest.raises(BackupInvalidError), read_snapshot(copy):

@@ -1,4 +1,4 @@
-"""The SQLite engine under the store's specification."""
+"""Conformance of the SQLite engine."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

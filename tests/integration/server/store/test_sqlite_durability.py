@@ -1,4 +1,4 @@
-"""What the SQLite engine keeps when its process is killed and when the disk is full. Real processes, really killed."""
+"""SQLite durability with real processes: SIGKILL, a full disk and concurrent writers."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ async def start(task: str, path: Path) -> asyncio.subprocess.Process:
 
 
 def facts(lines: bytes) -> list[dict[str, Any]]:
-    """What the child said; a last line that the kill cut off was not said."""
+    """Parse the child's output, ignoring a last line truncated by the kill."""
     return [json.loads(line) for line in lines.splitlines(keepends=True) if line.endswith(b"\n")]
 
 
@@ -46,8 +46,8 @@ async def test_kill_9_loses_nothing_acknowledged_and_leaves_no_half(tmp_path: Pa
         store = await SqliteStore.open(path)
         try:
             marks = dict(await store.marks("", "", 100))
-            trail = [entry.value.decode() for entry in await store.entries("trail", 0, 100_000)]
-            # Each line was written in the step that it tells of: a kill leaves neither without the other.
+            trail = [entry.value.decode() for entry in await store.entries("audit", 0, 100_000)]
+            # Each entry and its audit entry were written atomically.
             assert sorted(trail) == sorted(
                 [
                     f"{log} {entry.position}"
@@ -75,7 +75,7 @@ async def test_a_full_disk_refuses_by_name_writes_nothing_and_heals_by_itself(tm
     child = await start("fill", path)
     said = facts((await asyncio.wait_for(child.communicate(), 30))[0])
     assert child.returncode == 0
-    refused = "the disk refuses to read or write: see the system's log, then free space or replace it"
+    refused = "disk I/O error: check the system log, then free space or replace the disk"
     assert said == [
         {"tight": refused, "reasons": [refused]},
         {"crowded": [refused, *["None"] * 5, *["True"] * 5]},

@@ -1,4 +1,4 @@
-"""The SQLite engine's files: private from the first byte, and never somebody else's."""
+"""Permissions and validation of the SQLite engine's files."""
 
 import os
 import sqlite3
@@ -22,7 +22,7 @@ def umask(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 def modes(directory: Path) -> dict[str, str]:
-    """What is in a directory, each with its rights in octal."""
+    """Map each name in a directory to its octal mode."""
     return {file.name: f"{stat.S_IMODE(file.stat().st_mode):o}" for file in directory.iterdir()}
 
 
@@ -62,7 +62,7 @@ async def test_a_link_a_directory_and_a_pipe_are_refused(tmp_path: Path) -> None
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "plain").touch()
     for name in ("link", "dangling", "directory", "pipe", "plain/store.db"):
-        with pytest.raises(StartupError, match=r"^cannot use .* as the store: [a-z ]+; mend it or name another$"):
+        with pytest.raises(StartupError, match=r"^cannot use .* as the store: [a-z ]+; fix it or use another path$"):
             await SqliteStore.open(tmp_path / name)
     assert (tmp_path / "target").read_bytes() == b""
     assert not (tmp_path / "elsewhere").exists()
@@ -75,7 +75,7 @@ async def test_a_foreign_database_is_refused_and_not_touched(tmp_path: Path) -> 
     foreign.close()
     path.chmod(0o644)
     before = path.read_bytes()
-    with pytest.raises(StartupError, match="not a store of unibus"):
+    with pytest.raises(StartupError, match="not a unibus store"):
         await SqliteStore.open(path)
     assert path.read_bytes() == before
     assert modes(tmp_path) == {"store.db": "644"}
@@ -85,7 +85,7 @@ async def test_a_file_that_is_no_database_is_refused_and_not_touched(tmp_path: P
     path = tmp_path / "store.db"
     path.write_text("the only copy of somebody's thesis\n" * 100)
     before = path.read_bytes()
-    with pytest.raises(StartupError, match="not a store of unibus"):
+    with pytest.raises(StartupError, match="not a unibus store"):
         await SqliteStore.open(path)
     assert path.read_bytes() == before
 

@@ -1,4 +1,4 @@
-"""The SQLite engine against a plain model of the port, under random histories with reopening in between."""
+"""Stateful property test of the SQLite engine against an in-memory model."""
 
 import asyncio
 import tempfile
@@ -19,7 +19,7 @@ VALUES = st.binary(max_size=8)
 
 
 class AgainstModel(RuleBasedStateMachine):
-    """Logs, marks and claims as dictionaries; every rule does the same to both and compares the answer."""
+    """Applies each operation to both the store and the model, and compares the results."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -44,13 +44,13 @@ class AgainstModel(RuleBasedStateMachine):
         ahead=st.sampled_from([1, 1, 1, 0, 2, -5]),
         value=VALUES,
         attachments=st.dictionaries(NAMES, VALUES, max_size=2),
-        marks=st.dictionaries(NAMES, st.none() | VALUES, max_size=2),
+        index=st.dictionaries(NAMES, st.none() | VALUES, max_size=2),
     )
     def append(
-        self, log: str, ahead: int, value: bytes, attachments: dict[str, bytes], marks: dict[str, bytes | None]
+        self, log: str, ahead: int, value: bytes, attachments: dict[str, bytes], index: dict[str, bytes | None]
     ) -> None:
         length = len(self.log_entries.get(log, []))
-        change = Append(log, length + ahead, value, attachments, marks)
+        change = Append(log, length + ahead, value, attachments, index)
         if ahead != 1:
             with pytest.raises(PositionTaken) as refused:
                 self.runner.run(self.store.append(change))
@@ -58,7 +58,7 @@ class AgainstModel(RuleBasedStateMachine):
             return
         self.runner.run(self.store.append(change))
         self.log_entries.setdefault(log, []).append(change)
-        for name, mark in marks.items():
+        for name, mark in index.items():
             self.mark_values.pop(name, None)
             if mark is not None:
                 self.mark_values[name] = mark

@@ -1,4 +1,4 @@
-"""Schema versions of the SQLite file: upgrades that can be undone, and refusals that change nothing."""
+"""SQLite schema migrations and their backups."""
 
 import sqlite3
 import stat
@@ -12,7 +12,7 @@ from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.schema import APPLICATION_ID, STEPS, Found, Step, backup_path, first_step
 
-# Later versions as they may come: one adds a table, one rebuilds a table that others refer to.
+# Example migrations: one adds a table, the other rebuilds a referenced table.
 SECOND: Step = ("CREATE TABLE notes (name BLOB PRIMARY KEY) STRICT", "INSERT INTO notes SELECT name FROM logs")
 THIRD: Step = (
     "CREATE TABLE renewed (id INTEGER PRIMARY KEY, name BLOB NOT NULL UNIQUE, kind INTEGER) STRICT",
@@ -39,7 +39,7 @@ def content(path: Path) -> bytes:
 
 @pytest.fixture
 async def path(tmp_path: Path) -> Path:
-    """A file of the first version with a little of everything in it."""
+    """A populated store at schema version 1."""
     path = tmp_path / "store.db"
     store = await SqliteStore.open(path, steps=STEPS[:1])
     await store.append(Append("log", 1, b"v", {"a": b"x"}, {"m": b"y"}))
@@ -101,7 +101,7 @@ async def test_a_step_that_fails_leaves_the_file_as_it_was(path: Path) -> None:
 
 async def test_a_step_that_breaks_references_is_refused(path: Path) -> None:
     step: Step = ("DROP TRIGGER logs_no_DELETE", "DELETE FROM logs")
-    with pytest.raises(StartupError, match="do not hold together"):
+    with pytest.raises(StartupError, match="foreign key check failed"):
         await SqliteStore.open(path, steps=(*STEPS, step))
     store = await SqliteStore.open(path)
     await assert_as_before(store)
@@ -130,7 +130,7 @@ async def test_a_copy_that_cannot_be_made_stops_the_upgrade(path: Path) -> None:
 async def test_a_newer_file_is_refused_and_not_touched(path: Path) -> None:
     await (await SqliteStore.open(path, steps=LATER)).close()
     before = content(path)
-    with pytest.raises(StartupError, match=r"newer unibus \(schema 3, this one knows 1\)"):
+    with pytest.raises(StartupError, match=r"newer unibus \(schema 3, this version supports 1\)"):
         await SqliteStore.open(path, steps=STEPS[:1])
     assert content(path) == before
 

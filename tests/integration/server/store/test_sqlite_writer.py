@@ -1,4 +1,4 @@
-"""The SQLite engine's group commit, watched from outside: in the write-ahead log, and behind another program's lock."""
+"""Group commit, lock contention and error handling in the SQLite engine."""
 
 import asyncio
 import sqlite3
@@ -30,7 +30,7 @@ def other(tmp_path: Path, store: SqliteStore) -> Iterator[sqlite3.Connection]:  
 
 
 def commits(wal: bytes) -> int:
-    """How many commits a write-ahead log holds: frames whose second word is not zero (sqlite.org/walformat.html)."""
+    """Count the commit frames in a WAL: those with a nonzero second word (sqlite.org/walformat.html)."""
     frame = 24 + int.from_bytes(wal[8:12], "big")
     return sum(wal[start + 4 : start + 8] != bytes(4) for start in range(32, len(wal), frame))
 
@@ -60,7 +60,7 @@ async def test_a_write_whose_caller_left_before_its_turn_is_not_made(
 ) -> None:
     other.execute("BEGIN IMMEDIATE")
     first = asyncio.create_task(store.append(Append("first", 1, b"v")))
-    # A turn for the caller and one for the writer, which is then held up by the lock with this one append.
+    # One loop iteration for the caller and one for the writer, which then blocks on the lock.
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     left = asyncio.create_task(store.append(Append("left", 1, b"v")))
@@ -78,8 +78,8 @@ async def test_another_programs_lock_is_named_and_passes(tmp_path: Path, other: 
     other.execute("BEGIN IMMEDIATE")
     results = await asyncio.gather(*(store.append(Append(f"{n}", 1, b"v")) for n in range(20)), return_exceptions=True)
     assert {type(result) for result in results} == {StorageUnavailableError}
-    assert "another program holds" in str(results[0])
-    assert "another program holds" in str((await store.posture()).reasons)
+    assert "locked by another process" in str(results[0])
+    assert "locked by another process" in str((await store.posture()).reasons)
     other.execute("COMMIT")
     assert (await store.posture()).reasons == []
     await store.append(Append("0", 1, b"v"))
@@ -125,7 +125,7 @@ def test_a_full_disk_is_called_by_its_name(tmp_path: Path) -> None:
 def test_an_error_without_a_known_cause_never_shows_a_statement(tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "some.db")) as db, pytest.raises(sqlite3.OperationalError) as failed:
         db.execute("SELECT secret FROM nowhere")
-    assert unavailable(failed.value).message == "the store failed with sqlite error 1: report it with this number"
+    assert unavailable(failed.value).message == "the store failed with sqlite error 1: please report this as a bug"
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_entries_of_one_append_are_added_all_or_none() -> None:
 
     groups = [
         [add("a", 1), add("tail", None)],
-        [add("tail", None), add("b", 2)],  # its second is refused, so the first must leave no trace
+        [add("tail", None), add("b", 2)],  # the second conflicts, so the first must leave no trace
         [add("tail", None), add("a", 2), add("a", 3), add("tail", None)],
         [add("a", 4), add("a", 4)],
         [add("a", 4)],

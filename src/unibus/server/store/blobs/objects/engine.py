@@ -301,7 +301,7 @@ class ObjectBlobs:
         """See `BlobStore.read`."""
         stored, _ = await self._stored(scope, blob)
         if stored is None:
-            raise NotFoundError("there is no such blob for you")
+            raise NotFoundError("blob not found")
         wanted = stored.nuid
 
         async def still_there() -> bool:

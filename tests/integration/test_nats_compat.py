@@ -279,7 +279,15 @@ UPSTREAM_NAMES: dict[type, set[str]] = {
     Subscription: {"_id"},
     TcpTransport: {"_io_writer"},
 }
-OWN_NAMES = {"_asyncio_transport", "_handle_line", "_keep_order", "_last_sid", "_parse_message_args", "_parser", "_pending_message"}
+OWN_NAMES = {
+    "_asyncio_transport",
+    "_handle_line",
+    "_keep_order",
+    "_last_sid",
+    "_parse_message_args",
+    "_parser",
+    "_pending_message",
+}
 
 
 def private_names(source: str) -> set[str]:

@@ -1,7 +1,6 @@
 """`unibus cluster demo` succeeds and cleans up after itself."""
 
 import subprocess
-import time
 from pathlib import Path
 
 import pytest

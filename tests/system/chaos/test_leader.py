@@ -17,9 +17,9 @@ import aiohttp
 import nats.errors
 import pytest
 
-from tests.integration.server.store import kv_servers
-from tests.integration.server.store.kv_servers import Server
 from tests.support.builders import identity
+from tests.support.store import kv_servers
+from tests.support.store.kv_servers import Server
 from tests.system.chaos.conftest import Stage
 from unibus import Client
 from unibus.deploy.ports import free_ports

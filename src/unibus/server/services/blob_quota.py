@@ -63,7 +63,9 @@ class Ledger:
             return False
         if self._by_owner[place.owner] + cost > self._limits.user:
             left = max(0, self._limits.user - self._by_owner[place.owner])
-            raise QuotaExceededError(f"blob quota exceeded ({left} bytes left): delete some of your blobs", remaining=left)
+            raise QuotaExceededError(
+                f"blob quota exceeded ({left} bytes left): delete some of your blobs", remaining=left
+            )
         if self.total + cost > self._limits.total:
             raise QuotaExceededError("the bus may store no more blobs: delete some, or ask its operator for more room")
         self.note(place, size)

@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 import structlog
 
-from tests.integration.server.store.kv_servers import WAIT, Server, quiet, running
-from tests.integration.server.store.test_kv_replica import put
 from tests.support.node_options import options
+from tests.support.store.kv_servers import WAIT, Server, put_raw, quiet, running
 from unibus.crypto.httpsig import WINDOW
 from unibus.errors import StorageUnavailableError
 from unibus.server.daemon.cluster_join import Joining
@@ -23,7 +22,7 @@ async def say(server: Server, kv: KvStore, ahead: float) -> None:
     """Have two others say that their clocks are so many seconds ahead, and return once `kv` has heard it."""
     word = Beat(instance="i", version="1", rules=RULES, now=time.time() + ahead).encoded()
     for name in ("b", "c"):
-        await put(server, "unibus", f"node.{name}", word)
+        await put_raw(server, "unibus", f"node.{name}", word)
     async with asyncio.timeout(WAIT):
         while any(name not in kv.nodes() or kv.nodes()[name].value != word for name in ("b", "c")):  # noqa: ASYNC110 - signs of life are told to nobody
             await asyncio.sleep(0.02)

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, Logbook, Stage, TablePolicy, eventually
 from tests.integration.server.services.running import Node, NotedEffects
-from tests.integration.server.store import kv_servers
+from tests.support.store import kv_servers
 from unibus.crypto.encoding import b64u
 from unibus.errors import StorageUnavailableError
 from unibus.model.bodies import RoomRetention

@@ -5,7 +5,7 @@ from uuid import uuid4
 
 import pytest
 
-from tests.integration.server.store.kv_servers import Server, jetstream, running
+from tests.support.store.kv_servers import Server, jetstream, running
 
 
 @pytest.fixture(scope="module")

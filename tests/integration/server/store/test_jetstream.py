@@ -7,7 +7,7 @@ import pytest
 from nats.aio.msg import Msg
 from nats.js.errors import NotFoundError
 
-from tests.integration.server.store.kv_servers import WAIT, Server, connect, jetstream
+from tests.support.store.kv_servers import WAIT, Server, connect, jetstream
 from unibus.server.store.jetstream import JetStream, Publication
 
 

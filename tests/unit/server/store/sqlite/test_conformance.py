@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.conformance import StoreConformance
-from tests.integration.server.store.racing_conformance import OpenStore
+from tests.support.store.conformance import StoreConformance
+from tests.support.store.racing_conformance import OpenStore
 from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
 

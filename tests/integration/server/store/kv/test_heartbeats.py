@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from tests.integration.server.store.kv_servers import node, running
+from tests.support.store.kv_servers import node, running
 from unibus.server.store.kv.engine import KvStore
 
 

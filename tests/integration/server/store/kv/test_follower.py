@@ -5,7 +5,7 @@ from pathlib import Path
 from uuid import uuid4
 
 from tests.integration.server.broker.stage import Logbook
-from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, jetstream, node
+from tests.support.store.kv_servers import WAIT, Server, jetstream, node, put_raw
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import pack
 

@@ -7,12 +7,11 @@ import sqlite3
 import time
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.integration.server.broker.stage import Logbook
-from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, jetstream, node, running
+from tests.support.store.kv_servers import WAIT, Server, get_raw, jetstream, list_keys, node, put_raw, running
 from unibus.crypto.encoding import b64u
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append, Entry
@@ -20,8 +19,6 @@ from unibus.server.store.kv.engine import boottime
 from unibus.server.store.kv.entry import pack
 
 MIB = 1024 * 1024
-
-
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["kept", "deleted"])
@@ -296,9 +293,7 @@ async def test_of_lines_that_overwrite_others_none_is_taken(server: Server, buck
             await store.append(Append("audit", None, line))
         forged = pack([Append("audit", None, line) for line in (b"forged", b"and one more")], bytes(16))
         await put_raw(server, bucket, "log.audit.2", forged.data)
-        await log.heard(
-            "record was overwritten in the cluster; keeping the original", log="audit", position=2
-        )
+        await log.heard("record was overwritten in the cluster; keeping the original", log="audit", position=2)
         await store.append(Append("audit", None, b"three"))
         assert [line.value for line in await store.entries("audit", 0, 10)] == [b"one", b"two", b"three"]
 

@@ -11,8 +11,9 @@ from hashlib import sha256
 
 import pytest
 
-from tests.integration.server.store.blob_conformance import BlobConformance
-from tests.integration.server.store.blob_samples import (
+from tests.support.parts import Stuck, blocks
+from tests.support.store.blob_conformance import BlobConformance
+from tests.support.store.blob_samples import (
     DATA,
     ID,
     LARGE,
@@ -25,9 +26,8 @@ from tests.integration.server.store.blob_samples import (
     read,
     stored,
 )
-from tests.integration.server.store.blob_servers import Dial, DyingDial, dialled
-from tests.integration.server.store.kv_servers import Server
-from tests.support.parts import Stuck, blocks
+from tests.support.store.blob_servers import Dial, DyingDial, dialled
+from tests.support.store.kv_servers import Server
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
 from unibus.server.store.blobs.interface import BlobStore, Place
@@ -323,7 +323,9 @@ async def test_damaged_facts_are_named(store: BlobStore, dial: Dial, bucket: str
             await attempt
 
 
-async def test_the_survey_clears_what_belongs_to_nothing(store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage) -> None:
+async def test_the_survey_clears_what_belongs_to_nothing(
+    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
+) -> None:
     held = await stored(store)
     before = {*await list_storage(), Subjects(bucket).barrier}
     publish = dial().jetstream().publish

@@ -7,9 +7,9 @@ from uuid import uuid4
 
 import pytest
 
-from tests.integration.server.store.conformance import StoreConformance
-from tests.integration.server.store.kv_servers import Server, jetstream, node
-from tests.integration.server.store.racing_conformance import OpenStore
+from tests.support.store.conformance import StoreConformance
+from tests.support.store.kv_servers import Server, jetstream, node
+from tests.support.store.racing_conformance import OpenStore
 from unibus.server.store.interface import Store
 
 

@@ -13,8 +13,9 @@ from typing import TypeVar
 
 import pytest
 
-from tests.integration.server.store.blob_conformance import BlobConformance
-from tests.integration.server.store.blob_samples import (
+from tests.support.parts import blocks
+from tests.support.store.blob_conformance import BlobConformance
+from tests.support.store.blob_samples import (
     DATA,
     LARGE,
     LARGE_PLACE,
@@ -26,9 +27,8 @@ from tests.integration.server.store.blob_samples import (
     read,
     stored,
 )
-from tests.integration.server.store.blob_servers import WAIT, Dial
-from tests.integration.server.store.kv_servers import Server
-from tests.support.parts import blocks
+from tests.support.store.blob_servers import WAIT, Dial
+from tests.support.store.kv_servers import Server
 from unibus.crypto.encoding import b64u
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.blobs.interface import BlobStore

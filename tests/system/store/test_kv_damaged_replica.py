@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.kv_servers import jetstream, node, running
 from tests.support.disk_damage import truncate
+from tests.support.store.kv_servers import jetstream, node, running
 from unibus.server.store.interface import Append
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import nats.errors
 from nats.aio.client import Client
 
-from tests.integration.server.store.kv_servers import Server
+from tests.support.store.kv_servers import Server
 from unibus.errors import StorageUnavailableError
 
 WAIT = 30.0

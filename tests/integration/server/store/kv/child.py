@@ -5,7 +5,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from tests.integration.server.store.kv_servers import connect, quiet
+from tests.support.store.kv_servers import connect, quiet
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore

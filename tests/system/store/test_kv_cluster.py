@@ -13,7 +13,7 @@ import pytest
 import structlog
 from nats.aio.client import Client
 
-from tests.integration.server.store.kv_servers import WAIT, Server, jetstream, node
+from tests.support.store.kv_servers import WAIT, Server, jetstream, node
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.model.health import StoreStatus
 from unibus.server.store.interface import Append, Entry, PositionTaken

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.racing_conformance import OpenStore, RacingConformance, Reopen
+from tests.support.store.racing_conformance import OpenStore, RacingConformance, Reopen
 from unibus.errors import InvalidInputError, StorageUnavailableError
 from unibus.server.store.interface import PAGE_BYTES, Append, Entry, PositionTaken, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.blob_samples import DATA, NOTE, PLACE, read
-from tests.integration.server.store.blob_servers import WAIT, dialled
-from tests.integration.server.store.kv_servers import running
 from tests.support.parts import blocks
+from tests.support.store.blob_samples import DATA, NOTE, PLACE, read
+from tests.support.store.blob_servers import WAIT, dialled
+from tests.support.store.kv_servers import running
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobs
 from unibus.server.store.blobs.objects.layout import Subjects
@@ -39,6 +39,7 @@ async def test_nothing_is_received_while_it_is_full_and_the_upload_goes_on_after
 
 
 @pytest.mark.slow
+@pytest.mark.system
 async def test_a_bucket_is_made_on_as_many_nodes_as_the_records_are_on_by_then(tmp_path: Path) -> None:
     with running(tmp_path, 3) as (server, *_):
         async with dialled(server) as dial:

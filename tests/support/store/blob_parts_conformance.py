@@ -7,7 +7,8 @@ from hashlib import sha256
 
 import pytest
 
-from tests.integration.server.store.blob_samples import (
+from tests.support.parts import Stuck, blocks
+from tests.support.store.blob_samples import (
     DATA,
     ID,
     LARGE,
@@ -19,7 +20,6 @@ from tests.integration.server.store.blob_samples import (
     OpenBlobs,
     read,
 )
-from tests.support.parts import Stuck, blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, TooLargeError, UploadConflictError
 from unibus.server.store.blobs.interface import BlobStore, Held

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.integration.server.store.conformance import NAMES
+from tests.support.store.conformance import NAMES
 from unibus.errors import InvalidInputError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import (

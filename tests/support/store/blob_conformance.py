@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.blob_parts_conformance import BlobPartsConformance
-from tests.integration.server.store.blob_samples import (
+from tests.support.parts import blocks
+from tests.support.store.blob_parts_conformance import BlobPartsConformance
+from tests.support.store.blob_samples import (
     DATA,
     ID,
     LARGE,
@@ -24,7 +25,6 @@ from tests.integration.server.store.blob_samples import (
     read,
     stored,
 )
-from tests.support.parts import blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import (
     DigestMismatchError,
@@ -55,7 +55,9 @@ class BlobConformance(BlobPartsConformance):
         assert await store.page("room", "", 10) == [held]
         assert await store.upload(PLACE) is None
 
-    async def test_an_upload_by_another_name_becomes_the_blob_that_it_is(self, store: BlobStore, list_storage: ListStorage) -> None:
+    async def test_an_upload_by_another_name_becomes_the_blob_that_it_is(
+        self, store: BlobStore, list_storage: ListStorage
+    ) -> None:
         name, held = PLACE._replace(blob=b64u(bytes(32))), Held(PLACE, 3000, NOTE, 7)
         await store.begin(name, len(DATA))
         await store.receive(name, 0, blocks(DATA))
@@ -70,7 +72,9 @@ class BlobConformance(BlobPartsConformance):
         assert await store.finish(name, b"another note", 9, ID) == held
         assert await list_storage() == before
 
-    async def test_an_upload_by_another_name_is_no_other_blob(self, store: BlobStore, list_storage: ListStorage) -> None:
+    async def test_an_upload_by_another_name_is_no_other_blob(
+        self, store: BlobStore, list_storage: ListStorage
+    ) -> None:
         name, before = PLACE._replace(blob=b64u(bytes(32))), await list_storage()
         for wanted in (LARGE_PLACE.blob, None):
             await store.begin(name, len(DATA))
@@ -271,7 +275,9 @@ class BlobConformance(BlobPartsConformance):
         ],
         ids=ascii,
     )
-    async def test_no_place_leads_elsewhere(self, store: BlobStore, list_storage: ListStorage, parts: Sequence[str]) -> None:
+    async def test_no_place_leads_elsewhere(
+        self, store: BlobStore, list_storage: ListStorage, parts: Sequence[str]
+    ) -> None:
         scope, blob = parts
         for place in (Place(scope, blob, "ada"), Place("room", ID, blob if scope == "room" else scope)):
             for attempt in (store.begin(place, 5), store.upload(place), store.abandon(place)):

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.blob_samples import DATA, ID, LARGE, LARGE_PLACE, MIB, NOTE, PLACE, read, stored
-from tests.integration.server.store.blob_servers import DyingDial, dialled
-from tests.integration.server.store.kv_servers import running
 from tests.support.parts import blocks
+from tests.support.store.blob_samples import DATA, ID, LARGE, LARGE_PLACE, MIB, NOTE, PLACE, read, stored
+from tests.support.store.blob_servers import DyingDial, dialled
+from tests.support.store.kv_servers import running
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.blobs.objects.engine import ObjectBlobs
 

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.integration.server.store.kv_servers import WAIT, Server, jetstream, node
+from tests.support.store.kv_servers import WAIT, Server, jetstream, node
 from unibus.server.store.kv.clock import APART, Clock, read_clock, seen_at
 
 HOUR = 3600

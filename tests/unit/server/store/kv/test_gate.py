@@ -9,7 +9,6 @@ from unibus.server.store.kv.flow import HELD_AFTER, Flow
 
 
 class Clock:
-
     def __init__(self) -> None:
         self.now = 100.0
 

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.store.blob_conformance import BlobConformance
-from tests.integration.server.store.blob_samples import (
+from tests.support.parts import blocks
+from tests.support.store.blob_conformance import BlobConformance
+from tests.support.store.blob_samples import (
     DATA,
     ID,
     LARGE,
@@ -22,7 +23,6 @@ from tests.integration.server.store.blob_samples import (
     read,
     stored,
 )
-from tests.support.parts import blocks
 from unibus.errors import (
     DigestMismatchError,
     NotFoundError,

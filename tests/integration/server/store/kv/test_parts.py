@@ -12,8 +12,8 @@ from uuid import uuid4
 
 import pytest
 
-from tests.integration.server.store.kv_servers import get_raw, list_keys, put_raw, WAIT, Server, connect, jetstream, node, running
 from tests.support.paths import ROOT
+from tests.support.store.kv_servers import WAIT, Server, connect, jetstream, list_keys, node, put_raw, running
 from unibus.deploy.ports import free_ports
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append

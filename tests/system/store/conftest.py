@@ -1,0 +1,13 @@
+"""A nats-server cluster shared by the tests of one module."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.store.kv_servers import Server, running
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
+    with running(tmp_path_factory.mktemp("servers"), 3) as cluster:
+        yield cluster

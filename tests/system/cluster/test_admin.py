@@ -1,4 +1,4 @@
-"""A running cluster is changed by an admin: more copies, and never by anybody else nor to anything weaker."""
+"""Only an admin can change a running cluster, and never to a weaker configuration."""
 
 import subprocess
 from pathlib import Path
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 def scale(made: Cluster, ada: Path, replicas: str) -> subprocess.CompletedProcess[str]:
-    """`unibus cluster scale` as ada types it."""
+    """Run `unibus cluster scale` as ada."""
     command = [UNIBUS, "--ca", made.ca, "--url", made.urls("n2"), "--identity", ada, "cluster", "scale"]
     words = [*map(str, command), "--replicas", replicas]
     return subprocess.run(words, capture_output=True, text=True, timeout=30, check=False)

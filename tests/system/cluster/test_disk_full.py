@@ -1,4 +1,4 @@
-"""Members who fill the disks of a cluster: whoever did it is revoked all the same."""
+"""A member who fills a cluster's disks can still be revoked."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ MESSAGE = 250_000
 
 
 async def send_all(room: Room) -> int:
-    """Send until the bus takes no more, at all or from this member; how many messages it took."""
+    """Send until storage or the quota is exhausted, and return the number of stored messages."""
     sent = 0
     while True:
         done = await asyncio.gather(*(room.send(os.urandom(MESSAGE)) for _ in range(8)), return_exceptions=True)
@@ -35,14 +35,12 @@ async def send_all(room: Room) -> int:
 
 
 async def store_all(room: Room) -> None:
-    """Store blobs until the bus takes no more."""
     with contextlib.suppress(StorageUnavailableError, QuotaExceededError):
         while True:
             await room.put_blob(io.BytesIO(os.urandom(MIB)), "blob")
 
 
 async def send_on(room: Room) -> None:
-    """Send whatever the bus says, until cancelled."""
     while True:
         with contextlib.suppress(UnibusError):
             await room.send(os.urandom(MESSAGE))
@@ -50,7 +48,7 @@ async def send_on(room: Room) -> None:
 
 @contextlib.asynccontextmanager
 async def flooding(room: Room) -> AsyncIterator[None]:
-    """While eight send into `room` without end."""
+    """Flood `room` from eight tasks."""
     senders = [asyncio.create_task(send_on(room)) for _ in range(8)]
     try:
         yield
@@ -59,7 +57,7 @@ async def flooding(room: Room) -> AsyncIterator[None]:
 
 
 def limit(made: Cluster, store: int) -> None:
-    """Have all nodes store no more from their next start on."""
+    """Set every node's storage limit, effective at its next start."""
     for node in made.nodes:
         node.variables["UNIBUS_NATS_MAX_STORE"] = f"{store // MIB}M"
 
@@ -83,7 +81,7 @@ async def test_who_fills_the_disks_is_revoked(tmp_path: Path) -> None:
             await store_all(theirs)
             await made.until(lambda told: TAKEN in told["reasons"])
             async with flooding(await eve.room("flood")):
-                for number in range(40):  # the admin's work goes on: records, keys, nonces, entries of the trail
+                for number in range(40):  # records, keys, nonces and audit entries can still be written
                     await (await ada.create_room(f"room-{number}")).add("mallory")
                 await ada.revoke_user("mallory")
         with pytest.raises(UnknownUserError):

@@ -1,4 +1,4 @@
-"""Real nodes and the client library, while a member tries to stop everybody's messages with a header."""
+"""A member cannot stall the message stream with a JetStream header."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -20,7 +20,7 @@ STOPS = {"Nats-Expected-Last-Msg-Id": "nobody's"}
 
 
 async def stop_the_messages(made: Cluster, node: ClusterNode, room: str) -> None:
-    """What mallory does, with a stock client."""
+    """Publish as mallory with a plain NATS client."""
     url = f"tls://127.0.0.1:{node.place.nats_port}"
     client, login = Client(), identity("mallory").nats_login(made.bus_id)
     try:

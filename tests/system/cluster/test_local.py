@@ -1,7 +1,8 @@
-"""`unibus cluster local` as a person types it: it says what to type next, and leaves nobody behind however it ends."""
+"""`unibus cluster local` prints the next steps and leaves no processes behind."""
 
 import os
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -42,7 +43,7 @@ def gone(base: Path) -> bool:
 
 @contextmanager
 def local(person: Person, base: Path, port: int) -> Iterator[tuple[subprocess.Popen[bytes], list[str]]]:
-    """The command, and what it has said once all is there."""
+    """Start the command and yield it with its startup output."""
     process = person.start("cluster", "local", "--dir", str(base), "--base-port", str(port))
     lines: list[str] = []
     try:
@@ -59,7 +60,7 @@ def local(person: Person, base: Path, port: int) -> Iterator[tuple[subprocess.Po
 
 @pytest.fixture
 def port() -> int:
-    """The first of thirty free ports that follow each other."""
+    """The first of 30 consecutive free ports."""
     while (found := free_ports(30)) != [*range(found[0], found[0] + 30)]:
         pass
     return found[0]
@@ -75,7 +76,7 @@ def test_a_cluster_is_tried_out_and_taken_up_again(tmp_path: Path, port: int) ->
         command = process.stdout.readline().decode().split()
         assert command[:2] == ["unibus", "init"]
         assert person.run("init", "ada", "--token-file", command[-1]).status == 0
-        assert not person.identity.exists(), "the identity that they may have on another bus"
+        assert not person.identity.exists(), "the default identity may belong to another bus and must not be used"
         assert person.run("posture", *export["UNIBUS_URL"].split(",")).status == 0
         process.send_signal(signal.SIGTERM)
         assert process.wait(WAIT) == 0
@@ -88,8 +89,6 @@ def test_a_cluster_is_tried_out_and_taken_up_again(tmp_path: Path, port: int) ->
 
 
 def test_a_port_that_is_taken_ends_all_with_words(tmp_path: Path, port: int) -> None:
-    import socket
-
     with socket.create_server(("127.0.0.1", port + 10)):
         person = Person(tmp_path / "home")
         ran = person.run("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))

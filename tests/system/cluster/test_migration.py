@@ -1,4 +1,4 @@
-"""A bus moves from a node that is alone into three, through one of them: none serves before all do, and all agree."""
+"""Migrating a standalone bus into a three-node cluster."""
 
 import asyncio
 import shutil
@@ -16,17 +16,17 @@ from unibus.server.store.sqlite.snapshot import read_snapshot
 pytestmark = pytest.mark.slow
 
 AGES = 61.0
-"""Seconds after which no request from before can be used again, and all others are taken."""
+"""Longer than the signature window, so that no cooldown applies."""
 
 
 async def filled(home: Path) -> Kept:
-    """A bus on sqlite, whose daemon is stopped."""
+    """Create and populate a SQLite bus, then stop its daemon."""
     async with open_node(options(home / "data")) as node:
         return await make(Place(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
 
 
 def written(made: Cluster, name: str) -> dict[str, list[tuple[int, bytes, dict[str, bytes]]]]:
-    """All that stands in a node's own copy of the records, but for what nodes write of themselves."""
+    """Read a node's replica of the records, excluding the nodes' own audit logs."""
     kept = made[name].data_dir / "replica.sqlite3"
     copy = shutil.copytree(kept.parent, made.base / f"copy-of-{name}", ignore=shutil.ignore_patterns("nats", "run"))
     with read_snapshot(copy / kept.name, checked=True) as records:

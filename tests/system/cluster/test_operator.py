@@ -1,4 +1,4 @@
-"""From one copy to three with a stock NATS client, under load: nothing fails or is lost, and all daemons go along."""
+"""An operator scales from one replica to three with a stock NATS client, under load and without loss."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ from tests.support.cluster import Cluster, Health, cluster
 from tests.support.internals import context_of
 from tests.support.load import each_once_and_in_order, post
 from tests.support.people import tail
-from tests.system.cluster.test_three_nodes import admit_some
+from tests.system.cluster.workload import add_users_until
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster.monitor import BLOBS, RECORDS
@@ -29,7 +29,6 @@ STREAMS = {STREAM, RECORDS, BLOBS}
 
 @asynccontextmanager
 async def stock(made: Cluster, node: str, operator: SigningKey) -> AsyncIterator[JetStreamContext]:
-    """A stock client at `node` with the operator's key."""
     url = f"tls://127.0.0.1:{made[node].place.nats_port}"
     seed = encode_seed("U", operator.seed)
     client = await nats.connect(url, tls=made.tls, nkeys_seed_str=seed, allow_reconnect=False)
@@ -40,12 +39,10 @@ async def stock(made: Cluster, node: str, operator: SigningKey) -> AsyncIterator
 
 
 def copies(told: Health) -> dict[str, int]:
-    """On how many nodes each stream is, as a node says."""
     return {name: one["replicas"] for name, one in told["cluster"]["streams"].items()}
 
 
 def available(told: Health) -> bool:
-    """Whether a node says that everything outlives the loss of one."""
     return bool(told["status"] == "ok" and told["store"]["ha"] and told["cluster"]["ha"])
 
 
@@ -74,7 +71,7 @@ async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_
             assert not any(told["store"]["ha"] or told["cluster"]["ha"] for told in alone.values())
             reading = await stack.enter_async_context(tail(await bob.room("growing")))
             over = asyncio.Event()
-            admitting = asyncio.create_task(admit_some(ada, over))
+            admitting = asyncio.create_task(add_users_until(ada, over))
             posting = asyncio.create_task(post(room, MESSAGES))
             await reading.until(MESSAGES // 10)
             tool = await stack.enter_async_context(stock(made, "n2", operator))
@@ -98,7 +95,7 @@ async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_
             }
         (await made.leader()).kill_child()
         await made["n3"].stop()
-        await made["n3"].start()  # told to keep all on one node, as before
+        await made["n3"].start()  # still configured with one replica
         told = await made.until(available)
         assert [copies(one) for one in told.values()] == [dict.fromkeys(STREAMS, 3)] * 3
         async with made.enter("bob", "n3", only=True) as bob:

@@ -1,4 +1,4 @@
-"""A member who fills the room for messages of a cluster is stopped on every node, and everybody else goes on."""
+"""The message quota is enforced on every node and does not affect other members."""
 
 import os
 from pathlib import Path
@@ -15,7 +15,6 @@ SHARE, MESSAGE = 32 << 20, 500_000
 
 
 async def send_on(room: Room) -> None:
-    """Send without end."""
     while True:
         await room.send("more")
 

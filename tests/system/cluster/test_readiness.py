@@ -1,4 +1,4 @@
-"""Where a balancer sends clients: to all nodes that can serve, whatever became of another one."""
+"""`/readyz` in a cluster does not depend on the failure of one peer."""
 
 import asyncio
 from pathlib import Path
@@ -12,7 +12,6 @@ pytestmark = pytest.mark.slow
 
 
 async def ready(found: Cluster, node: ClusterNode) -> tuple[int, str]:
-    """Status and words of its `/readyz`."""
     async with (
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=found.tls)) as session,
         session.get(f"{node.url}/readyz") as response,
@@ -21,7 +20,6 @@ async def ready(found: Cluster, node: ClusterNode) -> tuple[int, str]:
 
 
 async def ready_where(found: Cluster, node: ClusterNode, status: int) -> str:
-    """What its `/readyz` says once it answers with `status`."""
     async with asyncio.timeout(WAIT):
         while True:
             said = await ready(found, node)

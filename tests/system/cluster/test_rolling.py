@@ -1,4 +1,4 @@
-"""A rolling restart: every node ends as its manager ends it and comes back, one at a time, and no operation fails."""
+"""No operation fails during a rolling restart."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -8,7 +8,7 @@ import pytest
 from tests.support.cluster import Cluster
 from tests.support.load import each_once_and_in_order
 from tests.support.people import tail
-from tests.system.cluster.test_three_nodes import admit_some
+from tests.system.cluster.workload import add_users_until
 from unibus import Room
 from unibus.client.messages import Position
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow, pytest
 
 
 async def send_some(room: Room, over: asyncio.Event) -> list[Position]:
-    """Send messages, numbered and each waited for, until the event; where they are. One that fails ends this."""
+    """Send numbered messages one at a time until `stop` is set, and return their positions."""
     sent: list[Position] = []
     while not over.is_set():
         sent.append(await room.send(f"{len(sent)}"))
@@ -32,7 +32,7 @@ async def test_nodes_are_restarted_one_at_a_time_and_no_operation_fails(whole: C
             await plans.add(name)
         reading = await stack.enter_async_context(tail(await carol.room("rolling")))
         over = asyncio.Event()
-        admitting = asyncio.create_task(admit_some(ada, over))
+        admitting = asyncio.create_task(add_users_until(ada, over))
         sending = asyncio.create_task(send_some(await bob.room("rolling"), over))
         for node in whole.nodes:
             assert not admitting.done()

@@ -1,4 +1,4 @@
-"""The data directory before anything is in it: whose it is, and what a crash left of the bootstrap token."""
+"""The data directory: permissions, the bootstrap token and crash recovery."""
 
 import os
 import resource

@@ -1,4 +1,4 @@
-"""What the bus refuses leaves its trace: who it was, where that is proven, and of which room."""
+"""Broker rejections are recorded in the audit log, with the actor only if authenticated."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ ROOM = "a" * 26
 
 @pytest.fixture
 async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Node]:
-    """A node whose bus ada founded, with eve on it; the mode may be given."""
+    """A node with the users ada and eve. The optional parameter is the auth mode."""
     data_dir = tmp_path / "data"
     async with open_node(options(data_dir, getattr(request, "param", "enforce"))) as node:
         await Place(f"http://127.0.0.1:{node.http_port}", data_dir).found("eve")
@@ -37,7 +37,6 @@ def member_of(node: Node, name: str) -> Member:
 
 
 async def refusals(node: Node, action: str) -> list[AuditEntry]:
-    """The refusals of that kind in the trail."""
     await node.state.audit.close()
     return [
         entry for entry in await node.state.audit.read(0, 1000) if (entry.action, entry.outcome) == (action, "refused")
@@ -45,7 +44,6 @@ async def refusals(node: Node, action: str) -> list[AuditEntry]:
 
 
 async def turned_away(node: Node, member: Member) -> None:
-    """Try to connect, in vain."""
     connection = Connection(member)
     with pytest.raises(nats.errors.Error):
         await connection.open(node.bus.client_port, None)
@@ -106,8 +104,8 @@ async def test_an_identity_that_is_only_claimed_is_not(node: Node) -> None:
 async def test_who_sent_too_much_is_noted_and_counted(node: Node) -> None:
     eve = Connection(member_of(node, "eve"))
     await eve.open(node.bus.client_port, None)
-    with contextlib.suppress(nats.errors.Error):  # it may be cut off while it still sends
-        for _ in range(2 * MESSAGES_AT_ONCE):  # too much also where that takes seconds
+    with contextlib.suppress(nats.errors.Error):  # she may be disconnected while sending
+        for _ in range(2 * MESSAGES_AT_ONCE):  # exceeds the limit even on a slow machine
             await eve.client.publish("$JS.FC.ROOMS.a.b", b"")
     async with asyncio.timeout(10):
         await eve.closed.wait()

@@ -1,4 +1,4 @@
-"""What a node of a cluster goes by is the last word of each of the others, however often it is asked."""
+"""A node's clock check follows its peers' latest heartbeats."""
 
 import asyncio
 import time
@@ -19,12 +19,12 @@ RULES = Rules(cluster="c", bus_auth="enforce", tls=False, route_tls=False)
 
 
 async def say(server: Server, kv: KvStore, ahead: float) -> None:
-    """Have two others say that their clocks are so many seconds ahead, and return once `kv` has heard it."""
+    """Publish heartbeats of two peers whose clocks are `ahead`, and wait until `kv` has them."""
     word = Beat(instance="i", version="1", rules=RULES, now=time.time() + ahead).encoded()
     for name in ("b", "c"):
         await put_raw(server, "unibus", f"node.{name}", word)
     async with asyncio.timeout(WAIT):
-        while any(name not in kv.nodes() or kv.nodes()[name].value != word for name in ("b", "c")):  # noqa: ASYNC110 - signs of life are told to nobody
+        while any(name not in kv.nodes() or kv.nodes()[name].value != word for name in ("b", "c")):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.02)
 
 
@@ -45,7 +45,7 @@ async def test_a_clock_is_judged_anew_at_each_new_word(tmp_path: Path) -> None:
             await store.wait_current()
             joining.kv = store
             joining.check_clock()
-            assert not joining.clock_right()  # who has not joined cannot tell
+            assert not joining.clock_right()  # unknown before joining
             joining.joined = True
             for _ in range(2):
                 await say(server, store, 2 * WINDOW)

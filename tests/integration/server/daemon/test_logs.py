@@ -1,4 +1,4 @@
-"""The daemon's log on a terminal: strangers choose words in it, and must not control it."""
+"""Untrusted text in the log cannot control the terminal."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A node that cannot start leaves nothing running; one that can begins its upkeep."""
+"""Node startup: cleanup after failure, data directory checks and background tasks."""
 
 import asyncio
 import os
@@ -53,7 +53,7 @@ async def test_a_node_whose_clock_was_set_back_sweeps_all_the_same(tmp_path: Pat
         os.utime(path, (0, 0))
     assert (await blobs.survey())[0] != []
     async with open_node(told) as node, asyncio.timeout(10):
-        while (await blobs.survey())[0]:  # noqa: ASYNC110 - a sweep tells nobody
+        while (await blobs.survey())[0]:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.01)
         assert "clock went back" in str((await node.health.report()).reasons)
 
@@ -78,21 +78,21 @@ async def test_a_node_whose_blobs_are_on_a_disk_that_is_not_there_does_not_begin
     async with open_node(told):
         pass
     shutil.rmtree(blobs)
-    async with open_node(told) as node:  # nobody had founded it, so nothing can be missing
+    async with open_node(told) as node:  # no bus exists yet, so no blobs can be missing
         await Place(f"http://127.0.0.1:{node.http_port}", told.data_dir).found()
     blobs.rename(disk)
     blobs.symlink_to(disk)
     async with open_node(told):
         pass
     disk.rename(tmp_path / "away")
-    for mounted in (False, True):  # a link to nowhere, and a mount point with nothing on it
+    for mounted in (False, True):  # a dangling symlink, then an empty mount point
         if mounted:
             disk.mkdir()
         with pytest.raises(StartupError, match=f"the blobs of this bus are not in {blobs}: mount their disk"):
             await open_node(told).__aenter__()
         with pytest.raises(StartupError, match="mount their disk"):
             async with open_source(told.data_dir, nats_server=None, clock=time.time):
-                pytest.fail("it would be moved without them")
+                pytest.fail("the migration would omit the blobs")
     assert list(disk.iterdir()) == []
     (disk / "held").mkdir()
     async with open_node(told):
@@ -113,7 +113,7 @@ async def test_a_users_key_is_no_operators(tmp_path: Path) -> None:
 
 async def test_what_a_node_owns_and_that_ends_by_itself_fails_it(tmp_path: Path) -> None:
     async def fails() -> None:
-        raise ValueError("a watchdog that nobody feeds any more")
+        raise ValueError("task failed")
 
     async def ends() -> None: ...
 

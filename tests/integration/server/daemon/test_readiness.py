@@ -1,4 +1,4 @@
-"""`/readyz` of a real node: ready while it can serve, whatever else is amiss; not ready while it cannot."""
+"""`/readyz` of a real node."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -31,14 +31,12 @@ async def node(tmp_path: Path, server: Path) -> AsyncIterator[Node]:
 
 
 async def ready(node: Node) -> tuple[int, str]:
-    """Status and words of `/readyz`."""
     url = f"http://127.0.0.1:{node.http_port}/readyz"
     async with aiohttp.ClientSession() as session, session.get(url) as response:
         return response.status, (await response.text()).strip()
 
 
 async def ready_where(node: Node, status: int) -> str:
-    """What `/readyz` says once it answers with `status`."""
     async with asyncio.timeout(WAIT):
         while True:
             found, said = await ready(node)

@@ -1,11 +1,10 @@
-"""What a service manager hears from the daemon: over a real socket, in the words of sd_notify(3)."""
+"""sd_notify(3) messages and the watchdog, over a real socket."""
 
 import asyncio
 import contextlib
 import os
 import signal
 import socket
-import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -45,13 +44,12 @@ class Listener:
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    """Where a daemon keeps its data."""
     return tmp_path / "data"
 
 
 @pytest.fixture
 def server(tmp_path: Path) -> Path:
-    """The program that a daemon takes for nats-server."""
+    """A replaceable nats-server executable."""
     return real_server(tmp_path / "nats-server")
 
 
@@ -63,7 +61,6 @@ def where(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 @pytest.fixture
 def listener(where: str) -> Iterator[Listener]:
-    """Somebody who listens there."""
     found = address(where)
     assert found is not None
     listening = Listener(found)
@@ -154,14 +151,13 @@ async def test_a_manager_that_does_not_listen_is_not_waited_for(where: str, list
         with contextlib.suppress(BlockingIOError):
             while True:  # until its queue is full
                 flood.sendto(b"READY=1", listener.socket.getsockname())
-    before = time.monotonic()
-    Manager({"NOTIFY_SOCKET": where}, os.getpid()).tell(WATCHDOG="1")
-    assert time.monotonic() - before < 2.0
+    notifier = Manager({"NOTIFY_SOCKET": where}, os.getpid())
+    await asyncio.wait_for(asyncio.to_thread(notifier.tell, WATCHDOG="1"), WAIT)
 
 
 @pytest.fixture
 async def daemon(data_dir: Path, server: Path, where: str, listener: Listener) -> AsyncIterator[Daemon]:
-    """A daemon that somebody listens to, who wants to hear from it every 0.2 s."""
+    """A daemon with a watchdog timeout of 0.2 s."""
     variables = {"NOTIFY_SOCKET": where, "WATCHDOG_USEC": "200000"}
     found = Daemon(await spawn(data_dir, "--nats-server", str(server), **variables), data_dir)
     assert await listener.hear() == {"READY": "1"}

@@ -1,8 +1,7 @@
-"""Attacks on signed requests, one row each, and the builder of requests that are signed as one thing and sent as
-another.
+"""A table of attacks on signed requests, and a builder for tampered requests.
 
-A row changes what is signed (`sign`), what is sent (`send`) or the headers (`edit`) of an otherwise genuine request,
-and says which answer it must get. The wire is built here by hand: no client would send most of this.
+Each attack changes what is signed (`sign`), what is sent (`send`) or the headers (`edit`) of a valid request, and gives
+the expected response. Requests are built by hand because no HTTP client would send them.
 """
 
 from collections.abc import Callable
@@ -26,7 +25,7 @@ Edit = Callable[[Headers], Headers]
 
 
 def request(host: str, sign: dict[str, Any], send: dict[str, Any], edit: Edit) -> bytes:
-    """A request signed as `sign` says and sent as `send` and `edit` say; what is not said is genuine."""
+    """Build a valid request, with overrides for what is signed and what is sent."""
     made: dict[str, Any] = {"method": "GET", "target": TARGET, "body": b"", "key": ALICE, "host": host} | sign
     signed = httpsig.sign(
         made["key"],
@@ -95,34 +94,34 @@ ATTACKS = [
     Attack("a signature of zeros", *INVALID, edit=instead("Signature", f"unibus=:{'A' * 86}==:")),
     Attack("stale", 401, "signature-stale", sign=OLD),
     Attack("from the future", 401, "signature-stale", sign={"created": NOW + 61}),
-    Attack("made young again", *INVALID, sign=OLD, edit=put(INPUT, str(NOW - 61), str(NOW))),
-    Attack("a stranger who signs well", 403, "unknown-user", sign={"key": STRANGER}),
+    Attack("timestamp rewritten", *INVALID, sign=OLD, edit=put(INPUT, str(NOW - 61), str(NOW))),
+    Attack("unknown signer", 403, "unknown-user", sign={"key": STRANGER}),
     Attack(
-        "a stranger's key, badly signed: no other answer than for a user's",
+        "bad signature does not reveal that the signer is unknown",
         *INVALID,
         sign={"key": STRANGER},
         send={"method": "PUT"},
     ),
     Attack("signed for another bus", 403, "wrong-bus", sign={"bus": OTHER_BUS}),
-    Attack("moved to this bus", *INVALID, sign={"bus": OTHER_BUS}, edit=put(INPUT, OTHER_BUS, BUS)),
+    Attack("bus id rewritten", *INVALID, sign={"bus": OTHER_BUS}, edit=put(INPUT, OTHER_BUS, BUS)),
     Attack("other method", *INVALID, send={"method": "DELETE"}),
     Attack("HEAD for GET", 401, None, send={"method": "HEAD"}),
-    Attack("a method in small letters", 400, "blank", send={"method": "get"}),
+    Attack("lowercase method", 400, "blank", send={"method": "get"}),
     Attack("other path", *INVALID, send={"target": "/v1/other/%7Ea?after=0"}),
     Attack("same path, decoded", *INVALID, send={"target": "/v1/things/~a?after=0"}),
     Attack("same path, other case of the encoding", *INVALID, send={"target": "/v1/things/%7ea?after=0"}),
-    Attack("a detour in the path", *INVALID, send={"target": "/v1/x/../things/%7Ea?after=0"}),
+    Attack("dot segments in the path", *INVALID, send={"target": "/v1/x/../things/%7Ea?after=0"}),
     Attack("other query", *INVALID, send={"target": "/v1/things/%7Ea?after=1"}),
     Attack("no query", *INVALID, send={"target": "/v1/things/%7Ea"}),
     Attack("query with a parameter more", *INVALID, send={"target": TARGET + "&limit=1"}),
     Attack("other host", *INVALID, send={"host": "elsewhere.example"}),
-    Attack("a host that takes in part of the path", 400, "invalid-input", sign=ELSEWHERE, send=SWALLOWED),
+    Attack("path prefix in the host", 400, "invalid-input", sign=ELSEWHERE, send=SWALLOWED),
     Attack("a host with a user", 400, "invalid-input", sign={"host": "a@bus.example"}, send={"host": "a@bus.example"}),
     Attack("no host", 400, "blank", edit=without("Host")),
     Attack("no host, as in HTTP/1.0", 400, "invalid-input", send={"version": "1.0"}, edit=without("Host")),
     Attack("two hosts", 400, "blank", edit=plus("Host", "elsewhere.example")),
     Attack(
-        "the whole address as target",
+        "absolute-form target",
         400,
         "invalid-input",
         sign=ELSEWHERE,
@@ -151,7 +150,7 @@ ATTACKS = [
     Attack("digest taken out", *INVALID, sign=POST, edit=without("Content-Digest")),
     Attack("two digests", *INVALID, sign=POST, edit=twice("Content-Digest")),
     Attack("a weak digest", *INVALID, sign=POST, edit=instead("Content-Digest", "md5=:XUFAKrxLKna5cZ2REBfFkg==:")),
-    Attack("a coding over the body", 400, "invalid-input", sign=POST, edit=plus("Content-Encoding", "gzip")),
+    Attack("compressed body", 400, "invalid-input", sign=POST, edit=plus("Content-Encoding", "gzip")),
     Attack("two signatures in two lines", *INVALID, edit=twice("Signature")),
     Attack("two inputs in two lines", *INVALID, edit=twice(INPUT)),
     Attack("an extra label", *INVALID, edit=put(INPUT, "unibus=", "more=(), unibus=")),
@@ -159,16 +158,16 @@ ATTACKS = [
     Attack("an unknown component", *INVALID, edit=put(INPUT, '")', '" "date")')),
     Attack("an unknown parameter", *INVALID, edit=put(INPUT, ";alg", ";more=1;alg")),
     Attack("a parameter twice", *INVALID, edit=put(INPUT, ";alg", f";created={NOW};alg")),
-    Attack("a node's nonce that no node gave out", 401, "nonce-unknown", sign={"server_nonce": "B" * 22}),
+    Attack("unknown server nonce", 401, "nonce-unknown", sign={"server_nonce": "B" * 22}),
     Attack(
-        "the same, by a stranger: no other answer than a user's",
+        "unknown server nonce does not reveal that the signer is unknown",
         401,
         "nonce-unknown",
         sign={"key": STRANGER, "server_nonce": "B" * 22},
     ),
-    Attack("the same, badly signed", 401, "nonce-unknown", edit=put(INPUT, NONCE, f"{NONCE}.{'B' * 22}")),
-    Attack("a node's nonce taken out", *INVALID, sign={"server_nonce": "B" * 22}, edit=put(INPUT, f".{'B' * 22}", "")),
-    Attack("two nodes' nonces", *INVALID, edit=put(INPUT, NONCE, f"{NONCE}.{'B' * 22}.{'C' * 22}")),
+    Attack("unknown server nonce, badly signed", 401, "nonce-unknown", edit=put(INPUT, NONCE, f"{NONCE}.{'B' * 22}")),
+    Attack("server nonce removed", *INVALID, sign={"server_nonce": "B" * 22}, edit=put(INPUT, f".{'B' * 22}", "")),
+    Attack("two server nonces", *INVALID, edit=put(INPUT, NONCE, f"{NONCE}.{'B' * 22}.{'C' * 22}")),
     Attack("an unknown algorithm", *INVALID, edit=put(INPUT, "ed25519", "none")),
     Attack("not ASCII in the signature", *INVALID, edit=put(INPUT, "unibus:", "ünibus:")),
     Attack("not ASCII in the target", 400, "blank", send={"target": "/v1/ä"}),

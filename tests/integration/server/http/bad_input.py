@@ -1,4 +1,4 @@
-"""A bus that hostile requests are sent to, and the genuine requests that they are made of."""
+"""A populated node for invalid-input tests, and builders for valid requests to it."""
 
 import sqlite3
 import time
@@ -23,9 +23,9 @@ _nonces = count(time.time_ns())
 
 
 class Stage:
-    """A node with ada (admin), bob, rex and cyd; the first three are in a room, as owner, member and reader.
+    """A node with ada (admin), bob, rex and cyd. The first three are a room's owner, member and reader.
 
-    `story` and `room` are what a client knows, so that it signs what would come next.
+    `story` and `room` mirror the logs, so that tests can sign the next record.
     """
 
     def __init__(self, node: Node, place: Place) -> None:
@@ -36,7 +36,7 @@ class Stage:
         self.room = RoomStory(self.story)
 
     async def set(self) -> None:
-        """Make the bus and the room, over HTTP like anybody."""
+        """Create the bus and the room over HTTP."""
         record = dump_json({"record": self.story.records[0].decode()})
         headers = [
             ("Host", self.server.host),
@@ -48,7 +48,7 @@ class Stage:
             admission = self.story.admission(name)
             await self._done(self.change_directory(admission))
             self.story.take(admission)
-        # Begun anew, so that its first record knows everybody.
+        # Recreate the room so that its first record refers to the current directory.
         self.room = RoomStory(self.story)
         await self._done(self.change_room(self.room.created))
         additions: list[tuple[str, RoomRole]] = [("bob", "member"), ("rex", "reader")]
@@ -90,25 +90,23 @@ class Stage:
         return self.signed("GET", target, **options)
 
     def change_directory(self, record: bytes, *, by: str = "ada") -> bytes:
-        """A record for the directory, brought by `by`."""
+        """Build a directory append request, signed by `by`."""
         return self.signed("POST", DIRECTORY_PATH, dump_json({"record": record.decode()}), by=by)
 
     def change_room(self, change: Change, *, by: str = "ada", sealed: Mapping[str, str] | None = None) -> bytes:
-        """A record for the room, brought by `by`, with its sealed keys, or with others."""
+        """Build a room append request, signed by `by`. `sealed` overrides the sealed keys."""
         keys = {name: b64u(key) for name, key in change.sealed.items()} if sealed is None else dict(sealed)
         body = dump_json({"record": change.raw.decode(), "sealed": keys})
         return self.signed("POST", self.at_room("records"), body, by=by)
 
     def at_room(self, what: str) -> str:
-        """An address below the room's."""
         return f"/v1/rooms/{self.room.id}/{what}"
 
     async def send(self, data: bytes, *, then_close: bool = False) -> Answer | None:
-        """The answer to `data`."""
         return await self.server.send(data, then_close=then_close)
 
     def kept(self) -> tuple[object, ...]:
-        """All that the node keeps of logs, keys, members and blobs, read from its files; not the trail of refusals."""
+        """Read the node's logs, keys, index and blobs from disk, excluding the audit log."""
         with closing(sqlite3.connect(f"file:{self.place.data_dir / 'unibus.sqlite3'}?mode=ro", uri=True)) as file:
             tables = [file.execute(query).fetchall() for query in _QUERIES]
         blobs = self.place.data_dir / "blobs"

@@ -1,7 +1,6 @@
-"""Bad input over HTTP, one row each: how to make it, and which status and problem it must get.
+"""A table of invalid requests with their expected status and problem type.
 
-Every request is genuine but for the one thing that is wrong. What can be wrong with a signature alone has a longer
-table of its own in `attacks`.
+Each request has exactly one defect. Signature defects are covered in more depth in `attacks`.
 """
 
 import time
@@ -20,12 +19,12 @@ from unibus.model.records import DIRECTORY, write_record
 
 BLOB = b64u(bytes(32))
 DAY = 86_400
-"""Seconds: still ahead when the row's turn comes, which may be long after this table was made."""
+"""A clock offset large enough to remain invalid however late the test runs."""
 
 
 @dataclass(frozen=True)
 class Row:
-    """`send` makes the request; `status` and `problem` are what it must get."""
+    """A request builder and the expected response."""
 
     name: str
     status: int
@@ -34,17 +33,17 @@ class Row:
 
 
 def body(text: bytes, edit: Edit = same) -> Callable[[Stage], bytes]:
-    """That body in place of an append to the directory."""
+    """Send `text` as the body of a directory append."""
     return lambda stage: stage.signed("POST", DIRECTORY_PATH, text, edit=edit)
 
 
 def handle(text: str) -> Callable[[Stage], bytes]:
-    """Ada admits zoe under that handle."""
+    """Add zoe with the handle `text`."""
     return lambda stage: stage.change_directory(altered(stage.story.admission("zoe"), "body.handle", text))
 
 
 def room_change(path: str, value: object) -> Callable[[Stage], bytes]:
-    """Ada's rotation with one member changed."""
+    """Rotate the room key with one record field changed."""
 
     def made(stage: Stage) -> bytes:
         change = stage.room.rotation()
@@ -54,7 +53,7 @@ def room_change(path: str, value: object) -> Callable[[Stage], bytes]:
 
 
 def room_name(text: str) -> Callable[[Stage], bytes]:
-    """Ada renames the room so."""
+    """Rename the room to `text`."""
 
     def made(stage: Stage) -> bytes:
         change = stage.room.sign("ada", RoomRename(name="x"))
@@ -64,7 +63,7 @@ def room_name(text: str) -> Callable[[Stage], bytes]:
 
 
 def sealed(spoil: Callable[[dict[str, str]], dict[str, str]]) -> Callable[[Stage], bytes]:
-    """Ada's rotation with other sealed keys than it was signed for."""
+    """Rotate the room key with sealed keys that differ from the signed ones."""
 
     def made(stage: Stage) -> bytes:
         change = stage.room.rotation()
@@ -74,38 +73,36 @@ def sealed(spoil: Callable[[dict[str, str]], dict[str, str]]) -> Callable[[Stage
 
 
 def reads(target: str) -> Callable[[Stage], bytes]:
-    """A well-signed read of that address; ROOM stands for the room's id."""
+    """Send a signed GET. ROOM in `target` is replaced with the room id."""
     return lambda stage: stage.read(target.replace("ROOM", stage.room.id))
 
 
 def unsigned(target: str, *headers: tuple[str, str]) -> Callable[[Stage], bytes]:
-    """An unsigned GET of that target, as it stands."""
     return lambda stage: raw("GET", target, [("Host", stage.server.host), *headers])
 
 
 def begins(size: int, by: str = "ada") -> Callable[[Stage], bytes]:
-    """The beginning of an upload."""
     return lambda stage: stage.signed("PUT", stage.at_room(f"blobs/{BLOB}/upload"), dump_json({"size": size}), by=by)
 
 
 def part(stage: Stage) -> bytes:
-    """A part of an upload that was not begun."""
+    """Upload a part without starting the upload."""
     return stage.signed("PATCH", stage.at_room(f"blobs/{BLOB}/upload?offset=0"), b"x" * 16)
 
 
 def members_without_end(stage: Stage) -> bytes:
-    """A small part of what would take gigabytes, and the node's only thread for a minute."""
+    """Send a scaled-down version of a body that would take gigabytes and a minute to validate."""
     text = b",".join(b'"%x":0' % number for number in range(100_000))
     return stage.signed("POST", stage.at_room("records"), b"{%b}" % text, by="rex")
 
 
 def admission_by(name: str) -> Callable[[Stage], bytes]:
-    """Somebody admits zoe."""
+    """Have `name` add zoe to the bus."""
     return lambda stage: stage.change_directory(stage.story.admission("zoe", by=name), by=name)
 
 
 def keys_too_many(stage: Stage) -> bytes:
-    """Zoe is admitted, and a key is sealed to ada."""
+    """Attach a sealed key to a directory record."""
     record = stage.story.admission("zoe").decode()
     return stage.signed("POST", DIRECTORY_PATH, dump_json({"record": record, "sealed": {user("ada"): "AAAA"}}))
 
@@ -126,23 +123,23 @@ def other_bus(stage: Stage) -> bytes:
 
 
 def by(name: str, brought_by: str | None = None) -> Callable[[Stage], bytes]:
-    """Somebody adds cyd to the room."""
+    """Have `name` add cyd to the room."""
     return lambda stage: stage.change_room(stage.room.addition("cyd", by=name), by=brought_by or name)
 
 
 def without_signature(stage: Stage) -> bytes:
-    """An admission that nobody signed."""
+    """Send a record with an all-zero signature."""
     signed = stage.story.admission("zoe")
     return stage.change_directory(signed.rpartition(b".")[0] + b"." + b64u(bytes(64)).encode())
 
 
 def algorithm(name: str) -> Callable[[Stage], bytes]:
-    """An admission under that algorithm."""
+    """Send a record with another JWS algorithm."""
     return lambda stage: stage.change_directory(token(header(alg=name), payload_of(stage.story.admission("zoe"))))
 
 
 def founding(stage: Stage) -> bytes:
-    """Making the bus anew, with a token that was guessed."""
+    """Try to create the bus again with a guessed token."""
     text = dump_json({"record": stage.story.records[0].decode()})
     headers = [("Host", stage.server.host), ("Authorization", "Bearer guessed"), ("Content-Length", str(len(text)))]
     return raw("POST", "/v1/bus", headers, text)
@@ -151,7 +148,7 @@ def founding(stage: Stage) -> bytes:
 # fmt: off
 HANDLES = [
     "", "Bob", "bo b", ".bob", "-bob", "b" * 33, "bob\n", "bob\0", "../bob", "bob/x",
-    # Look-alikes: of other alphabets, wide, bold, dotless, combining, and with what cannot be seen.
+    # Homoglyphs: other scripts, fullwidth, bold, dotless, combining and invisible characters.
     "b\u00f6b", "b\u043eb", "\uff42ob", "bo\U0001d41b", "b\u0131b", "bo\u0301b", "\u0432\u043e\u0432", "bob\u200b",
     "\u202ebob",
 ]
@@ -185,16 +182,16 @@ ROWS = [
     Row("stale", 401, "signature-stale", lambda s: s.read(sign={"created": int(time.time()) - 63})),
     Row("future", 401, "signature-stale", lambda s: s.read(sign={"created": int(time.time()) + 63})),
     Row("signed for another bus", 403, "wrong-bus", lambda s: s.read(sign={"bus": ANY_DIGEST})),
-    Row("a stranger", 403, "unknown-user", lambda s: s.read(by="zoe")),
-    Row("an invite that nobody made", 404, "invite-unknown", lambda s: s.read("/v1/join", by="zoe")),
-    Row("founding a second bus", 403, "bootstrap-token-invalid", founding),
+    Row("unknown signer", 403, "unknown-user", lambda s: s.read(by="zoe")),
+    Row("unknown invite", 404, "invite-unknown", lambda s: s.read("/v1/join", by="zoe")),
+    Row("creating a second bus", 403, "bootstrap-token-invalid", creating),
     # Bodies.
     Row("body over the limit", 413, "too-large", body(b"x" * (QUICK.record_body + 1))),
-    Row("body that claims to be over", 413, "too-large", body(b"{}", instead("Content-Length", "999999999"))),
+    Row("Content-Length over the limit", 413, "too-large", body(b"{}", instead("Content-Length", "999999999"))),
     Row("body that is slow", 408, "request-timeout", body(b"{}", instead("Content-Length", "9"))),
-    Row("body of another coding", 400, "invalid-input", body(b"{}", plus("Content-Encoding", "gzip"))),
+    Row("compressed body", 400, "invalid-input", body(b"{}", plus("Content-Encoding", "gzip"))),
     Row("not JSON", 400, "invalid-input", body(b"record=x")),
-    Row("no text", 400, "invalid-input", body(b'{"record": "\xff\xfe"}')),
+    Row("invalid UTF-8", 400, "invalid-input", body(b'{"record": "\xff\xfe"}')),
     Row("half a surrogate pair", 400, "invalid-input", body(b'{"record": "\\ud800"}')),
     Row("JSON of another kind", 400, "invalid-input", body(b'["record"]')),
     Row("JSON too deep", 400, "invalid-input", body(b'{"record": ' + b"[" * 60_000 + b"]" * 60_000 + b"}")),
@@ -204,10 +201,10 @@ ROWS = [
         "invalid-input",
         body(b'{"x": ' + b"[" * 60_000 + b"]" * 60_000 + b"}"),
     ),
-    Row("a member too many", 400, "invalid-input", body(b'{"record": "x", "admin": true}')),
-    Row("members without end", 400, "list-too-long", members_without_end),
-    Row("a member missing", 400, "invalid-input", body(b"{}")),
-    Row("a member of another type", 400, "invalid-input", body(b'{"record": 5}')),
+    Row("extra field", 400, "invalid-input", body(b'{"record": "x", "admin": true}')),
+    Row("too many fields", 400, "list-too-long", members_without_end),
+    Row("missing field", 400, "invalid-input", body(b"{}")),
+    Row("wrong field type", 400, "invalid-input", body(b'{"record": 5}')),
     Row("an endless number", 400, "invalid-input", body(b'{"record": ' + b"9" * 50_000 + b"}")),
     Row("an empty record", 400, "invalid-input", body(b'{"record": ""}')),
     Row("no record at all", 400, "malformed-record", body(b'{"record": "a.b.c"}')),
@@ -215,19 +212,19 @@ ROWS = [
     # Records.
     Row("another bus", 403, "wrong-bus", other_bus),
     Row("wrong previous hash", 409, "head-conflict", room_change("prev", ANY_DIGEST)),
-    Row("a number left out", 409, "head-conflict", room_change("seq", 5)),
-    Row("a number from before", 409, "head-conflict", room_change("seq", 2)),
+    Row("skipped sequence", 409, "head-conflict", room_change("seq", 5)),
+    Row("old sequence", 409, "head-conflict", room_change("seq", 2)),
     Row("an unknown type", 400, "malformed-record", room_change("type", "room.explode")),
     Row("a type of the other log", 400, "malformed-record", room_change("type", "user.revoke")),
     Row("another room's log", 400, "malformed-record", room_change("log", "room/" + "a" * 26)),
     Row("the directory's log", 400, "malformed-record", room_change("log", "directory")),
-    Row("an unknown member", 400, "malformed-record", room_change("body.also", 1)),
-    Row("a member left out", 400, "malformed-record", room_change("body.sealed", REMOVED)),
+    Row("extra record field", 400, "malformed-record", room_change("body.also", 1)),
+    Row("missing record field", 400, "malformed-record", room_change("body.sealed", REMOVED)),
     Row("another version", 400, "malformed-record", room_change("v", 2)),
     Row("a clock that is slow", 400, "invalid-input", room_change("at", int(time.time()) - DAY)),
     Row("a clock that is fast", 400, "invalid-input", room_change("at", int(time.time()) + DAY)),
-    Row("a directory that nobody has", 409, "head-conflict", room_change("dir.hash", ANY_DIGEST)),
-    Row("a directory to come", 409, "head-conflict", room_change("dir.seq", 99)),
+    Row("unknown directory head", 409, "head-conflict", room_change("dir.hash", ANY_DIGEST)),
+    Row("future directory head", 409, "head-conflict", room_change("dir.seq", 99)),
     Row("an epoch left out", 422, "constraint-violated", room_change("body.epoch.number", 3)),
     Row("a signature of zeros", 400, "malformed-record", without_signature),
     Row("no algorithm", 400, "malformed-record", algorithm("none")),
@@ -235,8 +232,8 @@ ROWS = [
     Row("a member adds", 403, "forbidden", by("bob")),
     Row("a reader adds", 403, "forbidden", by("rex")),
     Row("an outsider adds", 404, "not-found", by("cyd")),
-    Row("a stranger adds", 403, "unknown-user", by("zoe")),
-    Row("brought by another", 403, "forbidden", by("ada", "bob")),
+    Row("an unknown user adds", 403, "unknown-user", by("zoe")),
+    Row("record and request signers differ", 403, "forbidden", by("ada", "bob")),
     Row("a member admits", 403, "forbidden", admission_by("bob")),
     Row("a handle that is taken", 422, "constraint-violated", handle("bob")),
     Row(
@@ -245,7 +242,9 @@ ROWS = [
         "constraint-violated",
         lambda s: s.change_directory(s.story.admission("bob", handle="bob2")),
     ),
-    Row("the last admin goes", 422, "constraint-violated", lambda s: s.change_directory(s.story.revocation("ada"))),
+    Row(
+        "the last admin is revoked", 422, "constraint-violated", lambda s: s.change_directory(s.story.revocation("ada"))
+    ),
     Row("keys with a directory record", 400, "invalid-input", keys_too_many),
     # Sealed keys.
     Row("no sealed keys", 422, "constraint-violated", sealed(lambda _: {})),
@@ -258,28 +257,28 @@ ROWS = [
     Row("a sealed key too many", 422, "constraint-violated", sealed(lambda k: k | {user("cyd"): k[user("bob")]})),
     Row("a sealed key exchanged", 422, "constraint-violated", sealed(lambda k: k | {user("bob"): k[user("ada")]})),
     Row("a sealed key cut short", 400, "invalid-input", sealed(lambda k: k | {user("bob"): k[user("bob")][:-4]})),
-    Row("a sealed key of no alphabet", 400, "invalid-input", sealed(lambda k: k | {user("bob"): "+/=="})),
+    Row("a sealed key with invalid base64", 400, "invalid-input", sealed(lambda k: k | {user("bob"): "+/=="})),
     Row("a sealed key for nobody", 400, "invalid-input", sealed(lambda k: k | {"bob": k[user("bob")]})),
-    # Names, in look-alikes too.
+    # Names, including homoglyphs.
     *(Row(f"the handle {text!a}", 400, "name-invalid", handle(text)) for text in HANDLES),
     Row("a room name too long", 400, "name-invalid", room_name("x" * 65)),
     *(Row(f"the room name {text!a}", 422, "constraint-violated", room_name(text)) for text in ROOM_NAMES),
-    # Addresses.
+    # URLs.
     *(Row(f"the room {text}", 400, "invalid-input", reads(f"/v1/rooms/{text}/records")) for text in ROOMS),
-    Row("a room that is not", 404, "not-found", reads(f"/v1/rooms/{'a' * 26}/records")),
+    Row("unknown room", 404, "not-found", reads(f"/v1/rooms/{'a' * 26}/records")),
     Row("a foreign room", 404, "not-found", lambda s: s.read(s.at_room("records"), by="cyd")),
     Row("foreign keys", 404, "not-found", lambda s: s.read(s.at_room("keys"), by="cyd")),
     Row("foreign blobs", 404, "not-found", lambda s: s.read(s.at_room("blobs"), by="cyd")),
-    Row("the trail, for no admin", 403, "forbidden", lambda s: s.read("/v1/audit", by="bob")),
+    Row("audit log without admin role", 403, "forbidden", lambda s: s.read("/v1/audit", by="bob")),
     *(Row(f"the page {text}", 400, "invalid-input", reads(f"{DIRECTORY_PATH}?{text}")) for text in PAGES),
     Row("more than a page", 400, "list-too-long", reads(f"{DIRECTORY_PATH}?limit=501")),
-    Row("a page of rooms after none", 400, "invalid-input", reads("/v1/rooms?after=../x")),
+    Row("invalid room cursor", 400, "invalid-input", reads("/v1/rooms?after=../x")),
     *(Row(f"the blob {text}", 400, "invalid-input", reads(f"/v1/rooms/ROOM/blobs/{text}/info")) for text in BLOBS),
-    Row("a blob that is not", 404, "not-found", reads(f"/v1/rooms/ROOM/blobs/{BLOB}")),
+    Row("unknown blob", 404, "not-found", reads(f"/v1/rooms/ROOM/blobs/{BLOB}")),
     Row("a blob smaller than an empty one", 400, "invalid-input", begins(sealed_size(0) - 1)),
     Row("a blob too large", 413, "too-large", begins(9007199254740991)),
     Row("a reader's blob", 403, "forbidden", begins(sealed_size(0), by="rex")),
-    Row("a part of nothing", 404, "not-found", part),
+    Row("part without an upload", 404, "not-found", part),
     *(Row(f"the path {text}", 404, "not-found", unsigned(text)) for text in PATHS),
     Row("an address too long", 414, "uri-too-long", unsigned("/v1/bus?" + "x" * 5000)),
     Row("headers too large", 431, "headers-too-large", unsigned("/v1/bus", ("X", "x" * 9000))),

@@ -1,6 +1,6 @@
-"""Schemathesis against a running daemon: asks what the description allows, and what it forbids, with signed requests.
+"""Fuzzes a running daemon with Schemathesis, using signed requests.
 
-Each answer must be one that the description knows: status, media type, body and headers. None may be a server's error.
+Every response must match the OpenAPI document in status, media type, body and headers, and none may be a server error.
 """
 
 import secrets
@@ -20,7 +20,7 @@ from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import SigningKey
 
-# A well-formed record may still be one that nobody signed, and what is too large is refused before it is looked at.
+# Schema-valid input can still be rejected, for example as an unsigned record or for its size.
 _REFUSALS = ["400", "401", "403", "404", "405", "409", "413", "422"]
 _SETTINGS: Mapping[str, Any] = {
     "generation": {"deterministic": True, "database": "none"},
@@ -28,14 +28,14 @@ _SETTINGS: Mapping[str, Any] = {
     "checks": {
         "positive_data_acceptance": {"expected-statuses": ["2xx", "3xx", *_REFUSALS]},
         "negative_data_rejection": {"expected-statuses": _REFUSALS},
-        # A founder without a token hears the same as one with a wrong token.
+        # A missing bootstrap token gets the same response as a wrong one.
         "missing_required_header": {"enabled": False},
     },
 }
 
 
 class Signing(AuthBase):
-    """Signs each request as it goes out, for the library that Schemathesis sends with."""
+    """Signs requests for the `requests` library, which Schemathesis uses."""
 
     def __init__(self, key: SigningKey, bus: str) -> None:
         self._key = key
@@ -54,14 +54,14 @@ class Signing(AuthBase):
 
 @dataclass
 class Findings:
-    """What came of it: statuses by operation, and in `wrong` what should not be, one line each."""
+    """Status counts per operation, and one line per failed check."""
 
     statuses: dict[str, Counter[int]] = field(default_factory=lambda: defaultdict(Counter))
     wrong: set[str] = field(default_factory=set)
 
 
 def explore(url: str, document: Mapping[str, Any], signing: Signing, examples: int) -> Findings:
-    """Ask the daemon at `url` `examples` things an operation and phase. Blocks."""
+    """Send `examples` requests per operation and phase. Blocking."""
     settings = {**_SETTINGS, "generation": {**_SETTINGS["generation"], "max-examples": examples}}
     schema = schemathesis.openapi.from_dict(dict(document), config=SchemathesisConfig.from_dict(settings))
     schema.config.update(base_url=url)

@@ -1,4 +1,4 @@
-"""A real server on a free port, and raw connections to it that send exactly the bytes a test wants."""
+"""A real HTTP listener on a free port, and a client that sends raw bytes."""
 
 import asyncio
 import json
@@ -27,7 +27,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 @dataclass(frozen=True)
 class Answer:
-    """An answer as it came: `members` is its JSON body, empty if it had none."""
+    """A parsed response. `body` is its JSON, or empty."""
 
     status: int
     headers: dict[str, str]
@@ -42,7 +42,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Server:
-    """Where the server listens, all that it logged, and how many connections it has."""
+    """A listener's port, captured log and connection count."""
 
     port: int
     log: list[dict[str, Any]]
@@ -53,7 +53,7 @@ class Server:
         return f"127.0.0.1:{self.port}"
 
     async def send(self, data: bytes, *, then_close: bool = False) -> Answer | None:
-        """Send `data` on a connection of its own; the answer, or None if the server closes without one."""
+        """Send `data` on a new connection. Return the response, or None if the server closes without one."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
         try:
             writer.write(data)
@@ -65,7 +65,7 @@ class Server:
 
 
 async def read_answer(reader: asyncio.StreamReader, *, head: bool = False) -> Answer | None:
-    """The next answer on a connection, or None if it ends first."""
+    """Read the next response, or return None if the connection closes first."""
     try:
         first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("ascii").split("\r\n")
     except (asyncio.IncompleteReadError, ConnectionError):
@@ -96,7 +96,7 @@ async def serving(
     key: Callable[[str | None], str | None] = address_key,
     tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[Server]:
-    """Serve `routes` as the daemon does, on the same site as the daemon."""
+    """Serve `routes` with the daemon's listener and middlewares."""
     capture = LogCapture()
     log: structlog.stdlib.BoundLogger = structlog.wrap_logger(
         None, processors=[capture], wrapper_class=structlog.stdlib.BoundLogger

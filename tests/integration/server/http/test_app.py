@@ -1,4 +1,4 @@
-"""Which handler a request goes to, however its address is written, and what it is told of where it went."""
+"""Routing and the Expect header."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ HOST = [("Host", "h")]
 
 
 def naming(name: str) -> web.RouteDef:
-    """A route whose handler answers with its name, and with what the address has in the place of a variable."""
+    """Create a route that responds with its name and path variables."""
 
     async def tell(request: web.Request) -> web.Response:
         resource = request.match_info.route.resource
@@ -69,18 +69,16 @@ async def test_a_request_that_has_none_is_refused(asked: str, status: int, allow
 
 
 class Door:
-    """Lets one request in; the statuses of all that came."""
+    """Allows one request and records the status of all."""
 
     def __init__(self) -> None:
         self.statuses: list[int] = []
 
     def begins(self, _request: web.Request) -> None:
-        """See `Watcher.begins`."""
         if self.statuses:
             raise RateLimitedError("once is enough", retry_after=1.0)
 
     def ends(self, _request: web.Request, status: int, _error: UnibusError | None, _seconds: float) -> None:
-        """See `Watcher.ends`."""
         self.statuses.append(status)
 
 
@@ -95,7 +93,7 @@ async def test_who_expects_something_is_counted_and_refused_like_all_others(expe
             assert await reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
         first = await read_answer(reader)
         writer.close()
-        second = await server.send(asked)  # which is told to send nothing more
+        second = await server.send(asked)  # rejected without a 100 Continue
     assert first is not None
     assert second is not None
     assert [first.status, second.status] == door.statuses == [status, 429]

@@ -1,4 +1,4 @@
-"""Signed requests over real connections: what works, works once; what is refused claims no nonce."""
+"""Signed requests over real connections: a valid one works once, and a rejected one claims no nonce."""
 
 import asyncio
 import secrets
@@ -42,7 +42,7 @@ from unibus.server.http.nonces import HEADER, ServerNonces
 
 @dataclass
 class Claimed:
-    """The store's claims, in memory. `trouble` is why the store cannot serve."""
+    """In-memory claims. `catch_up` raises `error` if it is set."""
 
     names: dict[str, int] = field(default_factory=dict)
     trouble: UnibusError | None = None
@@ -68,12 +68,12 @@ class Bus:
     claims: Claimed
     nonces: ServerNonces
     paced: list[str]
-    """Who asked, for each request that counts."""
+    """The signer of each request that counted against a rate limit."""
     times: dict[str, float]
-    """What the node takes for `now`, and for the end of the time that it was restored in (`floor`)."""
+    """The node's clock (`now`) and its signature cutoff after a restore (`floor`)."""
 
     def named(self, number: int = 0) -> dict[str, Any]:
-        """What signs a request that names the node's newest nonce, beside one of its own of this `number`."""
+        """Return signing options with the current server nonce and a request nonce derived from `number`."""
         return {"nonce": f"{number:022}", "server_nonce": self.nonces.newest()}
 
     async def told(self, sign: dict[str, Any]) -> tuple[int, str | None]:
@@ -112,7 +112,7 @@ async def bus() -> AsyncIterator[Bus]:
 
 
 async def test_after_a_restore_who_is_told_to_wait_need_not_be_told_twice(bus: Bus) -> None:
-    bus.times.update(floor=NOW, now=NOW + 0.5)  # whatever is signed now is signed at the floor: seconds are whole
+    bus.times.update(floor=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
     refused = await bus.ask({"created": NOW}, {}, same)
     assert refused is not None
     assert (refused.problem, refused.members["retry_after"]) == ("restore-cooldown", 1.0)
@@ -128,7 +128,7 @@ async def test_attacks_are_refused_and_claim_nothing(bus: Bus, attack: Attack) -
     assert (answer.status, answer.problem) == (attack.status, attack.problem)
     assert answer.headers["content-type"] == "application/problem+json"
     assert bus.claims.names == {}
-    # The refused attempt took nothing from the user: the genuine request, with the same nonce, still works.
+    # The valid request with the same nonce still works.
     genuine = await bus.ask({}, {}, same)
     assert genuine is not None
     assert (genuine.status, genuine.members) == (200, {"user": ALICE.public, "body": ""})
@@ -156,7 +156,7 @@ async def test_a_request_that_names_the_nodes_nonce_works_once_and_writes_nothin
     assert await bus.told(request) == (200, None)
     assert await bus.told(request) == (401, "nonce-replayed")
     assert bus.claims.names == {}
-    assert bus.paced == [ALICE.public]  # the replay was not hers
+    assert bus.paced == [ALICE.public]  # the replay was refunded
 
 
 async def test_of_many_that_name_the_nodes_nonce_one_works(bus: Bus) -> None:
@@ -174,7 +174,7 @@ async def test_with_and_without_the_nodes_nonce_are_two_requests_and_so_two_clai
 
 
 async def test_a_replay_is_refused_under_the_next_nonce_and_under_the_one_after(bus: Bus) -> None:
-    """A user who floods has others sign once more; nothing of anybody's is taken twice."""
+    """A flood forces rotations, so others have to sign again, but it never enables a replay."""
     captured, meanwhile = bus.named(), bus.named(1)
     assert await bus.told(captured) == (200, None)
     outcomes = []
@@ -184,7 +184,7 @@ async def test_a_replay_is_refused_under_the_next_nonce_and_under_the_one_after(
     assert outcomes == ["nonce-replayed"] * 6 + ["nonce-unknown"] * 4
     paced = len(bus.paced)
     assert await bus.told(meanwhile) == (401, "nonce-unknown")
-    assert len(bus.paced) == paced  # nor does it use up what she may ask
+    assert len(bus.paced) == paced  # not charged to her rate limit
     assert await bus.told(bus.named(1)) == (200, None)
 
 
@@ -252,7 +252,7 @@ async def test_a_body_that_is_cut_or_another_has_claimed_no_nonce(bus: Bus) -> N
 
 
 async def test_what_cannot_be_decided_on_the_newest_state_is_not_answered(bus: Bus) -> None:
-    """No claim in the store finds out any more that this node is cut off from the others: catching up does."""
+    """An in-memory claim cannot detect a partition, so catching up must."""
     bus.claims.trouble = NoQuorumError("cut off")
     assert await bus.told(bus.named()) == (503, "no-quorum")
     bus.claims.trouble = None
@@ -261,7 +261,7 @@ async def test_what_cannot_be_decided_on_the_newest_state_is_not_answered(bus: B
 
 
 async def test_one_user_cannot_fill_the_memory_with_bodies_that_never_end() -> None:
-    """One signature begins any number of bodies, for a nonce is claimed after its body: so their bytes are bounded."""
+    """The nonce is claimed after the body, so one signature can start any number of uploads."""
     begun = asyncio.Event()
     authenticator = Authenticator(
         Claimed(),

@@ -1,4 +1,4 @@
-"""Bad input sent to a real node, a row of `bad_rows` each: the status, the problem, and that nothing changed."""
+"""Invalid requests to a real node get the right error and change nothing."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def stage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage]:
-    """One node for all rows, because none of them changes it."""
+    """One node for all cases, since none changes it."""
     data_dir = tmp_path_factory.mktemp("bad") / "data"
     async with open_node(replace(options(data_dir), limits=QUICK)) as node:
         stage = Stage(node, Place(f"http://127.0.0.1:{node.http_port}", data_dir))

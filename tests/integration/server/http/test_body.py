@@ -1,4 +1,4 @@
-"""Large bodies as they arrive, however their sender cuts them."""
+"""Streaming large request bodies."""
 
 import asyncio
 import gc
@@ -16,7 +16,7 @@ MIB = 2**20
 
 
 async def test_a_body_of_tiny_chunks_does_not_come_in_as_many_pieces() -> None:
-    """Each piece costs several hundred times what a byte does: by millions of them one sender would stop the node."""
+    """Per-chunk overhead would let one client stall the node with millions of one-byte chunks."""
     pieces: list[bytes] = []
 
     async def take(request: web.Request) -> web.StreamResponse:
@@ -40,7 +40,7 @@ async def take_pieces(request: web.Request) -> None:
 
 @pytest.mark.parametrize("read", [take_pieces, lambda request: read_body(request, 4 * MIB)])
 async def test_nothing_is_kept_of_a_body_that_is_broken_off(read: Callable[[web.Request], Awaitable[object]]) -> None:
-    """Once it was, until somebody looked for garbage, which is seldom done."""
+    """The body must be freed without waiting for the garbage collector."""
     ended = asyncio.Event()
 
     async def take(request: web.Request) -> web.StreamResponse:

@@ -1,4 +1,4 @@
-"""Tags, conditional reads and gzip: the same answer in fewer bytes, and never an old one for a new one."""
+"""ETags, conditional requests and gzip."""
 
 import asyncio
 import gzip
@@ -67,7 +67,7 @@ def test_whether_somebody_has_it(header: str, matches: bool) -> None:
 
 
 async def ask(body: bytes, **headers: str) -> tuple[int, dict[str, str], bytes]:
-    """What is answered where `body` is all there is."""
+    """Serve `body` and return the status, headers and body of a GET."""
 
     async def handler(_request: web.Request) -> web.Response:
         return web.Response(body=body, content_type="application/json")

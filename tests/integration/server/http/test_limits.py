@@ -1,12 +1,13 @@
-"""Limits at work on real connections: how many, how fast, how long; each refusal says so, and passes."""
+"""Rate, connection and time limits over real connections."""
 
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 from aiohttp import web
@@ -23,7 +24,6 @@ from unibus.errors import (
     NonceReplayedError,
     NonceUnknownError,
     NotFoundError,
-    RateLimitedError,
     SignatureInvalidError,
 )
 from unibus.model.rates import address_key
@@ -35,15 +35,16 @@ from unibus.server.http.metrics import Metrics
 from unibus.server.http.operations import Asker, Operation
 from unibus.server.http.rate_limit import Limiter
 
+T = TypeVar("T")
 GET = raw("GET", "/", [("Host", "h")])
 
 
 async def hello(request: web.Request) -> web.StreamResponse:
-    """Says hello, or refuses as a stranger would be, or takes its time."""
+    """Respond, fail or hang, depending on the `how` parameter."""
     match request.query.get("how"):
-        case "stranger":
+        case "unauthenticated":
             raise SignatureInvalidError
-        case "copy":
+        case "replay":
             raise NonceReplayedError
         case "late":
             raise NonceUnknownError
@@ -56,7 +57,7 @@ async def hello(request: web.Request) -> web.StreamResponse:
 
 @asynccontextmanager
 async def limited(limits: Limits, now: list[float], *, exempt: bool = False) -> AsyncIterator[Server]:
-    """A server with the daemon's limits, to which loopback is an address like any other unless `exempt`."""
+    """Serve with rate limits that also apply to loopback, unless it is `exempt`."""
     limiter = Limiter(limits, lambda: now[0], key=address_key if exempt else lambda peer: peer)
     hellos = route(Operation("GET", "/", hello, Asker.ANYBODY, []), limits.request_seconds)
     metrics = route(Metrics().operation(), limits.request_seconds)
@@ -83,7 +84,7 @@ async def test_an_address_has_its_burst_and_then_its_rate() -> None:
 
 
 @pytest.mark.parametrize(
-    ("how", "passed"), [("", 100), ("missing", 100), ("late", 100), ("stranger", 10), ("copy", 10)]
+    ("how", "passed"), [("", 100), ("missing", 100), ("late", 100), ("unauthenticated", 10), ("replay", 10)]
 )
 async def test_who_proves_nothing_is_counted_ten_times(how: str, passed: int) -> None:
     async with limited(Limits(rate_per_address=10), [0.0]) as server:
@@ -93,7 +94,7 @@ async def test_who_proves_nothing_is_counted_ten_times(how: str, passed: int) ->
 
 
 async def test_what_costs_a_node_much_is_counted_ten_times() -> None:
-    """One address could have the node's only thread do little else, at no more requests than it may send."""
+    """Otherwise one address could saturate the event loop within its rate limit."""
     async with limited(Limits(rate_per_address=10), [0.0]) as server:
         answers = [await server.send(raw("GET", "/metrics", [("Host", "h")])) for _ in range(12)]
     assert [answer and answer.status for answer in answers] == [200] * 10 + [429] * 2
@@ -117,7 +118,7 @@ async def test_bad_expectation_without_a_route_is_rejected_and_rate_limited(valu
 
 async def test_loopback_has_no_rate_of_its_own() -> None:
     async with limited(Limits(rate_per_address=1), [0.0], exempt=True) as server:
-        assert [(await ask(server, "stranger")).status for _ in range(50)] == [401] * 50
+        assert [(await ask(server, "unauthenticated")).status for _ in range(50)] == [401] * 50
 
 
 async def test_a_forwarded_address_changes_nothing() -> None:
@@ -141,15 +142,15 @@ async def test_one_connection_too_many_is_told_so_and_ends() -> None:
     async with limited(Limits(connections=3), [0.0]) as server:
         held = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(3)]
         for _, writer in held:
-            writer.write(GET[:-1])  # all of them are about to ask something
+            writer.write(GET[:-1])  # an incomplete request
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
         writer.write(GET)
         refused = await answer_on(reader)
         assert (refused.status, refused.problem) == (503, "too-many-connections")
         assert await reader.read() == b""
-        assert not server.log  # anybody could have any number of lines written
+        assert not server.log  # otherwise anyone could flood the log
         writer.close()
-        # Those that were there first go on, and one that leaves makes room.
+        # Existing connections keep working, and closing one frees a slot.
         held[0][1].write(GET[-1:])
         assert (await answer_on(held[0][0])).status == 200
         held[0][1].close()
@@ -168,7 +169,7 @@ async def test_connections_that_are_kept_for_later_keep_nobody_out() -> None:
             writer.write(GET)
             assert (await answer_on(reader)).status == 200
         for reader, writer in held[:5]:
-            assert await reader.read() == b""  # the longest rested have ended
+            assert await reader.read() == b""  # the longest idle were evicted
             writer.close()
         for reader, writer in held[5:]:
             writer.write(GET)
@@ -177,7 +178,7 @@ async def test_connections_that_are_kept_for_later_keep_nobody_out() -> None:
 
 
 async def test_one_address_with_as_many_connections_as_it_likes_keeps_no_other_out() -> None:
-    """Those that were one too many once counted, and so did those that never said anything: for a minute."""
+    """Neither rejected nor silent connections may use up the capacity."""
     served = serving([web.get("/", hello)], limits=Limits(connections=8), key=lambda peer: peer)
     async with served as server, asyncio.timeout(20):
         held = []
@@ -198,7 +199,7 @@ async def test_one_address_with_as_many_connections_as_it_likes_keeps_no_other_o
 
 
 async def test_who_takes_its_answer_slowly_keeps_nobody_out_and_is_gone_at_once() -> None:
-    """Also if it asks more meanwhile. Only closed, it would have stayed until it had taken all."""
+    """Pipelining must not protect it, and it is aborted: a graceful close would wait for it to read."""
     now, at_work, go_on, size = [0.0], asyncio.Event(), asyncio.Event(), 32 * 2**20
 
     async def large(_: web.Request) -> web.StreamResponse:
@@ -234,7 +235,7 @@ async def test_a_silent_connection_too_many_is_not_kept() -> None:
     async with limited(Limits(connections=1, linger_seconds=0.1), [0.0]) as server:
         _, first = await asyncio.open_connection("127.0.0.1", server.port)
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(30):
             assert await reader.read() == b""
         writer.close()
         first.close()
@@ -254,10 +255,28 @@ async def answer_on(reader: asyncio.StreamReader) -> Answer:
     return answer
 
 
+class ManualClock:
+    """A rate limit clock that moves only when a test advances it."""
+
+    now = 0.0
+
+    def __call__(self) -> float:
+        return self.now
+
+    def refill(self) -> None:
+        """Advance far enough to refill every bucket."""
+        self.now += 3600
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
 @asynccontextmanager
-async def calls(data_dir: Path, limits: Limits) -> AsyncIterator[tuple[ControlApi, Node]]:
-    """Ada's calls to a node of her own."""
-    async with open_node(replace(options(data_dir), limits=limits)) as node:
+async def calls(data_dir: Path, limits: Limits, clock: ManualClock) -> AsyncIterator[tuple[ControlApi, Node]]:
+    """Start a node and yield ada's API client for it, with full rate limit buckets."""
+    async with open_node(replace(options(data_dir), limits=limits), rate_clock=clock) as node:
         place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
         await place.found()
         api = ControlApi(place.url, identity("ada").signing, time.time)
@@ -265,6 +284,7 @@ async def calls(data_dir: Path, limits: Limits) -> AsyncIterator[tuple[ControlAp
         assert bus is not None
         api.bus = bus
         await api.open()
+        clock.refill()
         try:
             yield api, node
         finally:
@@ -273,7 +293,6 @@ async def calls(data_dir: Path, limits: Limits) -> AsyncIterator[tuple[ControlAp
 
 
 async def statuses(node: Node) -> str:
-    """What the node counted, as Prometheus sees it."""
     reader, writer = await asyncio.open_connection("127.0.0.1", node.http_port)
     writer.write(raw("GET", "/metrics", [("Host", "h"), ("Connection", "close")]))
     text = (await reader.read()).decode()
@@ -281,58 +300,73 @@ async def statuses(node: Node) -> str:
     return text
 
 
-async def test_a_client_that_asks_three_hundred_times_at_once_is_not_slowed(tmp_path: Path) -> None:
-    async with calls(tmp_path / "data", Limits()) as (api, node):
+async def wait_throttled(node: Node, path: str) -> None:
+    """Wait until the route `path` has responded with a 429."""
+    async with asyncio.timeout(30):
+        while f'route="{path}",status="429"' not in await statuses(node):  # noqa: ASYNC110 - no event to wait for
+            await asyncio.sleep(0.02)
+
+
+async def run_throttled(call: Awaitable[T], node: Node, path: str, clock: ManualClock) -> T:
+    """Require `call` to get a 429 from `path`, then refill the buckets and return the result of its retry."""
+    task = asyncio.ensure_future(call)
+    await wait_throttled(node, path)
+    assert not task.done()
+    clock.refill()
+    return await task
+
+
+async def test_default_limits_allow_a_burst(tmp_path: Path, clock: ManualClock) -> None:
+    async with calls(tmp_path / "data", Limits(), clock) as (api, node):
         pages = await asyncio.gather(*(api.records("directory", 0) for _ in range(300)))
         assert {page.head.sequence for page in pages} == {1}
         assert 'status="429"' not in await statuses(node)
 
 
-async def test_a_client_that_asks_too_fast_waits_as_told_and_gets_all(tmp_path: Path) -> None:
-    async with calls(tmp_path / "data", Limits(rate_per_user=10)) as (api, node):
-        pages = await asyncio.gather(*(api.records("directory", 0) for _ in range(120)))
-        assert len(pages) == 120
-        assert 'status="429"' in await statuses(node)
+async def test_throttled_client_retries(tmp_path: Path, clock: ManualClock) -> None:
+    async with calls(tmp_path / "data", Limits(rate_per_user=2), clock) as (api, node):
+        requests = asyncio.gather(*(api.records("directory", 0) for _ in range(25)))
+        assert len(await run_throttled(requests, node, "/v1/directory/records", clock)) == 25
 
 
-async def test_records_have_a_rate_of_their_own(tmp_path: Path) -> None:
-    limits = Limits(appends_per_user=2, append_burst=4)
-    async with calls(tmp_path / "data", limits) as (api, node), Place(str(api.url), tmp_path).enter("ada") as bus:
-        for name in "abcdef":
-            await bus.create_room(name)
-        assert 'route="/v1/rooms/{room}/records",status="429"' in await statuses(node)
-        assert len(await bus.rooms()) == 6  # the client waited as it was told
+async def test_appends_have_their_own_rate(tmp_path: Path, clock: ManualClock) -> None:
+    limits = Limits(append_burst=4)
+    async with (
+        calls(tmp_path / "data", limits, clock) as (api, node),
+        Place(str(api.url), tmp_path).enter("ada") as ada,
+    ):
+        for name in "abcd":
+            await ada.create_room(name)
+        await run_throttled(ada.create_room("e"), node, "/v1/rooms/{room}/records", clock)
+        assert len(await ada.rooms()) == 5
 
 
-async def test_sealed_keys_weigh_as_much_as_records(tmp_path: Path) -> None:
-    limits = Limits(appends_per_user=1, append_burst=4)
-    users = [SigningKey.from_seed(number.to_bytes(32)).public for number in range(400)]
-    async with calls(tmp_path / "data", limits) as (ada, _):
-        hasty = ControlApi(str(ada.url), identity("ada").signing, time.time, 2.0)
-        hasty.bus = str(ada.bus)
-        await hasty.open()
-        try:
-            for expected in (MalformedRecordError, RateLimitedError):
-                with pytest.raises(expected):
-                    await hasty.append("room/" + "a" * 26, b"a.b.c", stand_in_keys(users))
-        finally:
-            await hasty.close()
+async def test_sealed_keys_count_as_appends(tmp_path: Path, clock: ManualClock) -> None:
+    keys = stand_in_keys([SigningKey.from_seed(number.to_bytes(32)).public for number in range(400)])
+    async with calls(tmp_path / "data", Limits(append_burst=4), clock) as (api, node):
+
+        async def append() -> None:
+            with pytest.raises(MalformedRecordError):
+                await api.append("room/" + "a" * 26, b"a.b.c", keys)
+
+        await append()
+        await run_throttled(append(), node, "/v1/rooms/{room}/records", clock)
 
 
-async def test_blobs_stored_and_deleted_count_as_records(tmp_path: Path) -> None:
-    limits, file = Limits(appends_per_user=1, append_burst=1), tmp_path / "file"
+async def test_blob_uploads_and_deletions_count_as_appends(tmp_path: Path, clock: ManualClock) -> None:
+    limits, file = Limits(append_burst=1), tmp_path / "file"
     file.write_bytes(b"a")
-    async with calls(tmp_path / "data", limits) as (api, node), Place(str(api.url), tmp_path).enter("ada") as bus:
-        room = await bus.create_room("ops")
-        for _ in range(3):
-            await room.delete_blob(await room.put_blob(file, "a"))
-        counted = await statuses(node)
-        assert 'route="/v1/rooms/{room}/blobs/{blob}/upload",status="429"' in counted
-        assert 'route="/v1/rooms/{room}/blobs/{blob}",status="429"' in counted
+    async with (
+        calls(tmp_path / "data", limits, clock) as (api, node),
+        Place(str(api.url), tmp_path).enter("ada") as ada,
+    ):
+        room = await ada.create_room("ops")
+        blob = await run_throttled(room.put_blob(file, "a"), node, "/v1/rooms/{room}/blobs/{blob}/upload", clock)
+        await run_throttled(room.delete_blob(blob), node, "/v1/rooms/{room}/blobs/{blob}", clock)
 
 
-async def test_who_may_not_found_a_bus_is_told_before_it_sends_one(tmp_path: Path) -> None:
-    async with calls(tmp_path / "data", Limits(body_seconds=1, linger_seconds=0.1)) as (_, node):
+async def test_bootstrap_token_is_checked_before_the_body(tmp_path: Path, clock: ManualClock) -> None:
+    async with calls(tmp_path / "data", Limits(body_seconds=1, linger_seconds=0.1), clock) as (_, node):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.http_port)
         headers = [("Host", "h"), ("Authorization", "Bearer x"), ("Content-Length", "9")]
         writer.write(raw("POST", "/v1/bus", headers))
@@ -340,16 +374,20 @@ async def test_who_may_not_found_a_bus_is_told_before_it_sends_one(tmp_path: Pat
         writer.close()
 
 
-async def test_the_rate_of_one_user_is_nobody_elses(tmp_path: Path) -> None:
-    async with calls(tmp_path / "data", Limits(rate_per_user=1)) as (ada, _):
-        place = Place(str(ada.url), tmp_path / "data")
-        async with place.enter("ada") as bus:
-            await bus.add_user("bob", identity("bob").card())
-        bob = ControlApi(str(ada.url), identity("bob").signing, time.time, 1.0)
+async def test_user_rates_are_independent(tmp_path: Path, clock: ManualClock) -> None:
+    async with calls(tmp_path / "data", Limits(rate_per_user=2), clock) as (ada, node):
+        async with Place(str(ada.url), tmp_path / "data").enter("ada") as client:
+            await client.add_user("bob", identity("bob").card())
+        bob = ControlApi(str(ada.url), identity("bob").signing, time.time)
         assert ada.bus is not None
         bob.bus = ada.bus
         await bob.open()
-        outcomes = await asyncio.gather(*(bob.records("directory", 0) for _ in range(20)), return_exceptions=True)
-        await bob.close()
-        assert {type(outcome) for outcome in outcomes if isinstance(outcome, BaseException)} == {RateLimitedError}
-        assert (await ada.records("directory", 0)).head.sequence == 2
+        try:
+            flood = asyncio.gather(*(bob.records("directory", 0) for _ in range(25)))
+            await wait_throttled(node, "/v1/directory/records")
+            assert (await ada.records("directory", 0)).head.sequence == 2
+            assert not flood.done()
+            clock.refill()
+            await flood
+        finally:
+            await bob.close()

@@ -1,4 +1,4 @@
-"""The description is valid OpenAPI and tells of all that is served, and the real daemon keeps to it."""
+"""The OpenAPI document is valid and complete, and the daemon conforms to it."""
 
 import asyncio
 import json
@@ -32,7 +32,6 @@ async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
 
 
 async def fetch(daemon: Daemon, path: str) -> tuple[bytes, dict[str, str]]:
-    """The whole answer to an unsigned GET, and its headers."""
     async with aiohttp.ClientSession() as session, session.get(daemon.url + path) as answer:
         assert answer.status == 200
         return await answer.read(), {name.lower(): value for name, value in answer.headers.items()}
@@ -93,7 +92,7 @@ def test_every_problem_fits_its_model(code: str) -> None:
 
 
 async def test_the_daemon_keeps_to_its_description(daemon: Daemon) -> None:
-    from tests.integration.server.http.fuzzing import Signing, explore  # which loads a lot, that no other worker needs
+    from tests.integration.server.http.fuzzing import Signing, explore  # slow to import
 
     place = Place(daemon.url, daemon.data_dir)
     await place.found("bob")
@@ -110,7 +109,7 @@ async def test_the_daemon_keeps_to_its_description(daemon: Daemon) -> None:
         for method in methods.keys() & HTTP_METHODS
     }
     assert set(found.statuses) == operations
-    # The requests were well signed: each operation was reached, and not only the refusal before it.
+    # Every operation got past authentication at least once.
     assert {name for name, statuses in found.statuses.items() if set(statuses) <= {401, 405}} == set()
     assert [entry for entry in daemon.log if entry.get("level") in {"error", "critical"}] == []
 

@@ -1,4 +1,4 @@
-"""Records as large as they may be: a node hands out so many bytes at a time, and a client gets them all."""
+"""Pages of very large records are limited in bytes, and a client still reads the whole log."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ BLANKS = 45_000
 
 
 def padded(change: Change) -> Change:
-    """The same change, signed with blanks that mean nothing."""
+    """Re-sign the change with whitespace padding."""
     payload = dump_json(payload_of(change.raw))
     return Change(token(header(), payload[:-1] + b" " * BLANKS + b"}"), change.sealed)
 

@@ -1,4 +1,4 @@
-"""The bus's keys on disk: made once, for one pair of eyes, and never shown."""
+"""The broker's key file is created once, is private, and never appears in errors."""
 
 import os
 import stat

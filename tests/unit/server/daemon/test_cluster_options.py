@@ -1,4 +1,4 @@
-"""The flags of a cluster: what would make it weak, or cannot work, is refused by its reason, and no secret shows."""
+"""Insecure or invalid cluster flags are rejected with a reason that does not leak the secret."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -197,7 +197,6 @@ def test_a_secret_in_the_routes_works_with_a_warning(secret_file: Path) -> None:
 
 
 def given_to(arguments: list[str], environment: dict[str, str]) -> Secret | None:
-    """What click makes of the flags, as the daemon's command has them."""
     seen: list[Secret | None] = []
 
     @click.command(params=click_options())

@@ -1,4 +1,4 @@
-"""What nodes of a cluster make of each other's signs of life."""
+"""Evaluating the heartbeats of cluster nodes."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def beat(**changes: object) -> Beat:
 
 
 def told(*nodes: tuple[str, Beat, float]) -> list[Heard]:
-    """The nodes as they are heard at the second 1000: name, word, and when it came."""
+    """Parse (name, heartbeat, timestamp) triples at time 1000."""
     return hear({name: (said.encoded(), at) for name, said, at in nodes}, 1000.0)
 
 
@@ -62,7 +62,7 @@ def test_another_that_speaks_under_ones_name_is_noticed() -> None:
 def test_a_node_with_other_rules_is_named_with_the_rule(changes: dict[str, object], said: str) -> None:
     other = beat(rules=RULES.model_copy(update=changes))
     assert disagreement(told(("a", beat(), 1000.0), ("b", other, 999.0)), "a", RULES) == said
-    assert disagreement(told(("b", other, 900.0)), "a", RULES) is None  # it is gone
+    assert disagreement(told(("b", other, 900.0)), "a", RULES) is None  # a dead node is ignored
 
 
 def test_only_nodes_that_stay_are_named_to_clients() -> None:
@@ -81,7 +81,7 @@ def test_only_nodes_that_stay_are_named_to_clients() -> None:
         ((1000.0, 1000.0, 1000.0), 0.0),
         ((1100.0, 1000.0, 1000.0), 100.0),
         ((900.0, 1000.0, 1000.0), -100.0),
-        ((1000.0, 1100.0, 1100.0), -100.0),  # also where ours is the clock that stamps all words
+        ((1000.0, 1100.0, 1100.0), -100.0),  # even if our clock timestamps the heartbeats
         ((1000.0, 1100.0, 1000.0), 0.0),
         ((1000.0, 1100.0), -50.0),
         ((1000.0,), 0.0),

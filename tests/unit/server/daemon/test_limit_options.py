@@ -1,4 +1,4 @@
-"""The flags about limits: each sets its limit, as a flag and as a variable, and none falls below the least."""
+"""The limit flags: command line, environment and allowed ranges."""
 
 import re
 from dataclasses import fields
@@ -35,7 +35,7 @@ RELIED_ON += ["headers", "header", "target"]
 
 
 def told(arguments: list[str], variables: dict[str, str] | None = None) -> tuple[int, Limits | None, str]:
-    """How the flags of a daemon end, the limits behind them, and what is said of them."""
+    """Return the exit code, the resolved limits and the output."""
     found: list[Limits] = []
 
     @click.command(params=click_options())

@@ -1,4 +1,4 @@
-"""The flags about NATS: which addresses are taken, and what does not go together."""
+"""The NATS flags: valid URLs and conflicting combinations."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""Route certificates: what peers would not take is refused, and so is an authority that vouches for others too."""
+"""Route certificates: validation, CA separation and reloading."""
 
 import time
 from datetime import timedelta

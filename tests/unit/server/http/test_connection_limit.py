@@ -1,32 +1,29 @@
-"""Nobody takes all connections, and none that waits for a request keeps another out."""
+"""No address can take all connections, and idle ones never lock others out."""
 
 from unibus.server.http.connection_limit import FIRST_REQUEST_SECONDS, ConnectionLimit, Place
 
 
 class Guest:
-    """A connection that can be ended."""
-
     ended = False
 
     def force_close(self) -> None:
-        """Note that it was."""
         self.ended = True
 
 
 class House:
-    """A crowd, and a clock that a test sets."""
+    """A limiter with a manual clock."""
 
     def __init__(self, most: int) -> None:
         self.now = 0.0
         self.crowd = ConnectionLimit(most, lambda: self.now)
 
     def enter(self, address: str | None, times: int) -> list[Guest]:
-        """That many connections from one address, of which none is asked anything; those that were let in."""
+        """Open silent connections and return the accepted ones."""
         connections = [Guest() for _ in range(times)]
         return [each for each in connections if self.crowd.enter(each, address) is Place.INSIDE]
 
     def ask(self, address: str | None, times: int = 1) -> list[Guest]:
-        """The same; each sends a request that takes its time."""
+        """Like `connect`, but each connection starts a long request."""
         connections = self.enter(address, times)
         for each in connections:
             self.crowd.works(each)
@@ -65,7 +62,7 @@ def test_who_leaves_makes_room_for_the_same_address() -> None:
     assert house.crowd.enter(refused, "192.0.2.1") is Place.TOLD
     house.crowd.leave(refused)
     house.crowd.leave(first)
-    house.crowd.leave(first)  # a connection may be lost twice over
+    house.crowd.leave(first)  # removal is idempotent
     assert len(house.ask("192.0.2.1")) == 1
     house.crowd.leave(second)
     assert len(house.crowd) == 1
@@ -81,11 +78,11 @@ def test_who_rests_longest_makes_room() -> None:
     for guest in (first, second, third):
         house.crowd.rests(guest)
     house.crowd.works(first)
-    house.crowd.rests(first)  # it was answered once more, and so rests the shortest
+    house.crowd.rests(first)  # now the most recently used
     house.crowd.works(third)
     assert len(house.ask(None, 2)) == 2
     assert [guest.ended for guest in (first, second, third)] == [True, True, False]
-    assert house.enter(None, 1) == []  # the others are at work
+    assert house.enter(None, 1) == []  # the others are busy
 
 
 def test_who_says_nothing_makes_room_once_it_has_had_its_time() -> None:
@@ -109,13 +106,13 @@ def test_who_has_most_connections_makes_room_first() -> None:
         house.crowd.rests(guest)
     assert len(house.ask("192.0.2.4")) == 1
     assert [guest.ended for guest in (longest, *some, *many)] == [False, False, False, True, False, False]
-    # Now two have two: of those the one that rests longest.
+    # Two addresses now have two connections each. The longest idle of these is evicted.
     assert len(house.ask("192.0.2.5")) == 1
     assert [guest.ended for guest in (longest, *some)] == [False, True, False]
 
 
 def test_a_stranger_with_as_many_idle_connections_as_they_like_keeps_nobody_out() -> None:
-    """From two addresses, which have half each, and come again at once whenever one is ended."""
+    """Two addresses hold half the capacity each and reconnect after every eviction."""
     house = House(20)
     house.now += 100
     held = [(guest, address) for address in ("192.0.2.1", "192.0.2.2") for guest in house.enter(address, 10)]

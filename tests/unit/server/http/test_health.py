@@ -1,4 +1,4 @@
-"""Health and readiness as functions of what the parts say: a node that is degraded is mostly still ready to serve."""
+"""Health and readiness as functions of component status."""
 
 from typing import Any
 
@@ -31,7 +31,13 @@ def shown(**more: Any) -> Health:
         ({"store": {**STORE, "durable": False}}, "power failure"),
         ({"store": {**STORE, "claims_pruned_until": int(NOW) + 7200}}, "clock went back by 7200 s"),
     ],
-    ids=["a peer is dead", "a certificate ends soon", "nine tenths are full", "not durable", "the clock was set back"],
+    ids=[
+        "a peer is dead",
+        "a certificate expires soon",
+        "nine tenths are full",
+        "not durable",
+        "the clock was set back",
+    ],
 )
 def test_what_an_operator_should_mend_is_no_reason_to_send_clients_away(more: dict[str, Any], told: str) -> None:
     found = shown(**more)

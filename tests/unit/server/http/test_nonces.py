@@ -1,4 +1,4 @@
-"""What a node remembers of its own nonces: nothing is taken twice, whatever comes when, and the memory is bounded."""
+"""Server nonces: no request is accepted twice, and memory is bounded."""
 
 import sys
 from itertools import count
@@ -15,7 +15,7 @@ ALICE, BOB = "U" + "A" * 55, "U" + "B" * 55
 
 
 class Process:
-    """The nonces of one run of one node, and a clock that a test sets. All random bytes of all of them differ."""
+    """One process's nonces with a manual clock. Nonces are unique across instances."""
 
     random = count(1)
 
@@ -24,14 +24,13 @@ class Process:
         self.nonces = ServerNonces(lambda size: next(self.random).to_bytes(size), lambda: self.now, most=most)
 
     def takes(self, server_nonce: str, nonce: str, user: str = ALICE) -> bool | None:
-        """Whether a request is taken; None if its node's nonce is not known."""
+        """Return whether the request is accepted, or None if the server nonce is unknown."""
         try:
             return self.nonces.claim(server_nonce, user, nonce)
         except NonceUnknownError:
             return None
 
     def fill(self) -> None:
-        """Have so much claimed that the next nonce is given out."""
         before, numbers = self.nonces.newest(), count()
         while self.nonces.newest() == before:
             assert self.takes(before, f"filling {next(numbers)}", BOB)
@@ -107,7 +106,6 @@ def test_an_idle_node_forgets_its_claims() -> None:
 
 
 def held(nonces: ServerNonces) -> int:
-    """Bytes of all claims."""
     return sum(sys.getsizeof(claims) + sum(map(sys.getsizeof, claims)) for claims in nonces._claims.values())  # noqa: SLF001 - to measure it
 
 
@@ -120,7 +118,7 @@ def test_a_full_memory_is_eleven_megabytes() -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 3), st.sampled_from([0.0, 1.0, SECONDS])), max_size=60))
 def test_whatever_comes_when_nothing_is_taken_twice(steps: list[tuple[int, int, float]]) -> None:
-    """Each step names one of the nonces that were given out, with one of a few nonces of its own, some time later."""
+    """Each step advances the clock and claims one of a few nonces under some issued server nonce."""
     node = Process(most=4)
     out, taken = [node.nonces.newest()], set[tuple[str, int]]()
     for back, own, later in steps:

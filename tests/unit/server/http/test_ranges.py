@@ -1,4 +1,4 @@
-"""Conditions and ranges, one row each (RFC 9110 sections 13 and 14): what is asked, and what is sent."""
+"""Conditional and range requests (RFC 9110 sections 13 and 14)."""
 
 import pytest
 

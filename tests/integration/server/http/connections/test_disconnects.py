@@ -1,5 +1,4 @@
-"""Who leaves a running daemon in the middle of a download or an upload, or is refused there: that is no failure, and no
-line in its log."""
+"""Aborted and rejected blob transfers are not logged as server failures."""
 
 import asyncio
 import os
@@ -24,14 +23,14 @@ Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 @dataclass
 class Scene:
-    """A daemon with a blob of `SIZE` bytes, whose address is `target`."""
+    """A daemon with a blob of `SIZE` bytes at the path `target`."""
 
     daemon: Daemon
     bus: str
     target: str
 
     async def ask(self, method: str, target: str, body: bytes = b"", sent: int | None = None) -> Connection:
-        """Begin a request of ada's, of whose body only so many bytes are sent."""
+        """Send a request as ada, with only the first `sent_bytes` of its body."""
         host = f"127.0.0.1:{self.daemon.http_port}"
         key, now, nonce = identity("ada").signing, int(time.time()), b64u(os.urandom(16))
         signed = httpsig.sign(key, method, f"http://{host}{target}", body, bus=self.bus, created=now, nonce=nonce)
@@ -42,7 +41,7 @@ class Scene:
         return reader, writer
 
     async def begin_upload(self, size: int) -> str:
-        """Begin one of so many bytes; its address."""
+        """Start an upload and return its path."""
         upload = f"{self.target[:-43]}{b64u(bytes(32))}/upload"
         reader, writer = await self.ask("PUT", upload, b'{"size": %d}' % size)
         begun = await read_answer(reader)
@@ -52,7 +51,7 @@ class Scene:
         return upload
 
     async def statuses(self, route: str) -> set[str]:
-        """With which statuses requests of that route have ended."""
+        """Return the statuses that `/metrics` has counted for `route`."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.daemon.http_port)
         writer.write(raw("GET", "/metrics", [("Host", "h"), ("Connection", "close")]))
         text = (await reader.read()).decode()
@@ -83,7 +82,7 @@ async def test_who_leaves_a_download_counts_as_gone(scene: Scene) -> None:
     await reader.readexactly(1000)
     writer.transport.abort()
     async with asyncio.timeout(20):
-        while not (ended := await scene.statuses("/v1/rooms/{room}/blobs/{blob}")):  # noqa: ASYNC110 - another side's count is no event
+        while not (ended := await scene.statuses("/v1/rooms/{room}/blobs/{blob}")):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.05)
     assert ended == {"499"}
     assert [entry for entry in scene.daemon.log if entry["level"] != "info"] == []
@@ -94,7 +93,7 @@ async def test_who_leaves_an_upload_is_no_failure_either(scene: Scene) -> None:
     _, writer = await scene.ask("PATCH", f"{upload}?offset=0&through={b64u(bytes(32))}", bytes(2**21), 2**20)
     writer.transport.abort()
     async with asyncio.timeout(20):
-        while not (ended := await scene.statuses("/v1/rooms/{room}/blobs/{blob}/upload") - {"200", "201"}):  # noqa: ASYNC110 - another's count is no event
+        while not (ended := await scene.statuses("/v1/rooms/{room}/blobs/{blob}/upload") - {"200", "201"}):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.05)
     assert ended == {"400"}
     assert [entry for entry in scene.daemon.log if entry["level"] != "info"] == []
@@ -107,7 +106,7 @@ async def test_who_sends_too_much_is_told_so_and_may_go_on(scene: Scene) -> None
     refused = await read_answer(reader)
     assert refused is not None
     assert refused.problem == "too-large"
-    await asyncio.sleep(0.2)  # the answer may overtake what is still on its way
+    await asyncio.sleep(0.2)  # the response can arrive before the body is complete
     writer.write(part[2**19 :] + raw("GET", "/livez", [("Host", "h")]))
     after = await read_answer(reader)
     writer.close()

@@ -1,4 +1,4 @@
-"""Strangers who send without end, or read nothing: each loses its connection, and takes neither memory nor room."""
+"""Clients that send endlessly or never read cannot exhaust memory or connections."""
 
 import asyncio
 import contextlib
@@ -33,7 +33,7 @@ _RESIDENT = re.compile(r"VmRSS:\s+(\d+) kB")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def daemon(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Daemon]:
-    """A daemon in a process of its own, on the event loop that daemons have."""
+    """A daemon subprocess, so that it runs on uvloop."""
     data_dir = tmp_path_factory.mktemp("floods") / "data"
     daemon = Daemon(await spawn(data_dir), data_dir)
     await daemon.ready()
@@ -42,20 +42,18 @@ async def daemon(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Daem
 
 
 def resident(daemon: Daemon) -> int:
-    """The memory that it takes, in bytes."""
     found = _RESIDENT.search(Path(f"/proc/{daemon.process.pid}/status").read_text())
     assert found is not None
     return int(found[1]) * 1024
 
 
 def busy(daemon: Daemon) -> float:
-    """For how many seconds it has had a processor."""
     fields = Path(f"/proc/{daemon.process.pid}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def flood(port: int, start: bytes, block: bytes, most: int) -> int:
-    """Send `start` and then `block` again and again until the other side ends it, or takes no more; how many bytes."""
+    """Send `start`, then repeat `block` until the server closes or stops reading. Return the bytes sent."""
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     sent = 0
     try:
@@ -83,7 +81,7 @@ async def serves(port: int) -> bool:
 
 @contextlib.contextmanager
 def few_files() -> Iterator[None]:
-    """What is started meanwhile may open few files, unless it asks for more."""
+    """Lower the soft file descriptor limit for child processes."""
     usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (400, most))
     try:
@@ -93,7 +91,7 @@ def few_files() -> Iterator[None]:
 
 
 async def test_one_connection_too_many_is_told_so_from_a_shell_too(tmp_path: Path) -> None:
-    """A shell allows for few open files: without more, connections took the place of the node's own."""
+    """The daemon must raise a low limit, or connections would use up its file descriptors."""
     with few_files():
         daemon = Daemon(await spawn(tmp_path / "data"), tmp_path / "data")
     await daemon.ready()
@@ -113,7 +111,7 @@ async def test_one_connection_too_many_is_told_so_from_a_shell_too(tmp_path: Pat
 
 
 async def test_nobody_is_kept_out_by_connections_that_say_nothing(tmp_path: Path) -> None:
-    """Neither for as long as they may rest, nor, over TLS, by any number that does not shake hands."""
+    """This includes connections that never start a TLS handshake."""
     authority = Authority(tmp_path / "pki")
     certificate, key = map(str, authority.server())
     flags = ("--max-connections=20", f"--tls-cert={certificate}", f"--tls-key={key}")
@@ -149,7 +147,7 @@ UNREADABLE = {
 
 @pytest.mark.parametrize("start", UNREADABLE.values(), ids=UNREADABLE)
 async def test_what_nobody_can_read_is_not_kept(daemon: Daemon, start: bytes) -> None:
-    """Errors once held what they were raised for: sixteen megabytes a connection, for hundreds of connections."""
+    """Parse errors must not retain their input, which can be 16 MB per connection."""
     await flood(daemon.http_port, start, b"x" * 65536, 16 * MIB)
     before = resident(daemon)
     for _ in range(20):
@@ -179,7 +177,7 @@ async def test_what_never_ends_is_not_kept_either(daemon: Daemon, start: bytes, 
 
 
 async def test_chunks_that_nobody_wants_are_not_taken_apart(daemon: Daemon) -> None:
-    """Five who sent chunks of one byte, strangers even, had everybody else wait for seconds."""
+    """Parsing one-byte chunks of rejected requests would let a few clients stall the node."""
     before = busy(daemon)
     sent = await flood(daemon.http_port, *ENDLESS["chunks"], 200 * MIB)
     assert busy(daemon) - before < 0.02 * sent / MIB
@@ -187,13 +185,13 @@ async def test_chunks_that_nobody_wants_are_not_taken_apart(daemon: Daemon) -> N
 
 @contextlib.asynccontextmanager
 async def impatient(data_dir: Path) -> AsyncIterator[int]:
-    """A node that waits for half a second only; its port."""
+    """Yield the port of a node with an idle timeout of 0.5 s."""
     async with open_node(replace(options(data_dir), limits=Limits(idle_seconds=0.5))) as node:
         yield node.http_port
 
 
 async def connections(port: int) -> int:
-    """How many the node has beside the one that asks."""
+    """Return the node's open connections, excluding this one."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(raw("GET", "/metrics", [*HOST, ("Connection", "close")]))
     shown = re.search(rb"^unibus_http_connections (\d+)", await reader.read(), re.MULTILINE)
@@ -204,7 +202,7 @@ async def connections(port: int) -> int:
 
 @pytest.mark.parametrize("asked", [40, 4000])
 async def test_who_reads_no_answer_loses_the_connection(tmp_path: Path, asked: int) -> None:
-    """It is not idle, since its answers are on their way: they would be for ever."""
+    """The idle timeout does not apply while responses are pending."""
     async with impatient(tmp_path / "data") as port:
         with socket.socket() as deaf:
             deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -213,7 +211,7 @@ async def test_who_reads_no_answer_loses_the_connection(tmp_path: Path, asked: i
             assert deaf.send(raw("GET", "/openapi.json", HOST) * asked) > 0
             assert await connections(port) == 1
             async with asyncio.timeout(20):
-                while await connections(port):  # noqa: ASYNC110 - another side's count is no event
+                while await connections(port):  # noqa: ASYNC110 - no event to wait for
                     await asyncio.sleep(0.1)
 
 

@@ -1,7 +1,7 @@
-"""Where one request ends and the next begins, asked of a real node: no two readings, and nothing slips in between.
+"""Request smuggling, against a real node.
 
-A proxy that frames a request otherwise than the node does would let one person's bytes become another's request. So
-what could be read in two ways is refused and ends the connection: what comes after it is no request any more.
+If a proxy and the node framed a request differently, one client's bytes could become another's request. Ambiguous
+framing is therefore rejected and closes the connection.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from unibus.server.daemon.node import open_node
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 NEXT = "GET /livez HTTP/1.1\nHost: h\nConnection: close\n\n"
-"""The request that a proxy takes for the next one, or for a part of the body."""
+"""A request that a proxy could parse either as the next one or as part of the body."""
 POST = "POST /v1/bus HTTP/1.1\nHost: h\n"
 CHUNKED = f"{POST}Transfer-Encoding: chunked\n\n"
 _STATUS = re.compile(rb"HTTP/1\.[01] ([0-9]{3}) ")
@@ -30,7 +30,7 @@ async def port(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[int]:
 
 
 async def statuses(port: int, sent: bytes) -> list[int]:
-    """The status of each answer, until the node ends the connection."""
+    """Return the status of each response until the node closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(sent)
@@ -62,14 +62,14 @@ AMBIGUOUS = {
     "chunked in a line, identity in another": f"{POST}Transfer-Encoding: chunked\nTransfer-Encoding: identity\n\n0\n\n",
     "identity and a length": f"{POST}Transfer-Encoding: identity\nContent-Length: 3\n\nabc",
     "an unknown coding": f"{POST}Transfer-Encoding: xchunked\n\n0\n\n",
-    "a tab that is none": f"{POST}Transfer-Encoding: \x0bchunked\n\n0\n\n",
+    "a vertical tab": f"{POST}Transfer-Encoding: \x0bchunked\n\n0\n\n",
     "chunks in HTTP/1.0": f"{POST.replace('1.1', '1.0')}Transfer-Encoding: chunked\n\n0\n\n",
     "a chunk's size with 0x": f"{CHUNKED}0x1\nx\n0\n\n",
     "a chunk's size below zero": f"{CHUNKED}-1\nx\n0\n\n",
     "a chunk's size beyond 64 bits": f"{CHUNKED}{'f' * 17}\nx\n0\n\n",
     "a chunk that is longer than its size": f"{CHUNKED}1\nxyz0\n\n",
-    "a header that goes on in the next line": "GET /livez HTTP/1.1\nHost: h\nX: a\n b\n\n",
-    "a host that goes on in the next line": "GET /livez HTTP/1.1\nHost: h\n .example\n\n",
+    "a folded header": "GET /livez HTTP/1.1\nHost: h\nX: a\n b\n\n",
+    "a folded host": "GET /livez HTTP/1.1\nHost: h\n .example\n\n",
     "a first header that begins with a space": "GET /livez HTTP/1.1\n Host: h\n\n",
     "a header without a colon": "GET /livez HTTP/1.1\nHost: h\nX\n\n",
     "a header without a name": "GET /livez HTTP/1.1\nHost: h\n: x\n\n",
@@ -79,7 +79,7 @@ AMBIGUOUS = {
     "another version": "GET /livez HTTP/1.2\nHost: h\n\n",
     "the preface of HTTP/2": "PRI * HTTP/2.0\n\nSM\n\n",
     "only an authority": "GET h:80 HTTP/1.1\nHost: h\n\n",
-    "a target that is none": "GET \\livez HTTP/1.1\nHost: h\n\n",
+    "an invalid target": "GET \\livez HTTP/1.1\nHost: h\n\n",
     "an unknown method": "SMUGGLE /livez HTTP/1.1\nHost: h\n\n",
 }
 BYTES = {
@@ -106,7 +106,7 @@ TWO = {
     "chunks with a header after them": (f"{CHUNKED}0\nX: y\n\n", 403),
     "a body that nobody asked for": ("GET /livez HTTP/1.1\nHost: h\nContent-Length: 3\n\nabc", 200),
     "a request in a body": (f"{POST}Content-Length: {len(lines(NEXT))}\n\n{NEXT}", 403),
-    "HEAD, whose answer has no body": ("HEAD /v1/bus HTTP/1.1\nHost: h\n\n", 200),
+    "HEAD, whose response has no body": ("HEAD /v1/bus HTTP/1.1\nHost: h\n\n", 200),
     "HEAD of what needs a signature": ("HEAD /v1/directory/records HTTP/1.1\nHost: h\n\n", 405),
     "HEAD with a body": ("HEAD /livez HTTP/1.1\nHost: h\nContent-Length: 3\n\nabc", 200),
     "OPTIONS": ("OPTIONS /v1/bus HTTP/1.1\nHost: h\n\n", 405),
@@ -116,9 +116,9 @@ TWO = {
     "a tunnel that is not made": ("CONNECT h:80 HTTP/1.1\nHost: h\n\n", 404),
     "another method in a header": ("GET /v1/bus HTTP/1.1\nHost: h\nX-HTTP-Method-Override: POST\n\n", 200),
     "another address in a header": ("GET /livez HTTP/1.1\nHost: h\nX-Original-URL: /nowhere\n\n", 200),
-    "headers named as of one hop": ("GET /livez HTTP/1.1\nHost: h\nConnection: Host, Signature\n\n", 200),
-    "a detour": ("GET /v1/../livez HTTP/1.1\nHost: h\n\n", 404),
-    "an encoded detour": ("GET /v1/%2e%2e/livez HTTP/1.1\nHost: h\n\n", 404),
+    "hop-by-hop headers": ("GET /livez HTTP/1.1\nHost: h\nConnection: Host, Signature\n\n", 200),
+    "dot segments": ("GET /v1/../livez HTTP/1.1\nHost: h\n\n", 404),
+    "encoded dot segments": ("GET /v1/%2e%2e/livez HTTP/1.1\nHost: h\n\n", 404),
     "an encoded slash": ("GET /v1%2fbus HTTP/1.1\nHost: h\n\n", 404),
     "a path that looks like a host": ("GET //h/livez HTTP/1.1\nHost: h\n\n", 404),
     "an encoding cut short": ("GET /livez%2 HTTP/1.1\nHost: h\n\n", 404),
@@ -138,7 +138,7 @@ HOSTS = ["", 'a"<script>', "[::1", "h:99999999", "a b", "h\u00e9", "evil.example
 
 @pytest.mark.parametrize("host", HOSTS)
 async def test_no_answer_says_the_host_that_it_was_asked_by(port: int, host: str) -> None:
-    """It would be a stranger's word in somebody's browser or cache."""
+    """Reflecting it would allow script injection or cache poisoning."""
     for target in ("/docs", "/openapi.json", "/v1/bus", "/healthz", "/nowhere", "/docs/"):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(

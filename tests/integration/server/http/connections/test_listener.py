@@ -1,4 +1,4 @@
-"""The listener: what it says of itself, what of it is logged, and how connections end."""
+"""The listener: common headers, log throttling, draining and eviction."""
 
 import asyncio
 
@@ -33,7 +33,7 @@ async def streamed(request: web.Request) -> web.StreamResponse:
         (raw("GET", "/" + "a" * 9000, [("Host", "h")]), 414),
         (b"\x00\x01 what\r\n\r\n", 400),
     ],
-    ids=["answer", "stream", "no route", "no method", "expectation", "too long", "no http"],
+    ids=["plain", "stream", "no route", "no method", "expectation", "too long", "no http"],
 )
 async def test_every_answer_tells_the_nonce_and_none_the_versions(request_bytes: bytes, status: int) -> None:
     async with serving([web.get("/", hello), web.get("/streamed", streamed)]) as server, asyncio.timeout(10):
@@ -79,7 +79,7 @@ async def test_a_node_that_ends_lets_each_connection_go_with_its_next_answer(tar
 
 
 async def test_who_has_sent_the_next_request_already_does_not_rest() -> None:
-    """Both came at once: the second is at work when others look for room."""
+    """The second request is being handled when another client needs a slot."""
     begun, ends = asyncio.Event(), asyncio.Event()
 
     async def slow(_request: web.Request) -> web.Response:

@@ -32,12 +32,11 @@ ROUTES = (web.get("/whole", whole), web.get("/smuggling", smuggling))
 
 
 def ask(target: str, headers: Sequence[tuple[str, str]] = (), method: str = "GET", version: str = "1.1") -> bytes:
-    """A request for one of the routes."""
     return raw(method, target, [HOST, *headers], version=version)
 
 
 async def answered(port: int, data: bytes) -> list[bytes]:
-    """All lines that come back for `data` until the server ends the connection, the same each time."""
+    """Send `data` and return all lines until EOF, with variable header values removed."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(data)
@@ -92,12 +91,12 @@ async def test_who_does_not_read_is_waited_for() -> None:
         _, writer = await asyncio.open_connection("127.0.0.1", server.port)
         writer.write(ask("/large") * 20)
         await answered(server.port, ask("/whole") * 200 + ask("/nowhere", LAST))
-        assert begun < 10  # the kernel takes some of them
+        assert begun < 10  # the kernel buffers some
         writer.transport.abort()
 
 
 async def test_nothing_of_an_answer_is_kept_for_who_rests() -> None:
-    """A member once had five hundred connections hold a page each: most of a gigabyte."""
+    """500 idle connections that each retained a page would use almost a gigabyte."""
     answers: list[web.Response] = []
 
     async def page(_request: web.Request) -> web.Response:
@@ -113,16 +112,16 @@ async def test_nothing_of_an_answer_is_kept_for_who_rests() -> None:
 
 
 async def test_nothing_of_an_answer_is_kept_whose_client_leaves() -> None:
-    """Each download that was broken off once left its last block to whoever looks for garbage, which is seldom done."""
+    """The last block must be freed without waiting for the garbage collector."""
     sent: list[weakref.ref[memoryview]] = []
 
     async def endless(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)
-        block = memoryview(bytes(2**24))  # more than the system takes at once
+        block = memoryview(bytes(2**24))  # larger than the socket buffer
         sent.append(weakref.ref(block))
         while True:
-            await send_block(response, block)  # type: ignore[arg-type]  # nobody can watch bytes go
+            await send_block(response, block)  # type: ignore[arg-type]  # bytes do not support weak references
 
     gc.disable()
     try:
@@ -130,7 +129,7 @@ async def test_nothing_of_an_answer_is_kept_whose_client_leaves() -> None:
             with socket.create_connection(("127.0.0.1", server.port)) as client:
                 client.sendall(ask("/endless"))
                 await asyncio.to_thread(client.recv, 1)
-            while sent[0]() is not None:  # noqa: ASYNC110 - nobody tells
+            while sent[0]() is not None:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.01)
     finally:
         gc.enable()

@@ -1,4 +1,4 @@
-"""The end of an answer reaches whoever takes it slowly: no newcomer cuts it, nor does a node that stops."""
+"""A slow reader gets its whole response, despite eviction pressure or shutdown."""
 
 import asyncio
 import socket
@@ -18,14 +18,14 @@ from unibus.server.http.limits import Limits
 
 
 async def zeros(request: web.Request) -> web.StreamResponse:
-    """As many as were asked for, over a connection that holds few."""
+    """Respond with `size` zero bytes through a small send buffer."""
     assert request.transport is not None
     request.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16_384)
     return web.Response(body=bytes(int(request.query["size"])))
 
 
 def asked(port: int, size: int, trust: ssl.SSLContext | None = None) -> socket.socket:
-    """A connection that has begun to take so many bytes, and holds few."""
+    """Request `size` bytes through a small receive buffer and read the first."""
     connection = socket.socket()
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
     connection.settimeout(10)
@@ -38,7 +38,7 @@ def asked(port: int, size: int, trust: ssl.SSLContext | None = None) -> socket.s
 
 
 def rest(connection: socket.socket, size: int) -> int:
-    """How many more bytes come, of at least `size`."""
+    """Read until `size` bytes or EOF, and return the count."""
     taken = 0
     with suppress(ConnectionError), connection:
         while taken < size and (block := connection.recv(2**16)):
@@ -50,12 +50,12 @@ def rest(connection: socket.socket, size: int) -> int:
 def test_a_newcomer_does_not_cut_what_waits_below_tls(
     run: Callable[[Coroutine[None, None, None]], None], tmp_path: Path
 ) -> None:
-    """On the daemon's event loop, too: what a transport tells of itself differs."""
+    """asyncio and uvloop transports report buffered data differently."""
     run(newcomer(tmp_path))
 
 
 async def newcomer(tmp_path: Path) -> None:
-    """Comes where there is room for one, whose answer is not all through."""
+    """Connect to a full listener whose only connection still has unsent data."""
     authority = Authority(tmp_path / "pki")
     trust = make_context(authority.ca)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -1,4 +1,4 @@
-"""Connections over TLS before they have shaken hands: none is beyond counting, and none keeps others out."""
+"""TLS connections are counted and evictable before their handshake."""
 
 import asyncio
 import os
@@ -16,7 +16,6 @@ from tests.support.pki import Authority
 from unibus.client._http.tls import make_context
 from unibus.server.http.limits import Limits
 from unibus.server.http.rate_limit import Limiter
-from unibus.server.http.tls_accept import HANDSHAKE_SECONDS
 
 GET = raw("GET", "/", [("Host", "h")])
 HERE, ELSEWHERE, THIRD = "127.0.0.1", "127.0.0.2", "127.0.0.3"
@@ -40,7 +39,7 @@ def trust(authority: Authority) -> ssl.SSLContext:
 
 @asynccontextmanager
 async def safe(authority: Authority, limits: Limits) -> AsyncIterator[Server]:
-    """A server with TLS, to which loopback addresses are like any other."""
+    """Serve TLS, with limits that also apply to loopback addresses."""
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(*authority.server())
     limiter = Limiter(limits, lambda: 0.0, key=lambda peer: peer)
@@ -58,16 +57,16 @@ async def safe(authority: Authority, limits: Limits) -> AsyncIterator[Server]:
 
 @pytest.fixture
 async def server(authority: Authority) -> AsyncIterator[Server]:
-    """One with room for four."""
+    """A server limited to four connections."""
     async with safe(authority, Limits(connections=4)) as server:
         yield server
 
 
 async def silent(server: Server, address: str) -> Streams:
-    """A connection from there that does not shake hands; counted when this returns, or ended."""
+    """Connect without a handshake, and wait until the server has counted or closed the connection."""
     before = server.connections()
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port, local_addr=(address, 0))
-    while server.connections() == before and not reader.at_eof():  # noqa: ASYNC110 - nothing tells
+    while server.connections() == before and not reader.at_eof():  # noqa: ASYNC110 - no event to wait for
         await asyncio.sleep(0.01)
     return reader, writer
 
@@ -86,7 +85,7 @@ async def test_who_shakes_hands_is_answered_and_leaves(server: Server, trust: ss
         answer = await ask(server, trust, HERE)
         assert answer is not None
         assert answer.status == 200
-    while server.connections():  # noqa: ASYNC110 - nothing tells
+    while server.connections():  # noqa: ASYNC110 - no event to wait for
         await asyncio.sleep(0.01)
 
 
@@ -106,15 +105,15 @@ async def test_who_does_not_shake_hands_is_counted_and_makes_room(server: Server
     answer = await ask(server, trust, HERE)
     assert answer is not None
     assert answer.status == 200
-    async with asyncio.timeout(HANDSHAKE_SECONDS / 2):  # it is not waited for any longer
-        assert await held[0][0].read() == b""  # the longest idle of those that hold most
+    assert await held[0][0].read() == b""  # the longest idle connection was evicted
+    assert not held[1][0].at_eof()  # and not by the handshake timeout
     for _, writer in held:
         writer.close()
 
 
 async def test_one_address_has_half_also_before_it_has_shaken_hands(server: Server, trust: ssl.SSLContext) -> None:
     held = [await silent(server, ELSEWHERE) for _ in range(8)]
-    assert server.connections() == 4  # two of them inside, two that would be told
+    assert server.connections() == 4  # two accepted, two awaiting rejection
     for reader, _ in held[4:]:
         assert await reader.read() == b""
     answers = [await ask(server, trust, address) for address in (HERE, THIRD)]
@@ -133,7 +132,7 @@ async def test_who_is_one_too_many_is_told_so_after_the_handshake(server: Server
 
 
 async def test_a_connection_for_which_there_is_no_file_ends_and_is_not_counted(server: Server) -> None:
-    """A client here, a connection there, and none for what its handshake needs."""
+    """There are descriptors for both ends of the connection, but none for the duplicate."""
     free = [os.dup(0) for _ in range(3)]
     for each in free:
         os.close(each)
@@ -167,7 +166,7 @@ async def test_a_handshake_that_fails_leaves_nothing(server: Server, said: bytes
     writer.write(said)
     writer.write_eof()
     await reader.read()
-    while server.connections():  # noqa: ASYNC110 - nothing tells
+    while server.connections():  # noqa: ASYNC110 - no event to wait for
         await asyncio.sleep(0.01)
     writer.close()
     assert server.log == []

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import time
 from pathlib import Path
 
 WAIT = 30.0  # seconds
@@ -40,3 +41,20 @@ async def no_nats_server(data_dir: Path) -> None:
     async with asyncio.timeout(WAIT):
         while nats_servers(data_dir):  # noqa: ASYNC110 - cannot wait() for another process's child
             await asyncio.sleep(0.01)
+
+
+def all_exited(base: Path) -> bool:
+    """Wait for every other process that has `base` in its arguments or environment. Return False on timeout."""
+
+    def uses_base(process: Path) -> bool:
+        try:
+            return bytes(base) in (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
+        except OSError:
+            return False  # it has just exited
+
+    deadline = time.monotonic() + WAIT
+    while any(uses_base(process) for process in Path("/proc").glob("[0-9]*") if int(process.name) != os.getpid()):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.02)
+    return True

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.daemon.test_data_dir import no_room
+from tests.support.full_disk import full_disk
 from unibus.files import replace, write_new
 
 
@@ -20,6 +20,6 @@ def test_a_file_is_replaced_and_none_beside_it_is_touched(tmp_path: Path) -> Non
 
 
 def test_a_file_for_which_there_is_no_room_is_named_and_not_left(tmp_path: Path) -> None:
-    with no_room(), pytest.raises(OSError, match=r"File too large: '.*/notes\.txt'$"):
+    with full_disk(), pytest.raises(OSError, match=r"File too large: '.*/notes\.txt'$"):
         write_new(tmp_path / "notes.txt", b"more than fits")
     assert list(tmp_path.iterdir()) == []

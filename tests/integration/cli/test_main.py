@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from tests.integration.cli.commands import DAEMON, Person
 from tests.support.daemon import refused
 from tests.support.paths import ROOT
-from tests.system.cluster.test_local import gone
+from tests.support.processes import all_exited
 from unibus.cli.demo import StepFailedError, within
 from unibus.cli.main import PROGRAM, group
 from unibus.cli.output import as_typed
@@ -237,4 +237,4 @@ def test_a_demo_that_is_killed_leaves_nobody_behind(person: Person, tmp_path: Pa
     assert process.stdout.readline()
     process.kill()
     process.communicate()
-    assert gone(tmp)
+    assert all_exited(tmp)

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.commands import UNIBUS
+from tests.support.processes import all_exited
 from tests.system.chaos.network import Network
-from tests.system.cluster.test_local import gone
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(90)]
 
@@ -20,5 +20,5 @@ def test_the_demo_holds(network: Network, tmp_path: Path) -> None:
     )
     assert told.returncode == 0, told.stdout + told.stderr
     assert "FAIL" not in told.stdout
-    assert gone(tmp_path)
+    assert all_exited(tmp_path)
     assert list(tmp_path.iterdir()) == []

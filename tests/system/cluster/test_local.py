@@ -1,10 +1,8 @@
 """`unibus cluster local` prints the next steps and leaves no processes behind."""
 
-import os
 import signal
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,33 +10,12 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.commands import Person
+from tests.support.processes import all_exited
 from unibus.deploy.ports import free_ports
 
 pytestmark = pytest.mark.slow
 
 WAIT = 50.0
-
-
-def running(base: Path) -> list[int]:
-    """All processes, daemons and nats-servers, that work below `base`."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                told = (entry / "cmdline").read_bytes() + (entry / "environ").read_bytes()
-            except OSError:
-                continue  # it ended while we looked
-            if str(base).encode() in told and int(entry.name) != os.getpid():
-                found.append(int(entry.name))
-    return found
-
-
-def gone(base: Path) -> bool:
-    """Whether all have ended, after a moment for the kernel to end them."""
-    until = time.monotonic() + 5
-    while running(base) and time.monotonic() < until:
-        time.sleep(0.02)
-    return not running(base)
 
 
 @contextmanager
@@ -80,12 +57,12 @@ def test_a_cluster_is_tried_out_and_taken_up_again(tmp_path: Path, port: int) ->
         assert person.run("posture", *export["UNIBUS_URL"].split(",")).status == 0
         process.send_signal(signal.SIGTERM)
         assert process.wait(WAIT) == 0
-    assert gone(base)
+    assert all_exited(base)
     with local(person, base, port) as (process, lines):
         assert "ada" in person.run("user", "list").out
         process.kill()
         process.wait(WAIT)
-        assert gone(base)
+        assert all_exited(base)
 
 
 def test_a_port_that_is_taken_ends_all_with_words(tmp_path: Path, port: int) -> None:
@@ -95,4 +72,4 @@ def test_a_port_that_is_taken_ends_all_with_words(tmp_path: Path, port: int) -> 
     assert ran.status == 1
     assert "n2 exited with status 1" in ran.err
     assert f"127.0.0.1:{port + 10}" in ran.err
-    assert gone(tmp_path / "cluster")
+    assert all_exited(tmp_path / "cluster")

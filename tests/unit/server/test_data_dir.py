@@ -1,13 +1,11 @@
 """The data directory: permissions, the bootstrap token and crash recovery."""
 
 import os
-import resource
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from tests.support.full_disk import full_disk
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.data_dir import RESTORED, STORE, TOKEN, DataDir, unsafe
 from unibus.server.store.sqlite.files import COMPANIONS
@@ -60,19 +58,8 @@ def test_a_token_whose_writing_was_cut_off_is_made_anew(tmp_path: Path) -> None:
         assert held.token_path.stat().st_mode & 0o777 == 0o600
 
 
-@contextmanager
-def no_room() -> Iterator[None]:
-    """As on a full disk: files can be made, and nothing can be written into them."""
-    usual = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (0, usual[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, usual)
-
-
 def test_a_full_disk_keeps_nobody_from_holding_the_directory_and_is_named_by_who_needs_room(tmp_path: Path) -> None:
-    with no_room(), DataDir(tmp_path / "data") as held:
+    with full_disk(), DataDir(tmp_path / "data") as held:
         with pytest.raises(StorageUnavailableError, match="cannot read or write the bootstrap token"):
             held.bootstrap_token()
         with pytest.raises(StartupError, match="process unknown"), DataDir(held.path):

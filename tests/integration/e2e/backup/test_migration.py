@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.e2e.backup.stalling_proxy import Stopping
-from tests.integration.server.daemon.test_data_dir import no_room
 from tests.support.archives import without_triggers
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, fork, refused
+from tests.support.full_disk import full_disk
 from tests.support.health_checks import health
 from tests.support.moved import Kept, goes_on, make, migrate, start
 from tests.support.node_options import options
@@ -213,7 +213,7 @@ async def test_a_full_disk_of_the_old_node_is_named_and_leaves_it_as_it_was(kept
     source = kept.copy(tmp_path / "source")
     before = contents(source)
     with (
-        no_room(),
+        full_disk(),
         pytest.raises(StorageUnavailableError, match=r"cannot copy records and messages within .*/source: "),
     ):
         async with open_source(source, nats_server=None, clock=time.time) as found:

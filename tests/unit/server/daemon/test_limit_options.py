@@ -39,8 +39,8 @@ def told(arguments: list[str], variables: dict[str, str] | None = None) -> tuple
     found: list[Limits] = []
 
     @click.command(params=click_options())
-    def command(**given: Any) -> None:
-        found.append(resolve(Flags.model_validate(given)).limits)
+    def command(**values: Any) -> None:
+        found.append(resolve(Flags.model_validate(values)).limits)
 
     ran = CliRunner().invoke(command, arguments, env=variables)
     return ran.exit_code, found[0] if found else None, ran.output
@@ -52,12 +52,12 @@ def test_without_flags_the_limits_are_the_protocols() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("values", "said"),
     [({"blob_max": "lots"}, "--blob-max: a size is a number"), ({"node_name": "no de"}, "--node-name must be")],
 )
-def test_a_flag_that_is_amiss_names_itself(given: dict[str, str], said: str) -> None:
+def test_a_flag_that_is_amiss_names_itself(values: dict[str, str], said: str) -> None:
     with pytest.raises(StartupError, match=said):
-        resolve(Flags.model_validate(given))
+        resolve(Flags.model_validate(values))
 
 
 @pytest.mark.parametrize("field", SET)

@@ -8,7 +8,7 @@ _SAYS = """
 import structlog
 from unibus.server.daemon.logs import configure
 configure()
-structlog.stdlib.get_logger("unibus.server.broker").warning("heard", line="a\x1b[2J\x9b31m\u202eb", path="/\x1b]0;mine\x07 x")
+structlog.stdlib.get_logger("unibus").warning("event", line="a\x1b[2J\x9b31m\u202eb", path="/\x1b]0;mine\x07 x")
 """
 
 

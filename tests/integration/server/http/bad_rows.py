@@ -184,7 +184,7 @@ ROWS = [
     Row("signed for another bus", 403, "wrong-bus", lambda s: s.read(sign={"bus": ANY_DIGEST})),
     Row("unknown signer", 403, "unknown-user", lambda s: s.read(by="zoe")),
     Row("unknown invite", 404, "invite-unknown", lambda s: s.read("/v1/join", by="zoe")),
-    Row("creating a second bus", 403, "bootstrap-token-invalid", creating),
+    Row("creating a second bus", 403, "bootstrap-token-invalid", founding),
     # Bodies.
     Row("body over the limit", 413, "too-large", body(b"x" * (QUICK.record_body + 1))),
     Row("Content-Length over the limit", 413, "too-large", body(b"{}", instead("Content-Length", "999999999"))),

@@ -1,1 +1,1 @@
-"""Keys, seals, signatures and frames: bytes in, bytes out. Never any I/O, clock or knowledge of rooms' rules."""
+"""Cryptographic formats and operations: keys, sealing, signatures and frames. Independent of membership rules."""

@@ -1,16 +1,16 @@
-"""Blobs as they leave the client: one random key a blob, its bytes in sealed chunks, its id the hash of all that.
+"""Chunked blob encryption. Each blob has its own random key, and its ID is the hash of the ciphertext.
 
-    sealed = commitment to the key (32 bytes) | chunk 0 | chunk 1 | …
-    chunk  = AES-256-GCM (RFC 5116) of 65,536 plaintext bytes, the last of fewer or as many; tag of 16 bytes
-    nonce  = chunk's number (11 bytes, big endian, from 0) | 0x01 in the last chunk, else 0x00
+    sealed = key commitment (32 bytes) | chunk 0 | chunk 1 | …
+    chunk  = AES-256-GCM (RFC 5116) of 65,536 plaintext bytes (the last may be shorter), with a 16-byte tag
+    nonce  = chunk index (11 bytes, big endian, from 0) | 0x01 for the last chunk, else 0x00
     id     = base64url of the SHA-256 of `sealed`
 
-The chunks are the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015): one left out, moved, added or cut
-off does not open. But who chooses two keys can make chunks that open under both, to two contents. So the commitment
-comes first, and the id fixes key and content. An empty blob is one empty last chunk. The budget is 2^32 chunks a key,
-256 TiB. A key must never seal two different contents: `client._blobs.blobs` shows how it keeps that. Does no I/O.
+This is the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015), which detects dropped, reordered, added
+and truncated chunks. GCM is not key-committing: an attacker can craft chunks that decrypt differently under two keys.
+The leading commitment makes the ID bind both key and content. An empty blob is one empty last chunk.
 
-What opens and seals is loaded when it is first done: a daemon does neither.
+A key may encrypt at most 2^32 chunks (256 TiB) and must never be reused for different content; the caller guarantees
+that. The cipher is imported lazily because the daemon only needs the size functions.
 """
 
 import hmac
@@ -32,25 +32,33 @@ MAX_PLAIN = MAX_CHUNKS * CHUNK
 
 
 def chunks(size: int) -> int:
-    """How many chunks `size` plaintext bytes make. Raises TooLargeError beyond the budget of one key."""
+    """Return the number of chunks for `size` plaintext bytes.
+
+    Raises:
+        TooLargeError: The size exceeds what one key may encrypt.
+    """
     if size > MAX_PLAIN:
-        raise TooLargeError("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
+        raise TooLargeError("blob exceeds 2^32 chunks (256 TiB): split it into several blobs")
     return max(1, -(-size // CHUNK))
 
 
 def sealed_size(size: int) -> int:
-    """How many bytes `size` plaintext bytes become. Raises as `chunks`."""
+    """Return the encrypted size of `size` plaintext bytes.
+
+    Raises:
+        TooLargeError: The size exceeds what one key may encrypt.
+    """
     return COMMITMENT + size + TAG * chunks(size)
 
 
 def opened_size(sealed: int) -> int:
-    """How many plaintext bytes are in the first `sealed` bytes of a blob; of all, what `sealed_size` was given."""
+    """Return how many plaintext bytes the first `encrypted_size` bytes of a blob hold."""
     whole, rest = divmod(max(0, sealed - COMMITMENT), SEALED_CHUNK)
     return whole * CHUNK + max(0, rest - TAG)
 
 
 def commitment(key: bytes) -> bytes:
-    """32 bytes that fix `key` without telling it: HMAC-SHA-256 (RFC 2104) under the key."""
+    """Compute the 32-byte key commitment, an HMAC-SHA-256 (RFC 2104) under `key`."""
     return hmac.digest(key, transcript("unibus blob commitment v1"), "sha256")
 
 
@@ -59,7 +67,7 @@ def _nonce(number: int, last: bool) -> bytes:
 
 
 class Sealer:
-    """Encrypts a blob's chunks one by one, into existing memory: allocating new memory would take longer."""
+    """Encrypts a blob chunk by chunk into the caller's buffer, to avoid allocations."""
 
     def __init__(self, key: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -68,46 +76,58 @@ class Sealer:
         self._commitment = commitment(key)
 
     def seal(self, number: int, plain: "Buffer", into: memoryview, *, last: bool) -> int:
-        """Seal chunk `number` to the beginning of `into`, chunk 0 behind the commitment; how many bytes it became.
+        """Encrypt one chunk into the start of `output`. Chunk 0 is preceded by the key commitment.
 
-        Raises InvalidInputError for bytes that cannot be that chunk, TooLargeError beyond the budget.
+        Returns:
+            The number of bytes written.
+
+        Raises:
+            InvalidInputError: The chunk has the wrong size.
+            TooLargeError: `index` exceeds the chunk limit.
         """
         size = len(plain)
         if size > CHUNK or (size < CHUNK and not last):
-            raise InvalidInputError("only a blob's last chunk may be short, and none is longer")
+            raise InvalidInputError(f"invalid chunk size {size}: expected {CHUNK} bytes, or fewer in the last chunk")
         if number >= MAX_CHUNKS:
-            raise TooLargeError("a blob has at most 2^32 chunks, 256 TiB: store it in pieces")
+            raise TooLargeError("blob exceeds 2^32 chunks (256 TiB): split it into several blobs")
         begin = 0 if number else COMMITMENT
         into[:begin] = self._commitment[:begin]
         return begin + self._cipher.encrypt_into(_nonce(number, last), plain, None, into[begin : begin + size + TAG])
 
 
 class Opener:
-    """Decrypts a blob's chunks as they arrive, from chunk `first` on, and names what is wrong with them.
+    """Decrypts a blob incrementally, starting at chunk `first_chunk`.
 
-    Before chunk 0 it expects the commitment, which must match the key. What may be the last chunk is held back until
-    `finish`. Everything given out before is authentic and in its place, but only after `finish` is it known to be
-    complete.
+    The key commitment is checked before chunk 0. A chunk that could be the last is buffered until `finish`. Earlier
+    output is authentic and in order, but only `finish` proves that it is complete.
     """
 
     def __init__(self, key: bytes, first: int = 0) -> None:
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        self._cipher, self._invalid = AESGCM(key), InvalidTag  # to import it for each chunk would take its time
-        self._commitment = b"" if first else commitment(key)  # what has yet to come of it
+        self._cipher, self._invalid = AESGCM(key), InvalidTag  # avoids an import per chunk
+        self._commitment = b"" if first else commitment(key)  # the bytes still expected
         self._number = first
         self._rest = bytearray(SEALED_CHUNK)
         self._kept = 0
 
     def update(self, data: "Buffer", into: memoryview) -> int:
-        """Open all chunks that cannot be the last to the beginning of `into`; how many bytes they are.
+        """Decrypt every chunk that cannot be the last one.
 
-        `into` has room for `data` and one chunk more. Raises BlobInvalidError.
+        Args:
+            data: The next encrypted bytes.
+            output: Receives the plaintext. Must fit `data` plus one chunk.
+
+        Returns:
+            The number of bytes written.
+
+        Raises:
+            BlobInvalidError: The data fails authentication.
         """
         view, size = self._after_commitment(memoryview(data)), 0
         while view:
-            # A chunk that came in one piece is opened where it lies; of others the pieces are put together first.
+            # Decrypt complete chunks without copying; buffer partial ones.
             if not self._kept and len(view) > SEALED_CHUNK:
                 chunk, view = view[:SEALED_CHUNK], view[SEALED_CHUNK:]
             elif self._kept == SEALED_CHUNK:
@@ -121,13 +141,17 @@ class Opener:
         return size
 
     def finish(self, into: memoryview) -> int:
-        """Open the last chunk to the beginning of `into`; how many bytes it is. Raises BlobInvalidError."""
+        """Decrypt the last chunk into `output` and return its size.
+
+        Raises:
+            BlobInvalidError: The blob was altered or truncated.
+        """
         return self._open(memoryview(self._rest)[: self._kept], into, last=True)
 
     def _after_commitment(self, view: memoryview) -> memoryview:
         size = min(len(view), len(self._commitment))
         if view[:size] != self._commitment[:size]:
-            raise BlobInvalidError("the blob was altered, or sealed with another key than its manifest names")
+            raise BlobInvalidError("the blob was altered, or encrypted with another key than the one in its manifest")
         self._commitment = self._commitment[size:]
         return view[size:]
 
@@ -135,11 +159,11 @@ class Opener:
         size = max(0, len(sealed) - TAG)
         if not self._try(sealed, into[:size], last=last):
             other = self._try(sealed, into[:size], last=not last)
-            into[:size] = bytes(size)  # what does not open leaves its bytes there all the same
+            into[:size] = bytes(size)  # a failed decryption still writes unauthenticated plaintext
             if not other:
-                raise BlobInvalidError(f"the blob was altered: its chunk {self._number} is not what was stored there")
+                raise BlobInvalidError(f"the blob was altered: chunk {self._number} failed authentication")
             raise BlobInvalidError(
-                "the blob is cut short" if last else "the blob goes on after its end: it was extended"
+                "the blob is truncated" if last else "the blob was extended: data follows its last chunk"
             )
         self._number += 1
         return size

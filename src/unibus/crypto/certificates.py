@@ -1,6 +1,6 @@
-"""Checks the X.509 certificates (RFC 5280, in PEM) that an operator provides, before anything uses them.
+"""Validation of operator-supplied X.509 certificates (RFC 5280) in PEM format.
 
-Pure: time and randomness are arguments. Must never put anything of a private key into an error.
+Time and randomness are passed in. Error messages never contain private key material.
 """
 
 import contextlib
@@ -28,14 +28,17 @@ from unibus.errors import InvalidInputError
 
 _OWN_YEARS = timedelta(days=3650)
 _BOTH_ENDS = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
-_UNUSABLE = "the key is of a kind that no server can use: make an ecdsa key (p-256)"
+_UNUSABLE = "unsupported key type: use an ECDSA P-256 key"
 
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A server's certificate chain with its key, both in `pem`; `leaf` is the certificate alone, in PEM.
+    """A certificate chain and its private key.
 
-    `expires` is the end of its validity in Unix seconds.
+    Attributes:
+        pem: The chain followed by the key.
+        leaf: The leaf certificate alone, in PEM.
+        expires: The end of the leaf's validity, in Unix seconds.
     """
 
     pem: bytes
@@ -44,33 +47,33 @@ class Pair:
 
 
 def read_pair(chain: bytes, key: bytes, now: float) -> Pair:
-    """The pair in two PEM texts, valid at `now` (Unix seconds). Raises InvalidInputError, which tells what is wrong."""
+    """Parse a PEM certificate chain and key, and check that they are usable at Unix time `now`.
+
+    Raises:
+        InvalidInputError: They are malformed, do not match, are not currently valid, or name no host.
+    """
     certificates = _certificates(chain)
     leaf = certificates[0]
     try:
         private = load_pem_private_key(key, None)
     except TypeError as error:
-        raise InvalidInputError(
-            "the key is under a passphrase, and nobody is there to type it: store it without"
-        ) from error
+        raise InvalidInputError("the key is encrypted with a passphrase: provide an unencrypted key") from error
     except UnsupportedAlgorithm as error:
         raise InvalidInputError(_UNUSABLE) from error
     except ValueError as error:
-        raise InvalidInputError("the key is not a private key in pem") from error
+        raise InvalidInputError("the key is not a PEM private key") from error
     if _public(private.public_key()) != _public(_key_of(leaf)):
-        raise InvalidInputError(
-            "the certificate and the key do not belong together: name a pair that was made together"
-        )
+        raise InvalidInputError("the certificate and the key do not match")
     expires, begins = leaf.not_valid_after_utc, leaf.not_valid_before_utc
     if expires.timestamp() <= now:
-        raise InvalidInputError(f"the certificate has expired on {expires:%Y-%m-%d %H:%M} utc: renew it")
+        raise InvalidInputError(f"the certificate has expired ({expires:%Y-%m-%d %H:%M} UTC): renew it")
     if begins.timestamp() > now:
-        raise InvalidInputError(f"the certificate is not valid before {begins:%Y-%m-%d %H:%M} utc: is the clock right?")
+        raise InvalidInputError(f"the certificate is not valid before {begins:%Y-%m-%d %H:%M} UTC: check the clock")
     try:
         leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound as error:
         raise InvalidInputError(
-            "the certificate names no host (subject alternative name): no client would take it"
+            "the certificate has no subject alternative name, so clients would reject it"
         ) from error
     shown = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     pem = b"".join(found.public_bytes(Encoding.PEM) for found in certificates)
@@ -78,12 +81,16 @@ def read_pair(chain: bytes, key: bytes, now: float) -> Pair:
 
 
 def read_authorities(pem: bytes) -> bytes:
-    """The certificates in `pem`, without anything else in it. Raises InvalidInputError."""
+    """Return the certificates in `pem`, without any other content.
+
+    Raises:
+        InvalidInputError: There is no valid certificate.
+    """
     return b"".join(found.public_bytes(Encoding.PEM) for found in _certificates(pem))
 
 
 def own_pair(name: str, seed: bytes, now: float) -> Pair:
-    """A self-signed client certificate from 32 random bytes."""
+    """Create a self-signed client certificate from a 32-byte random seed."""
     key = Ed25519PrivateKey.from_private_bytes(seed)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     begins = datetime.fromtimestamp(now, UTC)
@@ -105,9 +112,10 @@ def own_pair(name: str, seed: bytes, now: float) -> Pair:
 
 
 def check_route(chain: bytes, authorities: bytes) -> None:
-    """Return if the first certificate of `chain` works at both ends of a route between nodes that trust `authorities`.
+    """Check that the leaf of `chain` can be used at both ends of a cluster route.
 
-    Raises InvalidInputError, which tells what is wrong.
+    Raises:
+        InvalidInputError: It lacks a required key usage or does not chain to one of `authorities`.
     """
     leaf, *between = _certificates(chain)
     try:
@@ -115,17 +123,17 @@ def check_route(chain: bytes, authorities: bytes) -> None:
     except x509.ExtensionNotFound:
         usages = _BOTH_ENDS
     if not usages >= _BOTH_ENDS:
-        raise InvalidInputError("a route is served and dialled: its certificate needs both serverAuth and clientAuth")
+        raise InvalidInputError("a route certificate needs the extended key usages serverAuth and clientAuth")
     roots, tried = _certificates(authorities), leaf
     for _ in range(len(between) + 1):
         if any(_signed(tried, _key_of(root)) for root in roots):
             return
         tried = next((found for found in between if _signed(tried, _key_of(found))), tried)
-    raise InvalidInputError("no authority of the routes vouches for the certificate: name the one that signed it")
+    raise InvalidInputError("the certificate is not signed by the route CA: specify the CA that issued it")
 
 
 def share_trust(authorities: bytes, others: bytes) -> bool:
-    """Whether one of `authorities` has the same key as a certificate in `others`, or has signed one of them."""
+    """Return whether any CA in `authorities` has signed, or shares its key with, a certificate in `others`."""
     keys = [_key_of(found) for found in _certificates(authorities)]
     shown = {_public(key) for key in keys}
     return any(
@@ -134,7 +142,7 @@ def share_trust(authorities: bytes, others: bytes) -> bool:
 
 
 def _signed(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bool:
-    """Whether `key` made the signature of `certificate`, whatever issuer it names."""
+    """Return whether `key` signed `certificate`, regardless of the issuer name."""
     signature, signed = certificate.signature, certificate.tbs_certificate_bytes
     with contextlib.suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
         algorithm = certificate.signature_algorithm_parameters
@@ -155,7 +163,7 @@ def _certificates(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
-        raise InvalidInputError("there is no certificate in pem there") from error
+        raise InvalidInputError("no PEM certificate found") from error
 
 
 def _key_of(certificate: x509.Certificate) -> CertificatePublicKeyTypes:

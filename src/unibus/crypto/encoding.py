@@ -1,7 +1,6 @@
-"""Strict base64url (RFC 4648 section 5, unpadded), and canonical JSON for everything that is hashed or signed.
+"""Strict base64url (RFC 4648 section 5, unpadded) and canonical JSON for data that is hashed or signed.
 
-Strict means that each value has exactly one text. Padding, other alphabets and unused bits are refused, so that nobody
-can write a signed value in two ways.
+Padding, other alphabets and non-zero unused bits are rejected, so a signed value has exactly one encoding.
 """
 
 import base64
@@ -13,14 +12,15 @@ from unibus.errors import InvalidInputError
 
 
 def b64u(data: bytes) -> str:
-    """`data` as unpadded base64url text."""
+    """Encode `data` as unpadded base64url."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
 
 
 def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
-    """The bytes behind unpadded base64url `text`; `size`, if given, is the exact number of bytes wanted.
+    """Decode unpadded base64url.
 
-    Raises InvalidInputError for anything but the one canonical text.
+    Raises:
+        InvalidInputError: The encoding is not canonical, or `size` is set and differs from the decoded length.
     """
     try:
         letters = text if isinstance(text, str) else text.decode("ascii")
@@ -37,19 +37,19 @@ def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
 def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) != len(pairs):
-        raise InvalidInputError("an object names a member twice")
+        raise InvalidInputError("duplicate key in JSON object")
     return found
 
 
 def dump_json(value: object) -> bytes:
-    """Compact JSON with sorted members, as UTF-8. Signed bytes are kept as they are, never made again."""
+    """Serialize to compact UTF-8 JSON with sorted keys. Never use this to reconstruct signed bytes."""
     return _ENCODER.encode(value).encode()
 
 
 def load_json(data: bytes | str) -> object:
-    """Parse JSON, refusing duplicate members, NaN and infinities, anything but UTF-8, and absurd nesting."""
+    """Parse JSON, rejecting duplicate keys, non-finite numbers, invalid UTF-8 and excessive nesting."""
     try:
-        # Decoded here: json.loads would also take UTF-16, UTF-32 and encoded surrogates, which other readers refuse.
+        # json.loads would also accept UTF-16, UTF-32 and encoded surrogates, which other parsers reject.
         text = data.decode("utf-8") if isinstance(data, bytes) else data
         return _DECODER.decode(text)
     except (ValueError, RecursionError) as error:
@@ -63,7 +63,7 @@ def _refuse_constant(name: str) -> object:
 def _finite_float(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise InvalidInputError("a number is beyond what can be represented")
+        raise InvalidInputError("JSON number is out of range")
     return number
 
 
@@ -77,10 +77,10 @@ _length = struct.Struct(">I").pack
 
 
 def transcript(label: str, *parts: bytes | str | int) -> bytes:
-    """One unambiguous byte string of a label and parts, for hashing, signing, deriving and as associated data.
+    """Encode a label and values unambiguously, as input to a hash, signature, KDF or AEAD.
 
-    Each part, the label first, is preceded by its length as four bytes, big endian; text is UTF-8 and a
-    number is eight bytes, big endian. Under one label, whose parts have fixed kinds, no two lists give the same bytes.
+    The label and each part are prefixed with a four-byte big-endian length. Strings are UTF-8 and integers are eight
+    bytes, big endian. The encoding is injective as long as each label is always used with the same part types.
     """
     encoded: list[bytes] = []
     for part in (label, *parts):
@@ -90,5 +90,5 @@ def transcript(label: str, *parts: bytes | str | int) -> bytes:
 
 
 def further(data: bytes) -> bytes:
-    """One more part, for whoever has a transcript to which it is added many times."""
+    """Encode one more part, to append to a cached transcript prefix."""
     return _length(len(data)) + data

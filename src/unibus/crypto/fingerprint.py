@@ -1,8 +1,8 @@
-"""Fingerprints: sixty digits that two people compare, to know that they mean the same keys.
+"""Sixty-digit fingerprints that two people can compare to verify an identity's keys.
 
-It is the SHA-512 of both public keys, of which the first 60 bytes become twelve numbers: five bytes each, big endian,
-modulo 100,000. Signal's safety numbers work the same way. That is about 199 bits, so nobody can find another identity
-with the same digits. Must never depend on anything but the keys: not on the handle, nor on the bus.
+As in Signal's safety numbers, the first 60 bytes of the SHA-512 of both public keys become twelve numbers: five bytes
+each, big endian, modulo 100,000. That gives about 199 bits. A fingerprint depends only on the keys, never on the handle
+or the bus.
 """
 
 import hashlib
@@ -15,7 +15,7 @@ GROUPS = 12
 
 
 def fingerprint(user: str, sealing: bytes) -> tuple[str, ...]:
-    """The twelve groups of five digits of the identity `user` (`U…`) with the public sealing key `sealing`."""
+    """Compute the twelve five-digit groups for a public nkey and a public sealing key."""
     digest = hashlib.sha512(transcript(LABEL, user, SUITE, sealing)).digest()
     chunks = (digest[at : at + 5] for at in range(0, 5 * GROUPS, 5))
     return tuple(f"{int.from_bytes(chunk, 'big') % 100_000:05}" for chunk in chunks)

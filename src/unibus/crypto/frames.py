@@ -1,4 +1,4 @@
-"""Frames: what one NATS message of a room carries. One or more application messages, encrypted once, signed once.
+"""The frame format: one NATS message carrying a batch of application messages, encrypted and signed together.
 
     offset size
     0      1    version, 1
@@ -7,16 +7,15 @@
     37     16   session: random, new for every run of a sender and every epoch
     53     8    counter: 0, 1, 2 … within the session, below 2^32
     61     n    AES-256-GCM ciphertext and tag (RFC 5116)
-    61+n   64   Ed25519 signature of the sender (RFC 8032), over a SHA-256 of all that is bound and the ciphertext
+    61+n   64   Ed25519 signature of the sender (RFC 8032), over a SHA-256 of the associated data and the ciphertext
 
 Inside the ciphertext: `sent_at` (8, Unix milliseconds), the sender's head of the room log (4 + 32) and of the
 directory (4 + 32), the number of messages (4), their lengths (4 each), their bytes. All numbers are big endian.
 
 The key is HKDF-SHA256 (RFC 5869) of the epoch's room key, salted with the session and bound to bus, room, epoch and
-sender; the nonce is the counter. A session's key is thus used once per counter value, and a session ends at 2^32
-frames, which is the nonce budget. Bus and room are not in the frame: they are in the associated data and under the
-signature, so a frame moved elsewhere does not verify. A skipped counter means that a frame was withheld.
-Never decides whether the sender may write: `client` does.
+sender; the nonce is the counter. A session ends after 2^32 frames, so no nonce repeats. Bus and room are not
+transmitted, but are part of the associated data and the signature, so a frame does not verify anywhere else. A skipped
+counter means that a frame was withheld. Checking the sender's write permission is up to the caller.
 """
 
 import struct
@@ -38,7 +37,7 @@ VERSION = 1
 MAX_FRAME = 1_000_000
 MAX_COUNTER = 2**32
 SESSION_BYTES = 2**40
-"""How much one session's key should encrypt, in bytes of frames: its sender begins another session before more."""
+"""Frame bytes after which a sender starts a new session, and so a new key."""
 _HEADER = struct.Struct(">BI32s16sQ")
 _INNER = struct.Struct(">QI32sI32sI")
 OVERHEAD = _HEADER.size + _INNER.size + 16 + 64
@@ -47,21 +46,23 @@ PER_MESSAGE = 4
 
 @dataclass(frozen=True, slots=True)
 class Purpose:
-    """What a frame is used for. Key, associated data and signature depend on it, so a frame cannot be used for another.
+    """Domain separator for a frame's key, associated data and signature.
 
-    `about` names what the frame belongs to, such as a blob. It is authenticated, but not part of the frame.
+    Attributes:
+        name: The kind of frame.
+        context: What the frame belongs to, such as a blob ID. Authenticated but not transmitted.
     """
 
     name: str
     about: str | None = None
 
     def bind(self, epoch: EpochRef, header: bytes) -> bytes:
-        """The data that is authenticated in addition to the ciphertext, see `encoding.transcript`."""
+        """Build the AEAD associated data."""
         bound = _begun(f"unibus {self.name} v1", epoch.bus, epoch.room) + further(header)
         return bound if self.about is None else bound + further(self.about.encode())
 
     def signed(self, bound: bytes, sealed: bytes | memoryview) -> bytes:
-        """What is signed: a digest, because Ed25519 reads its input twice, and slowly."""
+        """Build the bytes to sign. The input is prehashed because Ed25519 would otherwise hash it twice."""
         digest = sha256(bound)
         digest.update(sealed)
         return _begun(f"unibus {self.name} signature v1") + further(digest.digest())
@@ -71,7 +72,7 @@ _begun = lru_cache(maxsize=4096)(transcript)
 
 
 class OtherKey(FrameInvalidError):
-    """A frame that its sender did sign, and that the room's key does not open."""
+    """A frame has a valid signature but cannot be decrypted with the room key."""
 
 
 MESSAGES = Purpose("frame")
@@ -79,7 +80,7 @@ MESSAGES = Purpose("frame")
 
 @lru_cache(maxsize=4096)
 def signal_purpose(to: str) -> Purpose:
-    """Signals to `to`: one user, or all. They cannot be used as messages, nor as signals to others."""
+    """Return the purpose that binds a signal to its recipient, which is a user or `all`."""
     return Purpose("signal", to)
 
 
@@ -120,12 +121,25 @@ def seal_frame(
     content: Content,
     purpose: Purpose = MESSAGES,
 ) -> bytes:
-    """The frame's bytes.
+    """Encrypt and sign a frame.
 
-    Raises TooLargeError when the messages do not fit into one frame or the session is used up.
+    Args:
+        key: The sender's signing key.
+        room_key: The room key of `epoch`.
+        epoch: The bus, room and epoch to bind the frame to.
+        session: The 16-byte random session ID.
+        counter: The nonce. Must be unique within the session.
+        content: The messages and their metadata.
+        purpose: The domain separator.
+
+    Returns:
+        The encoded frame.
+
+    Raises:
+        TooLargeError: The messages do not fit in one frame, or the counter is exhausted.
     """
     if counter >= MAX_COUNTER:
-        raise TooLargeError("this session has sent its 2^32 frames: begin another")
+        raise TooLargeError("session limit of 2^32 frames reached: start a new session")
     messages = content.messages
     facts = _INNER.pack(
         content.sent_at,
@@ -137,7 +151,7 @@ def seal_frame(
     )
     inner = b"".join((facts, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
     if len(inner) + _HEADER.size + 80 > MAX_FRAME:
-        raise TooLargeError(f"a frame is at most {MAX_FRAME} bytes: send less at once")
+        raise TooLargeError(f"a frame may be at most {MAX_FRAME} bytes: send a smaller batch")
     header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
     bound = purpose.bind(epoch, header)
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
@@ -146,12 +160,16 @@ def seal_frame(
 
 
 def read_envelope(frame: bytes) -> Envelope:
-    """The frame's header. Raises FrameInvalidError for what cannot be a frame."""
+    """Parse a frame's header without verifying it.
+
+    Raises:
+        FrameInvalidError: The length or version is invalid.
+    """
     if not OVERHEAD <= len(frame) <= MAX_FRAME:
-        raise FrameInvalidError("a frame of this length cannot be")
+        raise FrameInvalidError(f"invalid frame length: {len(frame)} bytes")
     version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
-        raise FrameInvalidError(f"a frame of version {version}: a newer unibus may know it")
+        raise FrameInvalidError(f"unsupported frame version {version}: a newer unibus may be required")
     return Envelope(epoch, _sender_text(sender), session, counter)
 
 
@@ -165,21 +183,27 @@ def _sealed(frame: bytes) -> memoryview:
 
 
 def verify_frame(frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGES) -> bytes:
-    """Check the signature, which takes no key; returns the authenticated data.
+    """Verify a frame's signature and return its associated data. This does not need the room key.
 
-    `envelope` comes from `read_envelope`. Raises FrameInvalidError.
+    Raises:
+        FrameInvalidError: The signature is invalid for this epoch and purpose.
     """
     bound = purpose.bind(epoch, frame[: _HEADER.size])
     signed = purpose.signed(bound, _sealed(frame))
     if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signed, frame[-64:]):
-        raise FrameInvalidError("a frame whose signature does not hold: it was altered, or made for another room")
+        raise FrameInvalidError("invalid frame signature: the frame was altered or belongs to another room")
     return bound
 
 
 def open_frame(
     frame: bytes, envelope: Envelope, room_key: bytes, epoch: EpochRef, purpose: Purpose = MESSAGES
 ) -> Content:
-    """Verify, decrypt and parse a frame. `envelope` comes from `read_envelope`. Raises FrameInvalidError, OtherKey."""
+    """Verify, decrypt and parse a frame whose `envelope` came from `read_envelope`.
+
+    Raises:
+        FrameDecryptionError: The frame was encrypted with a different key.
+        FrameInvalidError: The signature, counter or content is invalid.
+    """
     from cryptography.exceptions import InvalidTag
 
     bound = verify_frame(frame, envelope, epoch, purpose)
@@ -191,7 +215,7 @@ def open_frame(
     try:
         inner = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _sealed(frame), bound)
     except InvalidTag as error:
-        raise OtherKey("a frame that the room's key does not open") from error
+        raise OtherKey("cannot decrypt the frame with the room key") from error
     return _take_apart(inner)
 
 
@@ -199,9 +223,9 @@ def _take_apart(inner: bytes) -> Content:
     sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _INNER.unpack_from(inner)
     start = _INNER.size + PER_MESSAGE * count
     if count == 0 or start > len(inner):
-        raise FrameInvalidError("a frame whose number of messages is wrong")
+        raise FrameInvalidError(f"invalid number of messages in frame: {count}")
     lengths = struct.unpack_from(f">{count}I", inner, _INNER.size)
     if start + sum(lengths) != len(inner):
-        raise FrameInvalidError("a frame whose lengths do not add up")
+        raise FrameInvalidError("message lengths do not add up to the frame size")
     messages = tuple([inner[start : (start := start + length)] for length in lengths])
     return Content(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)

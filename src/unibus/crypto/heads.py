@@ -1,4 +1,4 @@
-"""A log's head: the number and hash of its last record. What people compare to know that they see the same log."""
+"""Log heads. Because logs are hash chains, equal heads imply equal logs."""
 
 from hashlib import sha256
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from unibus.crypto.encoding import b64u
 
 
 class Head(NamedTuple):
-    """`sequence` counts a log's records from 1; `digest` is the SHA-256 of the last one's exact bytes."""
+    """The sequence number (from 1) and SHA-256 digest of a log's last record."""
 
     sequence: int
     digest: bytes
@@ -22,5 +22,5 @@ EMPTY = Head(0, bytes(32))
 
 
 def digest(record: bytes) -> bytes:
-    """The hash that the next record names as its previous."""
+    """Hash a record's exact bytes, for the next record's `prev` field."""
     return sha256(record).digest()

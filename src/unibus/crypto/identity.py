@@ -1,7 +1,7 @@
 """An identity: one secret, from which a signing key, a sealing key and NATS login keys are derived.
 
-Its card is what others get to see: both public keys in a JWS signed by the identity itself, so that nobody can combine
-somebody's signing key with a sealing key of their own. Must never write the secret anywhere; the client does that.
+An identity's card is its public half: both public keys in a self-signed JWS, so that an attacker cannot pair a user's
+signing key with a sealing key of their own. Storing the secret is up to the client.
 """
 
 import hashlib
@@ -31,20 +31,38 @@ class PublicKeyBundle:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The private keys of a user. `user` is the public nkey, which identifies them everywhere."""
+    """A user's private keys.
+
+    Attributes:
+        signing: The Ed25519 key for records, requests and frames.
+        sealing: The HPKE key that decrypts room keys.
+    """
 
     signing: nkeys.SigningKey
     sealing: sealing.SealingKey
 
     @classmethod
     def from_secret(cls, secret: bytes) -> "Identity":
-        """From 32 secret bytes: the Ed25519 seed; the sealing seed is HKDF-SHA256 (RFC 5869) of it."""
+        """Derive an identity from its secret.
+
+        Args:
+            secret: The 32-byte Ed25519 seed. The sealing seed is derived from it with HKDF-SHA256 (RFC 5869).
+
+        Returns:
+            The identity.
+        """
         derive = HKDF(SHA256(), length=32, salt=None, info=b"unibus sealing key v1")
         return cls(nkeys.SigningKey.from_seed(secret), sealing.SealingKey.from_seed(derive.derive(secret)))
 
     @classmethod
     def from_seed(cls, text: str) -> "Identity":
         """Parse the text form of an identity's secret.
+
+        Args:
+            text: The value of `Identity.seed`.
+
+        Returns:
+            The identity.
 
         Raises:
             InvalidInputError: The text is in another format or damaged. The message never quotes it.
@@ -63,11 +81,12 @@ class Identity:
 
     @property
     def user(self) -> str:
+        """The public nkey (`U…`) that identifies this user."""
         return self.signing.public
 
     @property
     def seed(self) -> str:
-        """The secret as text, with a checksum: whoever has it is this user."""
+        """The secret as text, with a checksum. Anyone who has it can act as this user."""
         secret = self.signing.seed
         return SEED_PREFIX + b64u(secret + hashlib.sha256(secret).digest()[:4])
 
@@ -83,7 +102,11 @@ class Identity:
         return NatsLogin.derive(self.signing, bus)
 
     def card(self) -> str:
-        """The card to give to an admin. It contains no secret, and is always the same."""
+        """Create the card that an admin needs to add this user.
+
+        Returns:
+            A deterministic compact JWS that contains only public keys.
+        """
         payload = {
             "sealing": {"key": b64u(self.sealing.public), "suite": sealing.SUITE},
             "user": self.user,
@@ -93,13 +116,17 @@ class Identity:
 
 
 def read_card(text: str) -> PublicKeyBundle:
-    """Verify a card. Raises InvalidInputError when it is not whole, or not signed by the identity it names."""
+    """Parse and verify a card.
+
+    Raises:
+        InvalidInputError: The card is malformed or not signed by the identity it names.
+    """
     try:
         verified = jws.verify_compact(text.encode("ascii", "replace"), CARD_TYP)
         payload = load_json(verified.payload)
     except (MalformedRecordError, InvalidInputError) as error:
         raise InvalidInputError(
-            f"this is not a whole identity card: {error}; its owner gets it with identity show --card"
+            f"invalid identity card: {error}; ask its owner to run `unibus identity show --card`"
         ) from error
     match payload:
         case {
@@ -110,4 +137,4 @@ def read_card(text: str) -> PublicKeyBundle:
         } if type(version) is int and version == 1 and not more and not rest:  # true and 1.0 also equal 1
             return PublicKeyBundle(verified.signer, sealing.check_public(unb64u(key)), text)
         case _:
-            raise InvalidInputError("this identity card is of an unknown form: a newer unibus may know it")
+            raise InvalidInputError("unsupported identity card format: a newer unibus may be required")

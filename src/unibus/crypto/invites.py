@@ -1,7 +1,7 @@
-"""Invites: a secret that one person gives to another. The server only ever sees its public key.
+"""Invite tokens and proofs. The server only ever sees an invite's public key.
 
-An invite is an nkey. Its token contains the secret key, the bus's id and the daemon's address. So the server cannot use
-the invite itself, nor lead the newcomer to another bus.
+An invite is an nkey. Its token contains the secret key, the bus ID and the daemon's URL, so the server can neither
+redeem the invite nor redirect the invitee to another bus.
 
     token = "unibus1." base64url(bus id, 32 bytes | secret, 32 bytes) "." base64url(URL)
 """
@@ -17,7 +17,13 @@ PREFIX = "unibus1"
 
 @dataclass(frozen=True, slots=True)
 class InviteToken:
-    """The contents of a token: the bus's id, the invite's key, the daemon's address."""
+    """A decoded invite token.
+
+    Attributes:
+        bus: The ID of the bus to join.
+        key: The invite's secret key.
+        url: The daemon's URL.
+    """
 
     bus: str
     key: nkeys.SigningKey
@@ -25,28 +31,47 @@ class InviteToken:
 
     @property
     def text(self) -> str:
-        """The token. It is secret until it was used."""
+        """The encoded token. Keep it secret until it has been redeemed."""
         return f"{PREFIX}.{b64u(unb64u(self.bus, size=32) + self.key.seed)}.{b64u(self.url.encode())}"
 
     def prove(self, user: str) -> str:
-        """The invite's signature by which `user` may join, in base64url."""
+        """Sign the proof that lets a user redeem this invite.
+
+        Args:
+            user: The invitee's public nkey.
+
+        Returns:
+            The signature in base64url.
+        """
         return b64u(self.key.sign(_claim(self.bus, self.key.public, user)))
 
 
 def read_token(text: str) -> InviteToken:
-    """The invite behind a token. Raises InvalidInputError, which never repeats the secret text."""
+    """Parse an invite token.
+
+    Args:
+        text: The encoded token. Surrounding whitespace is ignored.
+
+    Returns:
+        The decoded token.
+
+    Raises:
+        InvalidInputError: The token is malformed. The message never quotes it.
+    """
     parts = text.strip().split(".")
     if len(parts) != 3 or parts[0] != PREFIX:
-        raise InvalidInputError(f"this is not an invite: one begins with {PREFIX}. and has three parts")
+        raise InvalidInputError(
+            f"this is not an invite token: expected three dot-separated parts, starting with {PREFIX}"
+        )
     try:
         secret, url = unb64u(parts[1], size=64), unb64u(parts[2]).decode()
     except (InvalidInputError, UnicodeDecodeError) as error:
-        raise InvalidInputError("this invite is not whole: it was mistyped or cut") from error
+        raise InvalidInputError("invalid invite token: it is mistyped or truncated") from error
     return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url)
 
 
 def proves(bus: str, invite: str, user: str, proof: str) -> bool:
-    """Whether `proof` was made with the secret of `invite`, for `user` on `bus`."""
+    """Return whether `proof` was signed with the key of `invite`, for `user` on `bus`."""
     try:
         signature = unb64u(proof, size=64)
     except InvalidInputError:

@@ -1,8 +1,8 @@
 """JWS compact serialization (RFC 7515 section 7.1) with EdDSA (RFC 8037), restricted to what unibus needs.
 
-The protected header has exactly `alg` ("EdDSA"), `kid` (a user's nkey) and `typ`. Everything else is refused, including
+The protected header has exactly `alg` ("EdDSA"), `kid` (a user's nkey) and `typ`. Everything else is rejected, including
 `crit` and `jwk`. Verification uses the bytes as they were signed, never a new serialization. Any JOSE library can read
-these tokens; this module exists because it takes little more time than the signature check itself.
+these tokens; this module exists because the strict profile adds almost nothing to the cost of the signature check.
 """
 
 from functools import lru_cache
@@ -13,7 +13,7 @@ from unibus.crypto.nkeys import SigningKey, verify
 from unibus.errors import InvalidInputError, MalformedRecordError
 
 MAX_BYTES = 65_536
-_REMEMBERED = 256  # characters of a header: one of ours has 140, and blanks could make it as long as a whole record
+_REMEMBERED = 256  # a normal header has 140 characters, but whitespace could inflate it
 
 
 class Compact(NamedTuple):
@@ -24,43 +24,43 @@ class Compact(NamedTuple):
 
 
 def sign(key: SigningKey, typ: str, payload: bytes) -> bytes:
-    """The compact JWS over `payload` under `key`."""
+    """Sign `payload` and return the compact JWS."""
     header = dump_json({"alg": "EdDSA", "kid": key.public, "typ": typ})
     signed = f"{b64u(header)}.{b64u(payload)}".encode("ascii")
     return signed + b"." + b64u(key.sign(signed)).encode("ascii")
 
 
 def verify_compact(token: bytes, typ: str) -> Compact:
-    """Verify `token` with the key that its own header names. The caller decides whether that key may sign.
+    """Verify `token` with the key named in its header. The caller must authorize that key.
 
-    Raises MalformedRecordError for an invalid signature or any deviation in form.
+    Raises:
+        MalformedRecordError: The token is malformed or its signature is invalid.
     """
     if len(token) > MAX_BYTES:
-        raise MalformedRecordError(f"a signed record is at most {MAX_BYTES} bytes")
+        raise MalformedRecordError(f"a signed record may be at most {MAX_BYTES} bytes")
     signed, _, tail = token.rpartition(b".")
     head, dot, body = signed.partition(b".")
     if not dot:
-        raise MalformedRecordError("a compact JWS has three parts")
+        raise MalformedRecordError("a compact JWS must have three parts")
     try:
         signer = (_known_signer if len(head) <= _REMEMBERED else _signer)(head, typ)
         payload, signature = unb64u(body), unb64u(tail, size=64)
     except InvalidInputError as error:
         raise MalformedRecordError(f"not a compact JWS: {error}") from error
     if not verify(signer, signed, signature):
-        raise MalformedRecordError("the signature does not hold")
+        raise MalformedRecordError("invalid signature")
     return Compact(signer, payload)
 
 
 def _signer(head: bytes, typ: str) -> str:
-    """Whom the encoded header names. Raises InvalidInputError, MalformedRecordError."""
     raw = unb64u(head)
-    header = load_json(raw) if raw.count(b",") == 2 else None  # thousands of members are not worth reading
+    header = load_json(raw) if raw.count(b",") == 2 else None  # avoid parsing huge headers
     if not isinstance(header, dict) or set(header) != {"alg", "kid", "typ"}:
         raise MalformedRecordError("the JWS header must have exactly alg, kid and typ")
     signer = header["kid"]
     if header["alg"] != "EdDSA" or header["typ"] != typ or not isinstance(signer, str):
-        raise MalformedRecordError(f"the JWS header must say alg EdDSA and typ {typ}")
+        raise MalformedRecordError(f"the JWS header must have alg EdDSA and typ {typ}")
     return signer
 
 
-_known_signer = lru_cache(maxsize=4096)(_signer)  # a header is the same for all that somebody signs
+_known_signer = lru_cache(maxsize=4096)(_signer)  # each signer always uses the same header

@@ -1,9 +1,9 @@
 """NATS nkeys: Ed25519 keys written as base32 text with a role prefix and a checksum.
 
-Source: the NATS nkeys specification (prefix bytes and CRC-16/XMODEM, little endian). Holds no state, does no I/O.
-Signing and verifying are libsodium's (PyNaCl), which is the faster of our two libraries at both and refuses small-order
-keys and non-canonical signatures. Its releases up to 1.0.22 compare without the cofactor. Should a later one not, logs
-would be judged in two ways, and the vectors in `nkeys.json` fail.
+Follows the NATS nkeys specification (prefix bytes and little-endian CRC-16/XMODEM). Signatures use libsodium (PyNaCl),
+which is faster than `cryptography` and rejects small-order keys and non-canonical signatures. Releases up to 1.0.22
+verify without the cofactor. If that changed, clients could disagree on which logs are valid; the test vectors in
+`nkeys.json` would catch it.
 """
 
 import base64
@@ -35,18 +35,22 @@ def _unpack(text: str) -> bytes:
     except ValueError as error:
         raise InvalidInputError("not an nkey: base32 expected") from error
     if _pack(payload) != text:  # checks the checksum, and that this is the canonical encoding
-        raise InvalidInputError("not an nkey: the checksum does not match, it was mistyped or cut")
+        raise InvalidInputError("not an nkey: checksum mismatch, it is mistyped or truncated")
     return payload
 
 
 def encode_public(kind: str, key: bytes) -> str:
-    """The text of a 32-byte public key of `kind` (one of U, A, N, X)."""
+    """Encode a 32-byte public key as an nkey of `kind` (U, A, N or X)."""
     return _pack(bytes([_LETTERS[kind]]) + key)
 
 
 @lru_cache(maxsize=65_536)
 def decode_public(text: str, kind: str = "U") -> bytes:
-    """The 32 bytes behind a public nkey of `kind`. Raises InvalidInputError."""
+    """Decode a public nkey to its 32 bytes.
+
+    Raises:
+        InvalidInputError: The text is not a public nkey of `kind`.
+    """
     payload = _unpack(text)
     if len(payload) != 33 or payload[0] != _LETTERS[kind]:
         raise InvalidInputError(f"not a public nkey that starts with {kind}")
@@ -54,13 +58,17 @@ def decode_public(text: str, kind: str = "U") -> bytes:
 
 
 def encode_seed(kind: str, seed: bytes) -> str:
-    """The text (`S` + kind) of a 32-byte seed."""
+    """Encode a 32-byte seed as text that starts with `S` and `kind`."""
     prefix = _LETTERS[kind]
     return _pack(bytes([SEED | (prefix >> 5), (prefix & 31) << 3]) + seed)
 
 
 def decode_seed(text: str, kind: str = "U") -> bytes:
-    """The 32 bytes behind a seed of `kind`. Raises InvalidInputError, which never repeats the secret text."""
+    """Decode an nkey seed to its 32 bytes.
+
+    Raises:
+        InvalidInputError: The text is not a seed of `kind`. The message never quotes it.
+    """
     payload = _unpack(text)
     prefix = _LETTERS[kind]
     if len(payload) != 34 or payload[:2] != bytes([SEED | (prefix >> 5), (prefix & 31) << 3]):
@@ -69,7 +77,7 @@ def decode_seed(text: str, kind: str = "U") -> bytes:
 
 
 def verify(public: str, message: bytes, signature: bytes, kind: str = "U") -> bool:
-    """Whether `signature` (64 bytes) over `message` was made by the key behind `public` (RFC 8032)."""
+    """Return whether `signature` is a valid Ed25519 signature (RFC 8032) of `message` by the nkey `public`."""
     if len(signature) != crypto_sign_BYTES:
         return False
     try:
@@ -81,7 +89,7 @@ def verify(public: str, message: bytes, signature: bytes, kind: str = "U") -> bo
 
 @dataclass(frozen=True, slots=True)
 class SigningKey:
-    """A private nkey: its seed, its public text, and `sign`."""
+    """An Ed25519 private key and its public nkey."""
 
     kind: str
     seed: bytes
@@ -90,22 +98,24 @@ class SigningKey:
 
     @classmethod
     def from_seed(cls, seed: bytes, kind: str = "U") -> "SigningKey":
-        """From 32 secret bytes."""
+        """Create a key from a 32-byte seed."""
         public, key = crypto_sign_seed_keypair(seed)
         return cls(kind, seed, encode_public(kind, public), key)
 
     def sign(self, message: bytes) -> bytes:
-        """The 64-byte Ed25519 signature (RFC 8032) over `message`."""
+        """Return the 64-byte Ed25519 signature (RFC 8032) of `message`."""
         return crypto_sign(message, self._key)[:crypto_sign_BYTES]
 
     def sign_nonce(self, nonce: bytes) -> bytes:
-        """The signature over the nonce that a nats-server sends to whoever connects.
+        """Sign a nats-server connection nonce.
 
-        The server chooses these bytes, so only a login key may sign them. As defence in depth, this raises InvalidInputError
-        for anything that does not look like a nonce.
+        The server chooses these bytes, so use this only with a login key. The format check is defence in depth.
+
+        Raises:
+            InvalidInputError: The input does not look like a nonce.
         """
         if not _NONCE.fullmatch(nonce):
-            raise InvalidInputError("the server sent something to sign that is not a nonce: do not trust it")
+            raise InvalidInputError("the server asked to sign data that is not a nonce: do not trust this server")
         return self.sign(nonce)
 
     def __repr__(self) -> str:

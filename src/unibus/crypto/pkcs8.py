@@ -3,9 +3,8 @@
 The encryption is PBES2 (RFC 8018) with scrypt (RFC 7914) and AES-256-CBC. `cryptography` can read that but not write
 it: it would use PBKDF2 with 2,048 rounds, which is too weak. So the ASN.1 around the ciphertext is assembled here.
 
-CBC does not detect changes, which would give another seed. So a line before the PEM, where other readers ignore text
-(RFC 7468, section 2), names the identity, and the seed must match it. Must never write an unencrypted key, nor accept
-one.
+CBC is unauthenticated, so a modified file could decrypt to another seed. To detect that, a line before the PEM block
+(which other parsers ignore, RFC 7468 section 2) names the public key. Unencrypted keys are never written or accepted.
 """
 
 import base64
@@ -25,9 +24,9 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError
 
 SALT_BYTES, IV_BYTES = 16, 16
-# OWASP's row for 16 MiB: as hard to guess as N = 2^17 with p = 1, and within what openssl computes unasked.
+# OWASP's 16 MiB parameters: as strong as N = 2^17, p = 1, and within openssl's default memory limit.
 COST, BLOCK, LANES = 2**14, 8, 5
-SHORTEST, LONGEST = 8, 1024  # bytes of a passphrase
+SHORTEST, LONGEST = 8, 1024
 _PBES2, _SCRYPT, _AES256_CBC = (
     bytes.fromhex(text) for text in ("2a864886f70d01050d", "2b06010401da47040b", "60864801650304012a")
 )
@@ -37,20 +36,25 @@ _BEGIN, _END = b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n", b"-----END ENCRYPTED 
 
 
 def passphrase_bytes(text: str) -> bytes:
-    """The bytes of a passphrase: UTF-8 in NFC, so that all keyboards give the same. Raises InvalidInputError."""
+    """Encode a passphrase as NFC-normalized UTF-8, so that the input method does not matter.
+
+    Raises:
+        InvalidInputError: The text is not valid Unicode.
+    """
     try:
         return unicodedata.normalize("NFC", text).encode()
     except UnicodeEncodeError as error:
-        raise InvalidInputError("a passphrase is text in UTF-8") from error
+        raise InvalidInputError("the passphrase is not valid UTF-8") from error
 
 
 def seal_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
-    """The PEM of a 32-byte seed. `salt` and `iv` are 16 random bytes each, never used twice.
+    """Encrypt a 32-byte seed to PEM. `salt` and `iv` must each be 16 fresh random bytes.
 
-    Raises InvalidInputError for a passphrase that is too short or too long.
+    Raises:
+        InvalidInputError: The passphrase is too short or too long.
     """
     if not SHORTEST <= len(passphrase) <= LONGEST:
-        raise InvalidInputError(f"a passphrase has {SHORTEST} to {LONGEST} bytes: a few random words make a good one")
+        raise InvalidInputError(f"the passphrase must be {SHORTEST} to {LONGEST} bytes: use a few random words")
     key = Ed25519PrivateKey.from_private_bytes(seed)
     padder = PKCS7(128).padder()
     clear = padder.update(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())) + padder.finalize()
@@ -66,29 +70,29 @@ def seal_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
 
 
 def open_seed(pem: bytes, passphrase: bytes) -> bytes:
-    """The 32-byte seed in a PEM, whatever variant of PBES2 it uses.
+    """Decrypt the 32-byte seed in a PEM key that uses any variant of PBES2.
 
-    Raises InvalidInputError, which tells whether the passphrase is wrong, the key is of another kind, or this is no
-    encrypted key.
+    Raises:
+        InvalidInputError: The passphrase is wrong, or the input is not an intact, encrypted Ed25519 key.
     """
     if not passphrase:
         raise InvalidInputError("the passphrase is empty")
     try:
         key = load_pem_private_key(pem, passphrase)
     except TypeError as error:
-        raise InvalidInputError("this key is not encrypted: only one under a passphrase is taken") from error
+        raise InvalidInputError("this key is not encrypted: only passphrase-protected keys can be imported") from error
     except UnsupportedAlgorithm as error:
-        raise InvalidInputError("this key is encrypted in a way, or of a kind, that is not known here") from error
+        raise InvalidInputError("unsupported key type or encryption algorithm") from error
     except ValueError as error:
         if _BEGIN.strip() not in pem:
             raise InvalidInputError("this is not an encrypted key (PKCS#8 in PEM)") from error
         raise InvalidInputError("the passphrase is wrong, or the file is damaged") from error
     if not isinstance(key, Ed25519PrivateKey):
-        raise InvalidInputError("this is a key of another kind: an identity is an Ed25519 key")
+        raise InvalidInputError("wrong key type: an identity must be an Ed25519 key")
     seed = key.private_bytes_raw()
     named = _NAMED.search(pem)
     if named is not None and named[1] != SigningKey.from_seed(seed).public.encode():
-        raise InvalidInputError("the file is damaged: it opens to another identity than the one it names")
+        raise InvalidInputError("the file is damaged: the decrypted key does not match the identity in its header")
     return seed
 
 

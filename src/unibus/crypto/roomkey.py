@@ -1,8 +1,7 @@
-"""The room key of one epoch: its commitment, its sealed copies, and the link to the key before.
+"""Room keys: commitments, sealing to members, and the link to the previous epoch's key.
 
-All three are bound to bus, room and epoch, so they are useless anywhere else. The commitment is part of the signed
-record: by it, each recipient knows that they got the key that the record's signer meant, and the same one as all
-others.
+All three are bound to bus, room and epoch. The commitment is part of the signed record, which proves to each recipient
+that every member got the same key and that the signer chose it.
 """
 
 import hmac
@@ -16,57 +15,62 @@ from unibus.crypto.sealing import seal
 from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
-_ONCE = bytes(12)  # the nonce of a key that encrypts one thing only
+_ONCE = bytes(12)  # safe because each link key encrypts exactly one message
 
 
 @dataclass(frozen=True, slots=True)
 class EpochRef:
-    """Which epoch of which room on which bus a key belongs to."""
+    """Identifies a key epoch by bus, room and number."""
 
     bus: str
     room: str
     number: int
 
     def bind(self, label: str, *more: str) -> bytes:
-        """`label` and this epoch as bytes, see `encoding.transcript`."""
+        """Build a transcript of `label`, this epoch and any extra parts."""
         return transcript(label, self.bus, self.room, self.number, *more)
 
 
 def commitment(key: bytes, epoch: EpochRef) -> bytes:
-    """32 bytes that identify `key` without revealing it: HMAC-SHA-256 (RFC 2104) under the key."""
+    """Compute the 32-byte key commitment, an HMAC-SHA-256 (RFC 2104) under `key`."""
     return hmac.digest(key, epoch.bind("unibus epoch commitment v1"), "sha256")
 
 
 def seal_to(key: bytes, epoch: EpochRef, user: str, public: bytes) -> bytes:
-    """`key` sealed to `user`'s public sealing key."""
+    """Seal a room key to `user`, whose public sealing key is `public_key`."""
     return seal(public, key, epoch.bind("unibus sealed key v1", user))
 
 
 def open_sealed(identity: Identity, sealed: bytes, epoch: EpochRef, committed: bytes) -> bytes:
-    """The room key, if it matches the record's commitment. Raises SealedKeyInvalidError."""
+    """Decrypt a sealed room key and check it against the record's commitment.
+
+    Raises:
+        SealedKeyInvalidError: Decryption fails or the key does not match.
+    """
     key = identity.sealing.open(sealed, epoch.bind("unibus sealed key v1", identity.user))
     if not hmac.compare_digest(commitment(key, epoch), committed):
-        raise SealedKeyInvalidError(f"the sealed key of epoch {epoch.number} opens to another key than the record says")
+        raise SealedKeyInvalidError(f"the sealed key of epoch {epoch.number} does not match the record's commitment")
     return key
 
 
 def pair_key(key: bytes, identity: Identity, public: bytes) -> bytes:
-    """What takes the place of the room key `key` between `identity` and the owner of the sealing key `public`.
-
-    No other member can compute it.
-    """
+    """Derive from a room key the pairwise key that only `identity` and the owner of `public_key` can compute."""
     return hmac.digest(key, transcript("unibus pair key v1", identity.sealing.agree(public)), "sha256")
 
 
 def link(key: bytes, epoch: EpochRef, previous: bytes) -> bytes:
-    """The previous epoch's key, encrypted under `key`, so that its holders can read what came before."""
+    """Encrypt the previous epoch's key under `key`, which gives its holders access to earlier history."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     return AESGCM(_link_key(key, epoch)).encrypt(_ONCE, previous, None)
 
 
 def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) -> bytes:
-    """The key of the epoch before `epoch`, checked against its own commitment. Raises SealedKeyInvalidError."""
+    """Decrypt the previous epoch's key and check it against that epoch's commitment.
+
+    Raises:
+        SealedKeyInvalidError: Decryption fails or the key does not match.
+    """
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -74,9 +78,9 @@ def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) ->
     try:
         previous = AESGCM(_link_key(key, epoch)).decrypt(_ONCE, linked, None)
     except (InvalidTag, ValueError) as error:
-        raise SealedKeyInvalidError(f"the link from epoch {epoch.number} to the one before does not open") from error
+        raise SealedKeyInvalidError(f"cannot decrypt the link from epoch {epoch.number} to the previous key") from error
     if not hmac.compare_digest(commitment(previous, before), committed):
-        raise SealedKeyInvalidError(f"the link from epoch {epoch.number} leads to another key than the record says")
+        raise SealedKeyInvalidError(f"the key linked from epoch {epoch.number} does not match the record's commitment")
     return previous
 
 
@@ -85,6 +89,6 @@ def _link_key(key: bytes, epoch: EpochRef) -> bytes:
 
 
 def sealed_digest(sealed: Mapping[str, bytes]) -> bytes:
-    """One hash of all sealed keys of a record, by recipient, so that none can be left out or added later."""
+    """Hash a record's sealed keys with their recipients, so that none can be dropped or added later."""
     parts = [part for user in sorted(sealed) for part in (user, sha256(sealed[user]).digest())]
     return sha256(transcript("unibus sealed keys v1", *parts)).digest()

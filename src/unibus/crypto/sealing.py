@@ -1,10 +1,10 @@
-"""Seals a room key to one person: HPKE (RFC 9180), single shot, base mode.
+"""Public-key encryption of room keys: HPKE (RFC 9180), single shot, base mode.
 
 The only suite is ML-KEM-768 with X25519, HKDF-SHA256 and AES-256-GCM, so that recorded traffic stays safe from quantum
 computers. Each sealed key begins with the suite's identifiers, so others can be added later. HPKE's base mode does not
-tell who sealed a key; the signed record does, by its commitment to that key.
+authenticate the sender; the signed record does, by its commitment to that key.
 
-The libraries are loaded on first use: a daemon neither seals nor opens keys, and saves some megabytes.
+Ciphers are imported lazily: the daemon never seals or opens keys, and saves several megabytes.
 
     sealed key = version 0x01 | KEM id, KDF id, AEAD id (2 bytes each, big endian) | enc (1120) | ciphertext
 
@@ -28,13 +28,13 @@ PUBLIC_BYTES = 1184 + 32
 SEALED_BYTES = 7 + 1120 + 32 + 16
 _HEADER = bytes([1]) + bytes.fromhex("647a00010002")
 
-# A card is checked for every record that admits somebody, so by arithmetic: making the library's keys takes 20 times
-# as long. Coefficients of ML-KEM are 12 bits each, here every other one of them, so that each has room for a carry.
+# Every record that adds a user needs a key check, and big-integer arithmetic is 20 times faster than constructing the
+# library's key objects. These masks select every other 12-bit ML-KEM coefficient, leaving space for a carry bit.
 _EVERY_OTHER = sum(1 << 24 * place for place in range(384))
 _COEFFICIENTS, _CARRIES = 0xFFF * _EVERY_OTHER, 0x1000 * _EVERY_OTHER
 _CARRY_FROM_Q = (0x1000 - 3329) * _EVERY_OTHER
 _PRIME = 2**255 - 19
-# Of order 1, 2, 4 and 8, on the curve or its twist, and the two of them that can be written twice.
+# Points of order 1, 2, 4 and 8 on the curve or its twist, including two non-canonical encodings.
 _SMALL_ORDER = frozenset(
     {
         0,
@@ -65,7 +65,7 @@ class SealingKey:
 
     @classmethod
     def from_seed(cls, seed: bytes) -> "SealingKey":
-        """From 32 secret bytes."""
+        """Derive the key pair from a 32-byte seed."""
         from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey
         from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
         from cryptography.hazmat.primitives.hpke import MLKEM768X25519PrivateKey
@@ -77,18 +77,22 @@ class SealingKey:
         return cls(public, MLKEM768X25519PrivateKey(post_quantum, classical), classical)
 
     def open(self, sealed: bytes, info: bytes) -> bytes:
-        """The 32 bytes inside. Raises SealedKeyInvalidError."""
+        """Decrypt a sealed 32-byte secret.
+
+        Raises:
+            SealedKeyInvalidError: The format is unsupported or decryption fails.
+        """
         from cryptography.exceptions import InvalidTag
 
         if len(sealed) != SEALED_BYTES or sealed[:7] != _HEADER:
-            raise SealedKeyInvalidError("this sealed key is of an unknown form or suite: a newer unibus may know it")
+            raise SealedKeyInvalidError("unsupported sealed key format or suite: a newer unibus may be required")
         try:
             return _suite().decrypt(sealed[7:], self._key, info)
         except (InvalidTag, ValueError) as error:
-            raise SealedKeyInvalidError from error
+            raise SealedKeyInvalidError("cannot decrypt the sealed room key") from error
 
     def agree(self, public: bytes) -> bytes:
-        """32 bytes that only the owners of this key and of `public`, a checked one, can compute: X25519 (RFC 7748)."""
+        """Compute the X25519 (RFC 7748) shared secret with a key that has passed `check_public`."""
         from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PublicKey
 
         return self._classical.exchange(X25519PublicKey.from_public_bytes(public[1184:]))
@@ -98,14 +102,16 @@ class SealingKey:
 
 
 def check_public(public: bytes) -> bytes:
-    """`public`, if it is a usable public sealing key. Raises InvalidInputError.
+    """Validate a public sealing key and return it.
 
-    ML-KEM's part is checked as in FIPS 203 section 7.2. An X25519 point of small order (RFC 7748 section 6.1) is
-    refused, because nothing can be sealed to it: a member with such a key could prevent every later key of the room,
-    including the one for their own removal.
+    The ML-KEM part is checked as in FIPS 203 section 7.2. Small-order X25519 points (RFC 7748 section 6.1) are rejected
+    because sealing to them fails: a member with such a key could block every key rotation in a room.
+
+    Raises:
+        InvalidInputError: The key is invalid.
     """
     if len(public) != PUBLIC_BYTES:
-        raise InvalidInputError(f"a sealing key has {PUBLIC_BYTES} bytes")
+        raise InvalidInputError(f"a sealing key must be {PUBLIC_BYTES} bytes, not {len(public)}")
     coefficients = int.from_bytes(public[:1152], "little")
     even, odd = coefficients & _COEFFICIENTS, (coefficients >> 12) & _COEFFICIENTS
     beyond = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
@@ -130,9 +136,13 @@ def _public_key(public: bytes) -> "MLKEM768X25519PublicKey":
 
 
 def seal(public: bytes, secret: bytes, info: bytes) -> bytes:
-    """`secret` (32 bytes) sealed to the key `public`, bound to `info`. Raises InvalidInputError for a bad key."""
+    """Seal a 32-byte secret to a public key, bound to `info`.
+
+    Raises:
+        InvalidInputError: The public key is invalid.
+    """
     key = _public_key(public)
     try:
         return _HEADER + _suite().encrypt(secret, key, info)
     except ValueError as error:
-        raise InvalidInputError("this sealing key cannot be sealed to") from error
+        raise InvalidInputError("cannot encrypt to this sealing key") from error

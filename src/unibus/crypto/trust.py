@@ -1,14 +1,18 @@
-"""Whom a TLS client trusts. Must never make a context that takes any certificate."""
+"""TLS client contexts. Certificate verification is always enabled."""
 
 import ssl
 from pathlib import Path
 
 
 def trusting(authorities: Path | str | None) -> ssl.SSLContext:
-    """Trust in the authorities in a file and in no other, or in the system's; TLS 1.2 and newer. Raises OSError."""
+    """Create a TLS 1.2+ context that trusts only the CAs in `ca_file`, or the system's CAs if it is None.
+
+    Raises:
+        OSError: The file cannot be loaded.
+    """
     context = ssl.create_default_context(cafile=authorities)
     if authorities is not None:
-        # Since Python 3.13 an authority has to say what its key is for. What `openssl req -x509` makes does not, and
-        # curl and every client of NATS take it: whoever named this file knows whose it is.
+        # Python 3.13 requires a key usage extension on CAs. `openssl req -x509` omits it, and curl and NATS clients
+        # accept that, so do the same for a CA that the user chose explicitly.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

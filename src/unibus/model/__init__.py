@@ -1,1 +1,1 @@
-"""Records, directory and room as pure functions of signed records. Never any I/O or clock."""
+"""The data model shared by client and server: records, reducers and wire formats. No I/O and no clock access."""

@@ -1,13 +1,13 @@
 """The format of a backup: a tar with exactly the members that its manifest lists, in that order, and a signature.
 
-    manifest.jsonl       one JSON value a line: a header, the parts in the order in which they follow, all logs' heads
+    manifest.jsonl       JSON Lines: a header, one line per following member, then the head of every log
     stream.snapshot      the frames, as JetStream writes them
     blobs/<room>/<id>    sealed blobs
     store.sqlite3        records and sealed keys
     signature.jws        by the admin who fetched it, over every byte before this member
 
-Pure. There is only one valid header for each member, so a reader compares headers instead of parsing them: anything
-else that a tar could contain (links, other paths or types, long names) has no effect.
+Each member has exactly one valid tar header, so readers compare headers instead of interpreting them. This rules out
+links, path traversal, long names and every other tar feature.
 """
 
 from typing import Annotated, Literal
@@ -23,14 +23,11 @@ from unibus.model.bodies import Digest, Strict, UserText
 from unibus.model.numbering import Numbering
 
 BLOCK = 512
-"""Bytes; each member of a tar is padded to a multiple of them (POSIX.1-1988, ustar)."""
+"""Tar members are padded to a multiple of this size (POSIX.1-1988, ustar)."""
 END = bytes(2 * BLOCK)
-"""How a tar ends."""
 MANIFEST, SIGNATURE = "manifest.jsonl", "signature.jws"
 MAX_LINE = 16_384
-"""Bytes of one line of the manifest."""
 MAX_SEAL = 4096
-"""Bytes of the signature."""
 TYP = "unibus-backup+jws"
 Count = Annotated[int, Field(ge=0, le=MAX_SIZE)]
 RoomId = Annotated[str, Field(pattern=r"^[a-z2-7]{26}$")]
@@ -38,7 +35,7 @@ Jumps = Annotated[list[list[int]], AfterValidator(lambda jumps: Numbering.from_j
 
 
 class Header(Strict):
-    """The manifest's first line. `at` is when the backup was begun, Unix seconds by the clock of `node`."""
+    """The manifest's first line. `at` is the backup's start time in Unix seconds, by the clock of `node`."""
 
     kind: Literal["backup"] = "backup"
     version: Literal[1] = 1
@@ -48,7 +45,7 @@ class Header(Strict):
 
 
 class Messages(Strict):
-    """The frames. `first` and `last` are sequence numbers of the stream, `messages` is the number of frames."""
+    """Manifest line for the stream snapshot: `messages` frames, with stream sequences `first` to `last`."""
 
     kind: Literal["messages"] = "messages"
     size: Count
@@ -61,11 +58,12 @@ class Messages(Strict):
 
     @property
     def name(self) -> str:
+        """The tar member name."""
         return "stream.snapshot"
 
 
 class StoredBlob(Strict):
-    """A blob, whose id is its hash. `note` is its encrypted manifest; `stored_at` is in Unix seconds."""
+    """Manifest line for a blob. `id` is its hash, `note` its encrypted manifest, `stored_at` in Unix seconds."""
 
     kind: Literal["blob"] = "blob"
     room: RoomId
@@ -77,11 +75,12 @@ class StoredBlob(Strict):
 
     @property
     def name(self) -> str:
+        """The tar member name."""
         return f"blobs/{self.room}/{self.id}"
 
 
 class Records(Strict):
-    """The copy of the store."""
+    """Manifest line for the record store snapshot."""
 
     kind: Literal["store"] = "store"
     size: Count
@@ -89,11 +88,12 @@ class Records(Strict):
 
     @property
     def name(self) -> str:
+        """The tar member name."""
         return "store.sqlite3"
 
 
 class LogHead(Strict):
-    """The last entry of one of the store's logs."""
+    """Manifest line for the head of one log."""
 
     kind: Literal["head"] = "head"
     log: Annotated[str, Field(max_length=512)]
@@ -107,7 +107,7 @@ _LINE: TypeAdapter[Line] = TypeAdapter(Annotated[Line, Field(discriminator="kind
 
 
 class Seal(Strict):
-    """What an admin signs: the daemon has given them this backup, at the Unix time `at` of their own clock."""
+    """The payload that an admin signs after downloading a backup. `at` is Unix seconds by the admin's clock."""
 
     v: Literal[1] = 1
     bus: Digest
@@ -116,21 +116,25 @@ class Seal(Strict):
 
 
 def write_line(line: Line) -> bytes:
-    """One line of a manifest."""
+    """Serialize one manifest line."""
     return dump_json(line.model_dump()) + b"\n"
 
 
 def read_line(text: bytes) -> Line:
-    """One line of a manifest. Raises BackupInvalidError."""
+    """Parse one manifest line.
+
+    Raises:
+        BackupInvalidError: The line is malformed or from an unsupported version.
+    """
     try:
         return _LINE.validate_python(load_json(text))
     except (ValidationError, InvalidInputError) as error:
-        raise BackupInvalidError("its manifest has a line that is none of a backup of this version") from error
+        raise BackupInvalidError("the manifest has a malformed or unsupported line") from error
 
 
 def member(name: str, size: int) -> bytes:
-    """The header of one member, `BLOCK` bytes."""
-    import tarfile  # here: with its compressions it is large, and backups are rare
+    """Build the canonical tar header for a member."""
+    import tarfile  # lazy: it loads the compression modules, and backups are rare
 
     info = tarfile.TarInfo(name)
     info.size, info.mode = size, 0o600
@@ -138,17 +142,21 @@ def member(name: str, size: int) -> bytes:
 
 
 def padding(size: int) -> bytes:
-    """The padding after `size` bytes of a member."""
+    """Return the padding that follows a member of `size` bytes."""
     return bytes(-size % BLOCK)
 
 
 def whole(name: str, size: int) -> int:
-    """The size of a member with its header and padding."""
+    """Return a member's size including its header and padding."""
     return len(member(name, size)) + size + len(padding(size))
 
 
 def read_size(block: bytes, name: str) -> int:
-    """The size in a header that must be that of member `name`. Raises BackupInvalidError."""
+    """Read the size from the tar header of member `name`.
+
+    Raises:
+        BackupInvalidError: `block` is not the canonical header for that member.
+    """
     import tarfile
 
     try:
@@ -157,18 +165,22 @@ def read_size(block: bytes, name: str) -> int:
             return size
     except (tarfile.HeaderError, ValueError):
         pass
-    raise BackupInvalidError(f"where {name} should be, there is something else")
+    raise BackupInvalidError(f"expected the tar header of {name}")
 
 
 def write_seal(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
-    """The signature over everything before it, whose SHA-256 is `digest`; `at` is in Unix seconds."""
+    """Sign `digest`, the SHA-256 of every byte before the signature member, at Unix time `at`."""
     return jws.sign(key, TYP, dump_json(Seal(bus=bus, at=at, sha256=b64u(digest)).model_dump()))
 
 
 def read_seal(token: bytes) -> tuple[str, Seal]:
-    """Who signed (`U…`), and what. Raises BackupInvalidError."""
+    """Verify a backup signature and return the signer's nkey and the payload.
+
+    Raises:
+        BackupInvalidError: The signature is malformed or invalid.
+    """
     try:
         verified = jws.verify_compact(token, TYP)
         return verified.signer, Seal.model_validate(load_json(verified.payload))
     except (MalformedRecordError, InvalidInputError, ValidationError) as error:
-        raise BackupInvalidError("its signature does not hold") from error
+        raise BackupInvalidError("invalid signature") from error

@@ -1,7 +1,7 @@
-"""A blob's id, its name, and its manifest, which only members can read. Pure.
+"""Blob IDs, names and manifests.
 
-A manifest is encrypted like a frame of the room, bound to the blob's id. A blob's name comes from another member and
-may become a file's name, so whatever could lead to another directory is refused.
+A manifest is encrypted as a frame of the room, bound to the blob ID. Blob names come from other members and may be used
+as file names, so anything that allows path traversal is rejected.
 """
 
 import re
@@ -16,39 +16,49 @@ from unibus.errors import InvalidInputError
 from unibus.model.bodies import Digest, Strict
 
 MAX_MANIFEST = 4096
-"""Bytes of a sealed manifest."""
 MAX_PART = 8 * 2**20
-"""Bytes of one part of an upload."""
 MAX_SIZE = 2**53 - 1
-"""What JSON's numbers carry exactly in every language (RFC 8259 section 6)."""
-MAX_NAME = 255  # bytes, as for most file systems
+"""The largest integer that every JSON parser reads exactly (RFC 8259 section 6)."""
+MAX_NAME = 255  # the limit of most file systems
 _UNPRINTABLE = frozenset({"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"})
-"""Unicode categories. Not Cn, unassigned: a newer Unicode, and so another member, may know that character."""
+"""Rejected Unicode categories. Unassigned (Cn) is allowed, because the uploader may have a newer Unicode."""
 MAX_TYPE = 127
 _TYPE = r"[\x21-\x7e]+/[\x21-\x7e]+"
 _ID = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]")
 
 
 def check_blob_id(text: str) -> str:
-    """`text` if it is a blob's id: 32 bytes in canonical base64url. Raises InvalidInputError."""
+    """Validate a blob ID and return it.
+
+    Raises:
+        InvalidInputError: It is not 32 bytes in canonical base64url.
+    """
     if not _ID.fullmatch(text):
-        raise InvalidInputError("a blob's id is 43 characters of base64url")
+        raise InvalidInputError("a blob id must be 43 characters of base64url")
     return text
 
 
 def check_blob_name(text: str) -> str:
-    """`text` if it can name a blob: 1 to 255 bytes, printable, NFC, without separators. Raises InvalidInputError."""
+    """Validate a blob name and return it.
+
+    Raises:
+        InvalidInputError: It is not 1 to 255 bytes of printable NFC text, or it could act as a path.
+    """
     bad = any(unicodedata.category(c) in _UNPRINTABLE and c != " " for c in text) or set(text) & set("/\\")
     size = len(text.encode("utf-8", "surrogatepass"))
     if bad or not 0 < size <= MAX_NAME or text in {".", ".."} or text != unicodedata.normalize("NFC", text):
-        raise InvalidInputError(f"a blob's name is 1 to {MAX_NAME} bytes of printable text without / or \\")
+        raise InvalidInputError(f"a blob name must be 1 to {MAX_NAME} bytes of printable text without / or \\")
     return text
 
 
 def check_media_type(text: str) -> str:
-    """`text` if it can be a blob's media type. Raises InvalidInputError."""
+    """Validate a media type and return it.
+
+    Raises:
+        InvalidInputError: It is too long or not of the form `type/subtype`.
+    """
     if len(text) > MAX_TYPE or not re.fullmatch(_TYPE, text):
-        raise InvalidInputError(f"a media type looks like image/png, not {text[:MAX_TYPE]!r}")
+        raise InvalidInputError(f"invalid media type {text[:MAX_TYPE]!r}: expected a value such as image/png")
     return text
 
 
@@ -60,14 +70,14 @@ def _valid_name(text: str) -> str:
 
 
 def manifest_purpose(blob: str) -> Purpose:
-    """The purpose of the frame that seals the manifest of the blob with that id."""
+    """Return the frame purpose that binds a manifest to a blob ID."""
     return Purpose("blob manifest", blob)
 
 
 class BlobManifest(Strict):
-    """What only members know about a blob: name, plaintext size, key, and media type if given."""
+    """A blob's encrypted metadata. `size` is the plaintext size."""
 
     name: Annotated[str, AfterValidator(_valid_name)]
     size: Annotated[int, Field(ge=0, le=MAX_PLAIN)]
-    key: Annotated[Digest, Field(repr=False)]  # 32 bytes in base64url, as a digest is; programs log what they are given
+    key: Annotated[Digest, Field(repr=False)]  # same encoding as a digest; not in repr, to keep it out of logs
     media_type: Annotated[str, Field(max_length=MAX_TYPE, pattern=f"^{_TYPE}$")] | None = None

@@ -14,7 +14,7 @@ Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]
 MOST_MEMBERS = 10_000
-"""Of one room: a new key is sealed to all of them in one request."""
+"""Bounded because a new room key is sealed to every member in a single request."""
 
 
 def _whole(text: str) -> str:
@@ -26,11 +26,11 @@ def _whole(text: str) -> str:
 
 
 UserText = Annotated[str, Field(pattern=r"^U[A-Z2-7]{55}$")]
-"""Text that looks like a public nkey, where it is only compared with known ones."""
-# With its checksum: a log must not hold what a client in another language refuses to read.
+"""A public nkey whose checksum is not verified, for values that are only compared with known keys."""
+# Verifies the checksum, so that a log never contains a key that other implementations reject.
 UserId = Annotated[UserText, AfterValidator(_whole)]
-# The last character of 16 or 32 bytes in base64url carries unused bits. They must be zero: else a record would pass
-# here whose bytes cannot be decoded when it is applied.
+# The last base64url character of 16 or 32 bytes has unused bits. They must be zero, or a record could pass validation
+# and then fail to decode when it is applied.
 Digest = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]$")]
 Salt = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{21}[AQgw]$")]
 Handle = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,31}$")]
@@ -38,14 +38,14 @@ CardText = Annotated[str, Field(max_length=4096)]
 
 
 class Strict(BaseModel):
-    """Base of everything that is read from the wire."""
+    """Base class for immutable, strictly validated wire models."""
 
-    # Built when first used, for a command uses few of them: it is there 60 ms sooner.
+    # A CLI command uses few models, so building them lazily saves about 60 ms at startup.
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, defer_build=True)
 
 
 class BusCreate(Strict):
-    """The directory's first record. Its signer becomes the first admin; its hash names the bus."""
+    """The directory's first record. Its signer becomes the first admin, and its hash is the bus ID."""
 
     handle: Handle
     card: CardText
@@ -53,7 +53,7 @@ class BusCreate(Strict):
 
 
 class UserAdmit(Strict):
-    """An admin lets the identity behind `card` onto the bus."""
+    """An admin adds the identity in `card` to the bus."""
 
     handle: Handle
     role: Role
@@ -61,7 +61,7 @@ class UserAdmit(Strict):
 
 
 class UserRevoke(Strict):
-    """An admin takes a user off the bus, for good: the identity cannot come back, the handle can be given anew."""
+    """An admin, or the user, permanently revokes an identity. Its handle can be reassigned."""
 
     user: UserId
 
@@ -81,10 +81,9 @@ class UserRename(Strict):
 
 
 class InviteCreate(Strict):
-    """An admin invites whoever holds the secret behind the public key `invite`, once, until `expires` (Unix seconds).
+    """An admin creates a single-use invite that is valid until `expires` (Unix seconds).
 
-    The log knows the public key only; the secret travels from person to person. A `handle` given here is not for the
-    newcomer to choose.
+    `invite` is its public key; the secret is shared out of band. If `handle` is set, the invitee must use it.
     """
 
     invite: UserId
@@ -94,16 +93,16 @@ class InviteCreate(Strict):
 
 
 class InviteWithdraw(Strict):
-    """An admin takes an invite back before it was used."""
+    """An admin revokes an unused invite."""
 
     invite: UserId
 
 
 class UserJoin(Strict):
-    """Somebody invited comes onto the bus, and signs for it themselves.
+    """An invitee joins the bus with a self-signed record.
 
-    `proof` is the invite's signature over bus and joining identity (`crypto.invites`): only who was given the secret
-    can make it, and it admits no other identity.
+    `proof` is the invite key's signature over the bus and the joining identity (`crypto.invites`), so it cannot be
+    reused for another identity.
     """
 
     invite: UserId
@@ -113,7 +112,7 @@ class UserJoin(Strict):
 
 
 class Epoch(Strict):
-    """A new room key: its number, its commitment, and in rooms with shared history the link to the key before."""
+    """A new room key's number and commitment, plus the link to the previous key if history is shared."""
 
     number: Annotated[int, Field(ge=1, le=2**32 - 1)]
     commitment: Digest
@@ -140,7 +139,7 @@ class RoomAdd(Strict):
 
 
 class RoomRemove(Strict):
-    """An owner removes another member. Always starts an epoch, whose key is sealed to those who stay."""
+    """An owner removes another member. This starts an epoch whose key is sealed to the remaining members."""
 
     user: UserId
     epoch: Epoch
@@ -148,7 +147,7 @@ class RoomRemove(Strict):
 
 
 class RoomRotate(Strict):
-    """Whoever may write starts an epoch: because somebody was revoked, or because a key has served long enough."""
+    """A writer starts a new epoch, after a revocation or as routine key rotation."""
 
     epoch: Epoch
     sealed: Digest
@@ -157,7 +156,7 @@ class RoomRotate(Strict):
 class RoomLeave(Strict):
     """A member leaves. The last owner names a `successor` among the members, who becomes owner.
 
-    Who leaves cannot make the next key; whoever writes next does.
+    The departing member must not know the next key, so the next sender rotates it.
     """
 
     successor: UserId | None = None
@@ -171,20 +170,20 @@ class RoomSetRole(Strict):
 
 
 class RoomRename(Strict):
-    """An owner gives the room another name."""
+    """An owner renames the room."""
 
     name: Annotated[str, Field(max_length=64)]
 
 
 class RoomRetention(Strict):
-    """An owner says what the bus keeps: messages of at most `seconds`, at most `bytes` of them; null is no limit."""
+    """An owner limits stored messages by age (`seconds`) and total size (`bytes`). Null means unlimited."""
 
     seconds: Annotated[int, Field(ge=60, le=2**32)] | None = None
     bytes: Annotated[int, Field(ge=2**16, le=2**50)] | None = None
 
 
 class RoomArchive(Strict):
-    """An owner closes the room for good: what is in it stays readable for its members, and nothing is added."""
+    """An owner makes the room permanently read-only."""
 
 
 DIRECTORY_TYPES: dict[str, type[Strict]] = {

@@ -1,9 +1,9 @@
-"""The directory: who is on the bus, as a pure function of its log. The daemon and every client run this same code.
+"""The directory reducer, which derives the bus's users from the directory log on both daemon and client.
 
-The rules (`directory_rules`): the first record creates the bus and its first admin. Only active admins admit, invite
-and revoke others and change roles; users can revoke and rename themselves. Whoever was invited signs the record by
-which they join. An identity is admitted once only, a handle belongs to one active user, and one admin always remains.
-A handle that somebody else had is given by admins alone: old messages are shown under it, and people go by it.
+The first record creates the bus and its first admin. Only active admins add, invite and revoke others or change roles;
+users may revoke and rename themselves. An invitee signs their own join record. An identity can be added only once, a
+handle belongs to at most one active user, and one admin always remains. Only admins can reassign a handle that another
+user had, because it would allow impersonating that user.
 """
 
 from collections.abc import Iterable
@@ -30,21 +30,27 @@ __all__ = ["Directory", "Invite", "User", "reduce_directory"]
 
 
 class Directory(DirectoryState):
-    """The state, with `check`, which tells whether a record may follow, and `apply`, which adds it."""
+    """Directory state that advances by checking and applying records."""
 
     def check(self, record: Record) -> None:
-        """Return if `record` may follow.
+        """Check that `record` is a valid next record, without changing the state.
 
-        Raises WrongBusError, HeadConflictError (not the next record), UnknownUserError, Forbidden (the signer), ConstraintError (the rules),
-        InviteUnknownError, InviteUsedError, InviteRevokedError, InviteExpiredError.
+        Raises:
+            MalformedRecordError: It is not a directory record.
+            WrongBusError: It was signed for another bus.
+            HeadConflictError: It does not extend the current head.
+            UnknownUserError: The signer is not an active user.
+            ForbiddenError: The signer lacks permission.
+            ConstraintError: It violates a directory rule.
+            UnibusError: It refers to an unusable invite; see `get_usable_invite`.
         """
         chain(record, self.bus, DIRECTORY, self.head)
         if record.directory is not None:
-            raise MalformedRecordError("a directory record names no directory head")
+            raise MalformedRecordError("a directory record must not reference a directory head")
         check_directory(self, record)
 
     def apply(self, record: Record) -> None:
-        """Add a record that has passed `check`."""
+        """Apply a record that has passed `check`."""
         match record.body:
             case BusCreate() as body:
                 self.bus = record.head.hash
@@ -76,7 +82,7 @@ class Directory(DirectoryState):
         self._heads.append(record.head)
 
     def _end_invites_of(self, user: str) -> None:
-        """Withdraw the invites of `user`, whose role changes or ends. This is final, also for who is an admin again."""
+        """Revoke the invites created by `user`. They stay revoked even if the user becomes an admin again."""
         made = {key: invite for key, invite in self.invites.items() if invite.inviter == user}
         self.invites |= {key: replace(invite, withdrawn=True) for key, invite in made.items()}
 
@@ -86,7 +92,7 @@ class Directory(DirectoryState):
 
 
 def reduce_directory(records: Iterable[Record]) -> Directory:
-    """The directory after a whole log. Raises as `Directory.check` for the first record that is not allowed."""
+    """Build the directory from a complete log, running `Directory.check` on every record."""
     directory = Directory()
     for record in records:
         directory.check(record)

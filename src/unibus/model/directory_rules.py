@@ -1,7 +1,6 @@
-"""The rules of the directory: one function for each record type, which raises an error if the record is not allowed.
+"""Validation rules for directory records, one function per record type. None of them changes the state.
 
-Forbidden means that the signer may not do it, ConstraintError that nobody could. Used, expired, withdrawn and unknown
-invites have their own errors. Nothing here changes the state.
+`ForbiddenError` means that this signer lacks permission; `ConstraintError` means that the change itself is invalid.
 """
 
 from collections.abc import Callable, Mapping
@@ -30,27 +29,34 @@ from unibus.model.bodies import (
 from unibus.model.directory_state import DirectoryState, Invite
 from unibus.model.records import Record
 
-CLOCK_SLACK = 300  # seconds that two people's clocks may differ
+CLOCK_SLACK = 300  # seconds by which two users' clocks may differ
 
 
 def open_invite(state: DirectoryState, invite: str, at: int) -> Invite:
-    """The invite, if it can be used at the Unix time `at`. Raises InviteUnknownError, -Used, -Withdrawn, -Expired."""
+    """Return the invite if it can be redeemed at Unix time `at`.
+
+    Raises:
+        InviteUnknownError: It does not exist.
+        InviteUsedError: It has been redeemed.
+        InviteRevokedError: It has been revoked.
+        InviteExpiredError: It has expired.
+    """
     found = state.invites.get(invite)
     if found is None:
-        raise InviteUnknownError
+        raise InviteUnknownError("no such invite on this bus")
     if found.used is not None:
-        raise InviteUsedError
+        raise InviteUsedError("this invite was already used: ask for a new one")
     if found.withdrawn:
-        raise InviteRevokedError
-    # A later record by an admin shows that the time is over, whatever the newcomer's clock is said to be.
+        raise InviteRevokedError("this invite was withdrawn: ask for a new one")
+    # A later admin record proves expiry, whatever time the invitee claims.
     if max(at, state.latest - CLOCK_SLACK) > found.expires:
-        raise InviteExpiredError
+        raise InviteExpiredError("this invite has expired: ask for a new one")
     return found
 
 
 def _admin(state: DirectoryState, record: Record, what: str) -> None:
     if not state.is_admin(record.signer):
-        raise ForbiddenError(f"only an admin {what}")
+        raise ForbiddenError(f"only an admin can {what}")
 
 
 def _on_bus(state: DirectoryState, user: str) -> None:
@@ -65,47 +71,49 @@ def _free(state: DirectoryState, handle: str) -> None:
 
 def _never_anothers(state: DirectoryState, handle: str, user: str) -> None:
     if state.was_anothers(handle, user):
-        raise ConstraintError(f"the handle {handle} was somebody else's: take another, or have an admin give it to you")
+        raise ConstraintError(
+            f"the handle {handle} belonged to another user: choose another, or ask an admin to assign it"
+        )
 
 
 def _newcomer(state: DirectoryState, user: str) -> None:
     known = state.users.get(user)
     if known is not None:
-        what = f"on the bus already, as {known.handle}" if known.revoked is None else "revoked, and stays so"
+        what = f"already on the bus as {known.handle}" if known.revoked is None else "permanently revoked"
         raise ConstraintError(f"this identity is {what}")
 
 
 def _create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:
     if record.newcomer.user != record.signer:
-        raise ForbiddenError("the first admin signs for their own card")
+        raise ForbiddenError("bus.create must be signed by the identity in its card")
 
 
 def _admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
-    _admin(state, record, "admits users")
+    _admin(state, record, "add users")
     _newcomer(state, record.newcomer.user)
     _free(state, body.handle)
 
 
 def _revoke(state: DirectoryState, record: Record, body: UserRevoke) -> None:
     if record.signer != body.user:
-        _admin(state, record, "revokes somebody else")
+        _admin(state, record, "revoke other users")
     _on_bus(state, body.user)
     if not state.other_admin(body.user):
-        raise ConstraintError("the last admin cannot be revoked: make somebody else an admin first")
+        raise ConstraintError("the last admin cannot be revoked: make another user an admin first")
 
 
 def _role(state: DirectoryState, record: Record, body: UserRole) -> None:
-    _admin(state, record, "changes roles")
+    _admin(state, record, "change roles")
     _on_bus(state, body.user)
     if state.users[body.user].role == body.role:
-        raise ConstraintError(f"this user has the role {body.role} already")
+        raise ConstraintError(f"this user already has the role {body.role}")
     if not state.other_admin(body.user):
-        raise ConstraintError("the last admin stays one: make somebody else an admin first")
+        raise ConstraintError("the last admin cannot be demoted: make another user an admin first")
 
 
 def _rename(state: DirectoryState, record: Record, body: UserRename) -> None:
     if record.signer != body.user:
-        _admin(state, record, "renames somebody else")
+        _admin(state, record, "rename other users")
     _on_bus(state, body.user)
     _free(state, body.handle)
     if not state.is_admin(record.signer):
@@ -113,27 +121,27 @@ def _rename(state: DirectoryState, record: Record, body: UserRename) -> None:
 
 
 def _invite(state: DirectoryState, record: Record, body: InviteCreate) -> None:
-    _admin(state, record, "invites")
+    _admin(state, record, "create invites")
     if body.invite in state.invites or body.invite in state.users:
-        raise ConstraintError("this key was used before: an invite has a fresh one")
+        raise ConstraintError("this key was used before: an invite needs a fresh key")
     if body.expires <= record.at:
-        raise ConstraintError("an invite ends after it begins")
+        raise ConstraintError("an invite must expire after its creation time")
     if body.handle is not None:
         _free(state, body.handle)
 
 
 def _withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
-    _admin(state, record, "withdraws invites")
+    _admin(state, record, "withdraw invites")
     open_invite(state, body.invite, 0)
 
 
 def _join(state: DirectoryState, record: Record, body: UserJoin) -> None:
     user = record.newcomer.user
     if user != record.signer:
-        raise ForbiddenError("who joins signs for their own card")
+        raise ForbiddenError("user.join must be signed by the identity in its card")
     invite = open_invite(state, body.invite, record.at)
     if not record.invited:
-        raise ForbiddenError("the invite's proof does not hold for this identity")
+        raise ForbiddenError("the invite proof is not valid for this identity")
     if invite.handle not in {None, body.handle}:
         raise ConstraintError(f"this invite is for the handle {invite.handle}")
     _newcomer(state, user)
@@ -155,10 +163,10 @@ RULES: Mapping[type[Strict], Callable[[DirectoryState, Record, Any], None]] = {
 
 
 def check_directory(state: DirectoryState, record: Record) -> None:
-    """Return if `record`, which follows on the log's head, is allowed."""
+    """Check the rules for a record that is already known to extend the log's head."""
     body = record.body
     if isinstance(body, BusCreate) != (record.sequence == 1):
-        raise ConstraintError("bus.create is the first record of a directory, and only that")
+        raise ConstraintError("the directory must start with bus.create and cannot contain it twice")
     if not isinstance(body, BusCreate | UserJoin) and not state.active(record.signer):
         raise UnknownUserError("the signer of this record is not an active user of the bus")
     RULES[type(body)](state, record, body)

@@ -1,4 +1,4 @@
-"""The state of a directory: users, handles, invites, heads. `directory` changes it."""
+"""Directory state and read-only queries on it: users, handles, invites and heads."""
 
 from dataclasses import dataclass, field
 
@@ -9,7 +9,16 @@ from unibus.model.log_heads import LogHeads
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """An identity that was admitted at some time. `revoked` is the number of the record that revoked it, if any."""
+    """A current or revoked user of the bus.
+
+    Attributes:
+        user: The public nkey (`U…`).
+        handle: The user's short name.
+        role: `admin` or `member`.
+        sealing: The public sealing key.
+        admitted: Sequence number of the directory record that added the user.
+        revoked: Sequence number of the record that revoked the user, or None if active.
+    """
 
     user: str
     handle: str
@@ -19,15 +28,15 @@ class User:
     revoked: int | None = None
 
     def active_at(self, sequence: int) -> bool:
-        """Whether this user was on the bus right after the directory's record `sequence`."""
+        """Return whether the user was active right after directory record `sequence`."""
         return self.admitted <= sequence and (self.revoked is None or sequence < self.revoked)
 
 
 @dataclass(frozen=True, slots=True)
 class Invite:
-    """An invite. `made` and `expires` are in Unix seconds; `used` is the user who joined with it.
+    """An invite. Times are in Unix seconds, and `used_by` is the user who redeemed it.
 
-    It also counts as withdrawn once its inviter is no longer an active admin.
+    It is withdrawn automatically when its inviter stops being an active admin.
     """
 
     invite: str
@@ -48,58 +57,59 @@ class DirectoryState:
         self.users: dict[str, User] = {}
         self.invites: dict[str, Invite] = {}
         self.revoked: dict[str, int] = {}
-        """Who was taken off the bus, and when: in Unix seconds, by the clock of whoever did it."""
+        """Revocation time of each revoked user, in Unix seconds by the revoker's clock."""
         self.last_revocation = 0
         self.latest = 0
-        """The latest time in a record of an admin, in Unix seconds. Other people's clocks do not count."""
+        """The latest timestamp in an admin's record, in Unix seconds. Other users' clocks are not trusted."""
         self._heads = LogHeads()
-        self._handles: dict[str, str] = {}  # who has each, or had it last
+        self._handles: dict[str, str] = {}  # handle -> current or most recent owner
 
     @property
     def head(self) -> Head:
+        """The log's current head."""
         return self._heads.last
 
     def head_at(self, sequence: int) -> Head | None:
-        """The head as it was after record `sequence`, or None if there is no such record yet."""
+        """Return the head after record `sequence`, or None if there is no such record."""
         return self._heads.at(sequence)
 
     def active(self, user: str) -> bool:
-        """Whether `user` (`U…`) is on the bus now."""
+        """Return whether `user` has been added and not revoked."""
         found = self.users.get(user)
         return found is not None and found.revoked is None
 
     def active_at(self, user: str, sequence: int) -> bool:
-        """Whether `user` was on the bus after record `sequence`."""
+        """Return whether `user` was active after record `sequence`."""
         found = self.users.get(user)
         return found is not None and found.active_at(sequence)
 
     def revoked_at(self, user: str, sequence: int) -> bool:
-        """Whether record `sequence`, or one before it, took `user` off the bus."""
+        """Return whether `user` was revoked at or before record `sequence`."""
         found = self.users.get(user)
         return found is not None and found.revoked is not None and found.revoked <= sequence
 
     def gone_since(self, user: str) -> int | None:
-        """When `user` was revoked, by the clock of whoever did it, or None."""
+        """Return the Unix time at which `user` was revoked, by the revoker's clock, or None."""
         return self.revoked.get(user)
 
     def is_admin(self, user: str) -> bool:
-        """Whether `user` is an active admin."""
+        """Return whether `user` is an active admin."""
         return self.active(user) and self.users[user].role == "admin"
 
     def other_admin(self, user: str) -> bool:
-        """Whether there is an active admin besides `user`."""
+        """Return whether there is an active admin besides `user`."""
         return any(u.revoked is None and u.role == "admin" for u in self.users.values() if u.user != user)
 
     def by_handle(self, handle: str) -> User | None:
-        """The active user with that handle."""
+        """Return the active user with this handle, if any."""
         found = self.users.get(self._handles.get(handle, ""))
         return found if found is not None and found.handle == handle and found.revoked is None else None
 
     def was_anothers(self, handle: str, user: str) -> bool:
-        """Whether somebody else than `user` was the last to have that handle."""
+        """Return whether the most recent owner of `handle` is someone other than `user`."""
         return self._handles.get(handle, user) != user
 
     def handle_of(self, user: str) -> str:
-        """A short name to show for `user`: the handle, or the beginning of the key if it was never admitted."""
+        """Return the user's handle, or an abbreviated key for an unknown user."""
         found = self.users.get(user)
         return found.handle if found else user[:12] + "…"

@@ -1,4 +1,4 @@
-"""All heads that a log has had, in 32 bytes each. Pure."""
+"""Compact history of a log's heads, at 32 bytes per record."""
 
 from dataclasses import dataclass, field
 
@@ -9,7 +9,7 @@ _SIZE = len(EMPTY.digest)
 
 @dataclass(slots=True)
 class LogHeads:
-    """The heads after records 1, 2, …; `last` is the newest, EMPTY before there is one."""
+    """The head after each record of a log. `last` is the current one."""
 
     last: Head = EMPTY
     _digests: bytearray = field(default_factory=bytearray)
@@ -20,7 +20,7 @@ class LogHeads:
         self._digests += head.digest
 
     def at(self, sequence: int) -> Head | None:
-        """The head as it was after record `sequence`, or None if there is no such record yet."""
+        """Return the head after record `sequence`, or None if there is no such record."""
         if not 0 < sequence <= self.last.sequence:
             return None
         return Head(sequence, bytes(self._digests[(sequence - 1) * _SIZE : sequence * _SIZE]))

@@ -1,6 +1,6 @@
-"""Shared by both ends of a move of a bus into a cluster: its progress, how much is moved, and its digest.
+"""Models shared by the source and the target of a migration into a cluster.
 
-Pure. The manifest of a move has the same form as that of a backup, so the same code verifies both.
+A migration uses the backup manifest format, so the same code verifies both.
 """
 
 from collections.abc import Iterable
@@ -16,13 +16,13 @@ from unibus.model.bodies import Digest, Strict
 
 Number = Annotated[int, Field(ge=0)]
 
-BEING_MOVED = "a bus is being moved in here: wait until migrate-to-kv is through"
-"""Why a node serves nobody during a move. Whoever moves the bus need not be told."""
+BEING_MOVED = "a migration to this cluster is in progress: wait for migrate-to-kv to finish"
+"""The readiness error during a migration. The migrating client filters it out."""
 
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """How much a bus holds."""
+    """The amount of data in a bus."""
 
     logs: int
     records: int
@@ -33,9 +33,10 @@ class Totals:
 
 
 class MoveView(Strict):
-    """How far a move into this cluster is: `source` is the digest of what is moved, `messages` whether they are there.
+    """The status of a migration into this cluster.
 
-    `done` of `of` is how far the node is with what it is `doing`.
+    `source` is the digest of the migrated data, and `messages` is true once the messages are imported. `done` and
+    `total` give the progress of the current `activity`.
     """
 
     stage: Literal["none", "begun", "finished"]
@@ -48,9 +49,9 @@ class MoveView(Strict):
 
 
 def contents(lines: Iterable[Line]) -> str:
-    """A digest of the contents that a manifest lists. It is the same for all copies of a bus that does not change.
+    """Hash the logical contents of a manifest.
 
-    It does not depend on when the files were written, nor on their exact bytes.
+    Timestamps and snapshot encodings are excluded, so every export of an unchanged bus has the same digest.
     """
     hasher = sha256()
     for line in lines:

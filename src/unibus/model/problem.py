@@ -1,8 +1,7 @@
-"""Converts errors to problem details (RFC 9457) and back: the daemon writes them, the client reads them.
+"""Conversion between errors and problem details (RFC 9457), or their code-and-message form in NATS replies.
 
-Over the bus, where an answer has no status, an error is a refusal: a code and a message. Pure. A client must not trust
-what it reads. It must never raise here, nor become an error that only the client itself can detect (a lying server, an
-unsafe local file), nor put control characters onto a terminal.
+Server input is untrusted. Parsing never raises, never produces an error that only the client can detect (such as
+`VerificationError` or `KeyStoreError`), and strips control characters.
 """
 
 import unicodedata
@@ -28,7 +27,6 @@ from unibus.errors import (
 
 CONTENT_TYPE = "application/problem+json"
 MAX_DETAIL = 500
-"""Characters of a detail that are shown to people."""
 
 _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
 _LOCAL = (VerificationError, BackupInvalidError, KeyStoreError, StartupError, ReplyTimeoutError, UnreachableError)
@@ -36,11 +34,11 @@ _GATEWAY = frozenset({502, 503, 504})
 
 
 class Problem(BaseModel):
-    """Problem details (RFC 9457). `type` is `urn:unibus:problem:` and a code, or `about:blank`: the status says it all.
+    """Problem details (RFC 9457). `type` is `urn:unibus:problem:<code>`, or `about:blank` for plain HTTP errors.
 
-    `detail` is a sentence for people. The other members go with some codes: the head of the log that has moved on
-    (`log` where it is the directory's), the `offset` to go on at, the `limit` or what is `left` in bytes, `retry_after`
-    in seconds, `server_time` in Unix seconds, and the number of an `incident` to tell the operator.
+    `detail` is a human-readable message. Some codes add members: `sequence` and `hash` of the current head (with `log`
+    if it is the directory's), the `offset` to resume from, `limit` and `remaining` in bytes, `retry_after` in seconds,
+    `server_time` in Unix seconds, and an `incident` ID to give to the operator.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
@@ -61,7 +59,7 @@ class Problem(BaseModel):
 
 
 def to_problem(error: UnibusError) -> dict[str, object]:
-    """The members of the problem that stands for `error`. Its `extra` cannot replace the standard members."""
+    """Convert an error to problem details. Its `extra` cannot override the standard members."""
     return {
         **error.extra,
         "type": PROBLEM_PREFIX + error.code,
@@ -72,17 +70,17 @@ def to_problem(error: UnibusError) -> dict[str, object]:
 
 
 def plain_problem(status: int, detail: str) -> dict[str, object]:
-    """A problem of which the HTTP status says it all: `about:blank` (RFC 9457 section 4.2.1)."""
-    return {"type": "about:blank", "title": HTTPStatus(status).phrase.lower(), "status": status, "detail": detail}
+    """Build an `about:blank` problem for a plain HTTP status (RFC 9457 section 4.2.1)."""
+    return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
 
 
 def to_refusal(error: UnibusError) -> dict[str, object]:
-    """How `error` is said over the bus."""
+    """Convert an error to the body of a NATS reply."""
     return {"error": {"code": error.code, "message": error.message}}
 
 
 def from_refusal(told: object) -> UnibusError | None:
-    """The error that was said over the bus, None if something else was. Never raises."""
+    """Return the error in a decoded NATS reply, or None if it is not an error reply."""
     match told:
         case {"error": {"code": str(code), "message": str(message)}}:
             return _read(500, {"type": PROBLEM_PREFIX + code, "detail": message})
@@ -91,10 +89,11 @@ def from_refusal(told: object) -> UnibusError | None:
 
 
 def from_problem(status: int, body: bytes) -> UnibusError:
-    """The error that an answer with `status` and `body` stands for. Never raises.
+    """Convert an HTTP error response to an exception.
 
-    A problem of ours becomes its own class again. Anything else becomes a plain UnibusError that names the status, or
-    Unreachable where a gateway in between could not reach the daemon.
+    Returns:
+        The matching class for a unibus problem, `UnreachableError` for a bare gateway error, and otherwise a plain
+            `UnibusError`.
     """
     return _read(status, _members(body))
 
@@ -108,8 +107,8 @@ def _read(status: int, members: Mapping[str, object]) -> UnibusError:
             extra = {name: value for name, value in members.items() if name not in _RESERVED}
             return from_code(code, detail, extra)
     if status in _GATEWAY and not detail:
-        return UnreachableError(f"something between here and the daemon answered {status}; is the daemon running?")
-    return UnibusError(detail or f"the server answered {status} without saying why; is this the right address?")
+        return UnreachableError(f"a proxy returned HTTP {status}; is the daemon running?")
+    return UnibusError(detail or f"the server returned HTTP {status} without details; is this the right address?")
 
 
 def _members(body: bytes) -> dict[str, object]:
@@ -121,7 +120,7 @@ def _members(body: bytes) -> dict[str, object]:
 
 
 def printable(text: object) -> str:
-    """`text` made fit for a terminal: one line, no control or format characters, bounded."""
+    """Sanitize untrusted text for a terminal: truncate it, and blank out control and format characters."""
     if not isinstance(text, str):
         return ""
     return "".join(c if unicodedata.category(c)[0] != "C" else " " for c in text[:MAX_DETAIL]).strip()

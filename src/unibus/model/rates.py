@@ -1,7 +1,7 @@
-"""Rate limits: a token bucket for each user or address, with bounded memory. Pure.
+"""Keyed token buckets with bounded memory.
 
-Each bucket is stored as one number, the time at which it will be full again (the "generic cell rate algorithm", ITU-T
-I.371). A full bucket is the same as none, so it does little harm to forget the one that was used longest ago.
+Each bucket is stored as the time at which it will be full again (the generic cell rate algorithm, ITU-T I.371). A full
+bucket is equivalent to none, so evicting the least recently used one does little harm.
 """
 
 import ipaddress
@@ -10,7 +10,7 @@ from functools import lru_cache
 
 
 class Rates:
-    """Buckets that hold `burst` tokens and gain `rate` a second; a rate of 0 is no limit."""
+    """Token buckets of size `burst` that refill at `rate` tokens per second. A rate of 0 means unlimited."""
 
     def __init__(self, rate: float, burst: float, remembered: int) -> None:
         self._interval = 1 / rate if rate else 0.0
@@ -22,29 +22,35 @@ class Rates:
         return len(self._full_at)
 
     def wait(self, key: str, now: float, tokens: int = 1) -> float:
-        """Take so many tokens and return 0; or take none, and return the seconds until there are enough.
+        """Take tokens if they are available.
 
-        `now` is a monotonic clock. A request for more tokens than the bucket holds needs a full bucket.
+        Args:
+            key: Selects the bucket.
+            now: Monotonic time in seconds.
+            tokens: The cost. A cost above `burst` requires a full bucket.
+
+        Returns:
+            0 on success. Otherwise the seconds until there are enough tokens; none are taken.
         """
         if not self._interval:
             return 0.0
         full_at = max(now, self._full_at.get(key, now)) + min(tokens, self._burst) * self._interval
         over = full_at - now - self._burst * self._interval
-        # What float arithmetic leaves over is no reason to wait.
+        # Ignore floating-point rounding errors.
         if over > self._interval / 1000:
-            self._full_at.move_to_end(key)  # whoever goes on asking is not forgotten first
+            self._full_at.move_to_end(key)  # do not evict a key that keeps retrying
             return over
         self._keep(key, full_at)
         return 0.0
 
     def charge(self, key: str, tokens: float, now: float) -> None:
-        """Take tokens after the fact, until the bucket is empty."""
+        """Take tokens unconditionally, down to an empty bucket."""
         if self._interval:
             owed = max(now, self._full_at.get(key, now)) + tokens * self._interval
             self._keep(key, min(owed, now + self._burst * self._interval))
 
     def give_back(self, key: str, now: float) -> None:
-        """Put back a token that was taken."""
+        """Return one token to the bucket."""
         if key in self._full_at:
             self._full_at[key] = max(now, self._full_at[key] - self._interval)
 
@@ -57,7 +63,7 @@ class Rates:
 
 @lru_cache(maxsize=4096)
 def address_key(peer: str | None) -> str | None:
-    """What an address is counted as: itself, or its /64 for IPv6, which one host can use all of. None for loopback."""
+    """Return a peer's rate limit key, or None for loopback. IPv6 uses the /64, which one host can own."""
     try:
         address = ipaddress.ip_address((peer or "").partition("%")[0])
     except ValueError:

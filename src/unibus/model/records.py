@@ -6,8 +6,8 @@ A record is a compact JWS (`crypto.jws`) of typ `unibus-record+jws` whose payloa
      "dir": {"seq": n, "hash": h} or null, "type": t, "body": {…}}
 
 `bus` is null only in the record that creates the bus. `dir`, in room logs, is the newest directory head that the signer
-knew. `read_record` checks form and signatures, and `chain` that a record is the next one of its log. The reducers
-(`directory`, `room`) decide whether its signer may do that. A record's bytes are kept exactly as they were signed.
+knew. `read_record` checks format and signatures, `check_chain` checks the position in the log, and the reducers
+(`directory`, `room`) check permissions. Records are always stored exactly as they were signed.
 """
 
 import base64
@@ -37,24 +37,24 @@ TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
 LONGEST_PLAIN, LONGEST_WITH_CARD = 1536, 5120
-"""Bytes that are enough for any record without a card, and with one, unless its signer pads it."""
+"""Upper bounds on the size of an unpadded record, without and with a card."""
 TYPES = DIRECTORY_TYPES | ROOM_TYPES
 NAMES = frozenset({"handle", "name"})
-"""The fields of bodies that are names for people."""
+"""Body fields whose validation errors are reported as `NameInvalidError`."""
 _NEWCOMERS = (BusCreate, UserAdmit, UserJoin)
 _MOST_COMMAS = 100
-"""No valid record has as many, even if a room's name consists of commas."""
+"""More than any valid record contains, even if the room name is all commas."""
 
 
 class DirectoryRef(Strict):
-    """A head of the directory, as a room's record names it."""
+    """The directory head that a room record references."""
 
     seq: Annotated[int, Field(ge=1)]
     hash: Digest
 
 
 class Payload(Strict):
-    """The signed payload; its `body` is read afterwards, by its `type`."""
+    """The signed payload. `body` is validated separately, according to `type`."""
 
     v: Annotated[int, Field(ge=1, le=1)]
     bus: Digest | None
@@ -68,10 +68,13 @@ class Payload(Strict):
 
 
 class Record(NamedTuple):
-    """A record whose form and signatures are valid: `raw` as signed, `signer` (`U…`), its contents and position.
+    """A parsed record whose format and signatures are valid.
 
-    `card` is the identity that it adds to the bus, if any. `invited` says that the named invite was used for that
-    identity.
+    Attributes:
+        raw: The exact signed bytes.
+        signer: The signer's public nkey.
+        card: The identity that the record adds to the bus, if any.
+        has_invite_proof: Whether it carries a valid invite proof for that identity.
     """
 
     raw: bytes
@@ -89,28 +92,33 @@ class Record(NamedTuple):
 
     @property
     def sequence(self) -> int:
+        """The record's position in its log, from 1."""
         return self.head.sequence
 
     @property
     def padded(self) -> bool:
-        """Whether it is longer than any record needs to be."""
+        """Whether the record is longer than any compactly encoded record."""
         return len(self.raw) > (LONGEST_PLAIN if self.card is None else LONGEST_WITH_CARD)
 
     @property
     def newcomer(self) -> PublicKeyBundle:
-        """The identity that this record adds to the bus. Raises MalformedRecordError if there is none."""
+        """The identity that this record adds to the bus.
+
+        Raises:
+            MalformedRecordError: The record does not add a user.
+        """
         if self.card is None:
-            raise MalformedRecordError("this record brings nobody onto the bus")
+            raise MalformedRecordError("this record does not add a user")
         return self.card
 
 
 def room_log(room: str) -> str:
-    """The name of a room's log."""
+    """Return the name of a room's log."""
     return ROOM_PREFIX + room
 
 
 def room_id(bus: str, creator: str, salt: str) -> str:
-    """The id of the room that `creator` creates with `salt`: a hash, so nobody else can create a room with that id."""
+    """Derive a room's ID. It is bound to the creator, so no other user can claim it."""
     digest = sha256(transcript("unibus room id v1", bus, creator, salt)).digest()
     return base64.b32encode(digest).decode("ascii").lower()[:26]
 
@@ -125,7 +133,7 @@ def write_record(
     at: int,
     directory: Head | None = None,
 ) -> bytes:
-    """The record that follows `after` in `log`, signed. `at` is Unix seconds."""
+    """Create and sign the record that follows the head `after`. `at` is in Unix seconds."""
     kind = next(name for name, model in TYPES.items() if model is type(body))
     return jws.sign(
         key,
@@ -147,16 +155,20 @@ def write_record(
 
 
 def read_record(raw: bytes) -> Record:
-    """Check the form of a record and all signatures in it, which needs no other record. Raises MalformedRecordError."""
+    """Parse a record and verify all its signatures, independently of any log.
+
+    Raises:
+        MalformedRecordError: The format or a signature is invalid.
+    """
     token = jws.verify_compact(raw, TYP)
-    if token.payload.count(b",") > _MOST_COMMAS:  # to find all that is amiss would take a hundred times as long
-        raise MalformedRecordError("a record's payload has more members than any record")
+    if token.payload.count(b",") > _MOST_COMMAS:  # collecting every validation error would be 100 times slower
+        raise MalformedRecordError("the record payload has too many fields")
     try:
         payload = Payload.model_validate(load_json(token.payload))
         model = (DIRECTORY_TYPES if payload.log == DIRECTORY else ROOM_TYPES).get(payload.type)
         if model is None:
             raise MalformedRecordError(
-                f"the {payload.log.partition('/')[0]} log knows no record type {payload.type[:40]!r}"
+                f"unknown record type {payload.type[:40]!r} for a {payload.log.partition('/')[0]} log"
             )
         body = model.model_validate(payload.body)
         card = _card(body.card) if isinstance(body, _NEWCOMERS) else None
@@ -180,13 +192,13 @@ def read_record(raw: bytes) -> Record:
         place = error.errors()[0]["loc"]
         where = ".".join(str(part) for part in place)
         kind = NameInvalidError if NAMES.intersection(place) else MalformedRecordError
-        raise kind(f"a record's member {where[:80]!r} is missing, unknown or of the wrong form") from error
+        raise kind(f"record field {where[:80]!r} is missing, unknown or invalid") from error
     except InvalidInputError as error:
-        raise MalformedRecordError(f"a record's payload does not read: {error}") from error
+        raise MalformedRecordError(f"cannot parse the record payload: {error}") from error
 
 
 def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
-    """Records in the order of their log, up to the first that is invalid: the last item is then its error."""
+    """Parse records in order. Stop at the first invalid one, and return its error as the last item."""
     found: list[Record | UnibusError] = []
     try:
         for raw in raws:
@@ -200,18 +212,24 @@ def _card(text: str) -> PublicKeyBundle:
     try:
         return read_card(text)
     except InvalidInputError as error:
-        raise MalformedRecordError(f"a record carries a card that does not hold: {error}") from error
+        raise MalformedRecordError(f"cannot verify the record's card: {error}") from error
 
 
 def chain(record: Record, bus: str | None, log: str, head: Head) -> None:
-    """Check that `record` follows `head` in `log` of `bus`. Raises WrongBusError, HeadConflictError, MalformedRecordError."""
+    """Check that `record` directly follows `head` in `log`.
+
+    Raises:
+        MalformedRecordError: It belongs to another log.
+        WrongBusError: It belongs to another bus.
+        HeadConflictError: It does not extend `head`.
+    """
     if record.log != log:
         raise MalformedRecordError(f"this record belongs to the log {record.log}, not to {log}")
     if record.bus != bus:
         raise WrongBusError("this record was signed for another bus")
     if record.sequence != head.sequence + 1 or record.previous != (head.digest if head.sequence else None):
         raise HeadConflictError(
-            f"the log's head is record {head.sequence}: fetch what is new and sign again",
+            f"the log's head is record {head.sequence}: fetch the new records and sign again",
             sequence=head.sequence,
             hash=head.hash,
         )

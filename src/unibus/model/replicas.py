@@ -1,4 +1,4 @@
-"""What scrubbing has found out about the replicas of messages, records and blobs."""
+"""Scrub results for the replicas of messages, records and blobs."""
 
 from typing import Literal
 

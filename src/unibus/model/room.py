@@ -1,13 +1,13 @@
-"""A room: its members and its current key epoch, as a pure function of its log and the directory.
+"""The room reducer, which derives members and key epochs from a room's log and the directory.
 
-The rules (`room_rules`): the first record creates the room, its signer becomes the owner, and signer and salt determine
-its id. Only owners add and remove members, change roles, rename and archive. Every member may leave, and every writer
-may start a key epoch. One owner always remains; if the bus has revoked all of them, a member may take over.
+The first record creates the room and makes its signer the owner. Only owners add and remove members, change roles,
+rename and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
+revoked from the bus, a member may take over.
 
-Each record names the newest directory head that its signer knew, and the signer must be on the bus at that head. These
-heads never go back along the log. So once a record has named a head with a revocation, the revoked user can sign
-nothing more in this room. The key of an epoch is sealed to exactly the members who are on the bus at that head. Each
-removal starts an epoch, and with `since-join` history each addition does too.
+Each record references the newest directory head its signer knew, and the signer must be active at that head. These
+references never go backwards, so once one includes a revocation, the revoked user can sign nothing more in the room. An
+epoch's key is sealed to exactly the members who are active at that head. Every removal starts an epoch, and with
+`since-join` history so does every addition.
 """
 
 from collections.abc import Mapping
@@ -36,13 +36,19 @@ __all__ = ["WRITERS", "EpochState", "Room", "check_sealed"]
 
 
 class Room(RoomState):
-    """The state, with `check`, which tells whether a record may follow, and `apply`, which adds it."""
+    """Room state that advances by checking and applying records."""
 
     def check(self, record: Record, directory: Directory) -> None:
-        """Return if `record` may follow, given the directory.
+        """Check that `record` is a valid next record, without changing the state.
 
-        Raises WrongBusError, HeadConflictError, UnknownUserError, Forbidden (the signer's right), ConstraintError (the rules), LogForkedError (the
-        record names a directory head that is not in `directory`).
+        Raises:
+            MalformedRecordError: It is not a record of this room.
+            WrongBusError: It was signed for another bus.
+            HeadConflictError: It does not extend the current head.
+            LogForkedError: It references a head that is not in `directory`.
+            UnknownUserError: The signer was not an active user.
+            ForbiddenError: The signer lacks permission.
+            ConstraintError: It violates a room rule.
         """
         check_room(self, record, directory, self._check_place(record, directory))
 
@@ -50,17 +56,17 @@ class Room(RoomState):
         chain(record, self.bus, room_log(self.id), self.head)
         named = record.directory
         if named is None:
-            raise MalformedRecordError("a room's record names the directory head that its signer knew")
+            raise MalformedRecordError("a room record must reference a directory head")
         if directory.head_at(named.sequence) != named:
-            raise LogForkedError("this record was signed under another directory than the one shown here")
+            raise LogForkedError("this record references a directory head that is not in the known directory")
         if named.sequence < self.directory:
-            raise ConstraintError("a room's records never go back to an older directory head")
+            raise ConstraintError("a room record cannot reference an older directory head than its predecessor")
         if not directory.active_at(record.signer, named.sequence):
             raise UnknownUserError("the signer of this record was not on the bus")
         return named
 
     def apply(self, record: Record, directory: Directory) -> None:
-        """Add a record that has passed `check`."""
+        """Apply a record that has passed `check`."""
         body, sequence = record.body, record.sequence
         recipients = self.recipients(record, directory)
         match body:
@@ -83,7 +89,7 @@ class Room(RoomState):
                 self.retentions.append(body)
             case RoomArchive():
                 self.archived, self._closed = sequence, record.at
-        signer = directory.users[record.signer].user  # the same text for all records, which saves memory
+        signer = directory.users[record.signer].user  # share one string between records to save memory
         self._seal(getattr(body, "epoch", None), recipients, sequence, signer)
         self._heads.append(record.head)
         self.directory = record.directory.sequence if record.directory else self.directory
@@ -123,8 +129,14 @@ class Room(RoomState):
 
 
 def check_sealed(room: Room, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
-    """Check that `sealed` has keys for exactly the right recipients. Raises ConstraintError, which names the others."""
+    """Check that `sealed` has a key for exactly the record's recipients.
+
+    Raises:
+        ConstraintError: A recipient is missing or unexpected.
+    """
     wanted = room.recipients(record, directory)
     if set(sealed) != wanted:
         amiss = sorted(set(sealed) ^ wanted)
-        raise ConstraintError(f"the sealed keys do not fit the members: {', '.join(map(directory.handle_of, amiss))}")
+        raise ConstraintError(
+            f"sealed keys are missing or unexpected for: {', '.join(map(directory.handle_of, amiss))}"
+        )

@@ -1,4 +1,4 @@
-"""The state of a room: members, roles, key epochs, heads. `room` changes it."""
+"""Room state and read-only queries on it: members, roles, key epochs and heads."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Set
@@ -18,7 +18,7 @@ WRITERS: frozenset[RoomRole] = frozenset({"owner", "member"})
 
 @dataclass(slots=True)
 class EpochState:
-    """A key epoch: the commitment to its key, the link to the key before, the record that began it, and its signer."""
+    """A key epoch: its commitment, its link to the previous key, and the sequence and signer of its first record."""
 
     number: int
     commitment: bytes
@@ -36,7 +36,7 @@ class RoomState:
         self.name = ""
         self.history: History = "shared"
         self.retention = KEEPS_ALL
-        self.retentions: list[RoomRetention] = []  # all that there were: what is gone may have gone by any of them
+        self.retentions: list[RoomRetention] = []  # all past policies: any of them may explain deleted frames
         self.roles: dict[str, RoomRole] = {}
         self.epochs: dict[int, EpochState] = {}
         self.directory = 0
@@ -44,77 +44,79 @@ class RoomState:
         self.archived = 0
         self._heads = LogHeads()
         self._holders: set[str] = set()
-        # With which records somebody was given the current key, and was given the next one no more, in turn: all
-        # holders of all epochs would be the members times the epochs.
+        # Per user, the sequences at which they alternately gained and lost the current key. A set of holders per epoch
+        # would need memory proportional to members times epochs.
         self._held: dict[str, list[int]] = {}
-        self._left: set[str] = set()  # who has the current key and has left
-        self._leaves: list[int] = []  # records with which there was somebody like that, and nobody any more, in turn
+        self._left: set[str] = set()  # members who left and still have the current key
+        self._leaves: list[int] = []  # sequences at which `_departed_holders` became non-empty or empty
         self._turns: dict[str, list[tuple[int, RoomRole | None]]] = {}
-        self._silenced: dict[str, int] = {}  # who could write and cannot any more, and since when
-        self._closed: int | None = None  # when it was archived
+        self._silenced: dict[str, int] = {}  # Unix time at which each former writer lost write access
+        self._closed: int | None = None  # Unix seconds
 
     @property
     def head(self) -> Head:
+        """The log's current head."""
         return self._heads.last
 
     def head_at(self, sequence: int) -> Head | None:
-        """The head as it was after record `sequence`, or None if there is no such record yet."""
+        """Return the head after record `sequence`, or None if there is no such record."""
         return self._heads.at(sequence)
 
     def role_at(self, user: str, sequence: int) -> RoomRole | None:
-        """The role of `user` after record `sequence`, by the room's log alone: the bus may have revoked them."""
+        """Return the role of `user` after record `sequence`, ignoring revocations in the directory."""
         turns = self._turns.get(user, [])
         index = bisect_right(turns, sequence, key=lambda turn: turn[0])
         return turns[index - 1][1] if index else None
 
     def departure(self, user: str) -> int:
-        """The number of the record by which `user` left or was removed; 0 for current members and for others."""
+        """Return the sequence at which `user` left or was removed, or 0 if they are not a former member."""
         sequence, role = self._turns.get(user, [(0, None)])[-1]
         return sequence if role is None else 0
 
     def left_with_key(self, sequence: int) -> bool:
-        """Whether, after record `sequence`, a former member still had the key that was current then."""
+        """Return whether, after record `sequence`, a member who had left still held the current key."""
         return bisect_right(self._leaves, sequence) % 2 == 1
 
     def could_write(self, user: str, sequence: int) -> bool:
-        """Whether `user` could send into the room after record `sequence`, by the room's log alone."""
+        """Return whether `user` had write access after record `sequence`, ignoring revocations in the directory."""
         open_then = not self.archived or sequence < self.archived
         return open_then and self.role_at(user, sequence) in WRITERS
 
     def silent_since(self, user: str) -> int | None:
-        """When `user` could no longer write, by the clock of whoever saw to that; None for who can, or never could."""
+        """Return the timestamp of the record that ended the write access of `user`, or None."""
         since = self._silenced.get(user), self._closed
         return min((at for at in since if at is not None), default=None)
 
     def epoch_at(self, sequence: int) -> int:
-        """The number of the epoch that was current after record `sequence`."""
+        """Return the number of the epoch that was current after record `sequence`."""
         return bisect_right(range(1, len(self.epochs) + 1), sequence, key=lambda number: self.epochs[number].began)
 
     @property
     def epoch(self) -> EpochState:
-        """The current epoch. Raises KeyError for a room without records."""
+        """The current epoch. The room must have at least one record."""
         return self.epochs[len(self.epochs)]
 
     def holds(self, user: str, number: int) -> bool:
-        """Whether the key of epoch `number` was sealed to `user`."""
+        """Return whether the key of epoch `number` was sealed to `user`."""
         following = self.epochs.get(number + 1)
         last = following.began - 1 if following else self.head.sequence
         return number <= len(self.epochs) and bisect_right(self._held.get(user, ()), last) % 2 == 1
 
     def sealer(self, user: str) -> str | None:
-        """Who sealed the current key to `user`; None if that is whoever added them after it was made."""
+        """Return who sealed the current key to `user`, or None if they were added after the epoch started."""
         held = self._held.get(user)
         return self.epoch.signer if held and held[-1] <= self.epoch.began else None
 
     def holders(self, number: int | None = None) -> Set[str]:
-        """To whom the key of epoch `number`, or of the current one, was sealed."""
+        """Return the users who hold the key of epoch `number`, by default the current one."""
         return self._holders if number is None else {user for user in self._held if self.holds(user, number)}
 
     def revocations(self, directory: Directory) -> list[tuple[int, int | None]]:
-        """At which records of this room it changed whether, and since when, a holder of the current key was revoked.
+        """List the points in the room's log at which a revoked user gained or lost the current key.
 
-        Each item has the number of such a record, and the first directory record that revoked a holder of the key that
-        was current then, or None if there was none. In order.
+        Returns:
+            Ordered `(room sequence, directory sequence)` pairs. The second value is the earliest revocation of any
+                holder of the key that was current from that point, or None if no holder is revoked.
         """
         held = self._held
         spans = sorted(
@@ -132,27 +134,27 @@ class RoomState:
         return list(found.items())
 
     def epoch_ref(self, number: int) -> EpochRef:
-        """What the key of epoch `number` is bound to."""
+        """Return the identifier that the key of epoch `number` is bound to."""
         return EpochRef(self.bus, self.id, number)
 
     def members(self, directory: Directory) -> dict[str, RoomRole]:
-        """The members of the room who are on the bus now, and their roles."""
+        """Return the roles of the members who have not been revoked."""
         return {user: role for user, role in self.roles.items() if directory.active(user)}
 
     def role(self, user: str, directory: Directory) -> RoomRole | None:
-        """The current role of `user`; None for who is not in the room, or not on the bus any more."""
+        """Return the current role of `user`, or None if they are not a member or have been revoked."""
         return self.roles.get(user) if directory.active(user) else None
 
     def may_write(self, user: str, directory: Directory) -> bool:
-        """Whether `user` may send into the room now."""
+        """Return whether `user` currently has write access."""
         return not self.archived and self.role(user, directory) in WRITERS
 
     def rotation_due(self, directory: Directory) -> bool:
-        """Whether a former member has the current key, so that a new epoch must start before anything is sent."""
+        """Return whether a former member has the current key, which must then be rotated before sending."""
         return bool(self._left) or not directory.revoked.keys().isdisjoint(self._holders)
 
     def recipients(self, record: Record, directory: Directory) -> frozenset[str]:
-        """To whom the keys of `record`, which has passed `check`, must be sealed: exactly these users."""
+        """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
         named = record.directory
         body = record.body
         if isinstance(body, RoomCreate):

@@ -1,6 +1,6 @@
-"""The NATS subjects of a bus. Every part of one is checked before, by `model.names` or `crypto.nkeys`.
+"""The NATS subjects of a bus. Callers must validate each token with `model.names` or `crypto.nkeys`.
 
-`<user>` is the identity's public nkey (`U…`), so nats-server's own permissions keep anybody from faking a sender:
+`<user>` is the identity's public nkey (`U…`), so nats-server's own permissions prevent sender spoofing:
 
     room.<room>.msg.<user>       stored frames of a room, published by that user (through the ingest service)
     room.<room>.sig.<user>.<to>  signals of that user, to `all` or to one other user; never stored
@@ -8,7 +8,7 @@
     ctl.<user>.deliver           request to the daemon: open a delivery
     ev.<user>                    announcements to one user: a log has a new head
     _INBOX_<user>.>              that user's replies
-    $JS.FC.ROOMS.<c>.<t>         flow control answers of a delivery's reader; both parts are unguessable
+    $JS.FC.ROOMS.<c>.<t>         flow control replies from a delivery's reader; both parts are unguessable
 """
 
 STREAM = "ROOMS"
@@ -20,30 +20,30 @@ FLOW_CONTROL = f"$JS.FC.{STREAM}.*.*"
 
 
 def room_messages(room: str, sender: str = "*") -> str:
-    """Where `sender` publishes frames that are stored in `room`; `*` for all senders."""
+    """Return the subject for stored frames from `sender` in `room`."""
     return f"room.{room}.msg.{sender}"
 
 
 def room_signals(room: str, sender: str = "*", to: str = ALL) -> str:
-    """Where `sender` publishes signals in `room`, to all or to one user; `*` for all senders or recipients."""
+    """Return the subject for signals from `sender` to one user or to all members. `*` matches any."""
     return f"room.{room}.sig.{sender}.{to}"
 
 
 def delivery(user: str, token: str) -> str:
-    """Where one delivery's frames arrive. The reader must subscribe to exactly this subject, without wildcards."""
+    """Return a delivery's push subject. The reader must subscribe to it without wildcards."""
     return f"dlv.{user}.{token}"
 
 
 def control(user: str, verb: str) -> str:
-    """Where `user` sends a request to the daemon."""
+    """Return the subject for requests from `user` to the daemon."""
     return f"ctl.{user}.{verb}"
 
 
 def events(user: str) -> str:
-    """Where `user` is told about new heads of logs."""
+    """Return the subject on which new log heads are announced to `user`."""
     return f"ev.{user}"
 
 
 def inbox_prefix(user: str) -> str:
-    """The prefix of all reply subjects of `user`."""
+    """Return the prefix of the user's reply subjects."""
     return f"_INBOX_{user}"

@@ -1,7 +1,7 @@
-"""The JSON bodies of the control plane's HTTP API, one model each, used by both ends. Forms only.
+"""JSON request and response bodies of the HTTP API.
 
-Records travel as their compact JWS text, sealed keys as base64url. What a server sends is never trusted for being of
-this form: the client verifies what is inside.
+Records are sent as compact JWS text and sealed keys as base64url. These models only check the shape; the client still
+verifies the contents.
 """
 
 from typing import Annotated, Literal
@@ -14,11 +14,11 @@ from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
 from unibus.model.bodies import MOST_MEMBERS, Digest, Strict, UserText
 from unibus.model.names import NODE
 
-PAGE = 500  # the most records or ids in one answer
+PAGE = 500  # records or IDs per response
 _LEAST_BLOB = sealed_size(0)
 _JWS = r"^[A-Za-z0-9_.-]+$"
 JwsText = Annotated[str, Field(max_length=MAX_BYTES, pattern=_JWS)]
-# Shown, and not checked here: of records there are megabytes, and whoever reads one checks every character.
+# The pattern is documented but not enforced: pages can be megabytes, and parsing a record checks it anyway.
 _ManyJwsText = Annotated[str, Field(max_length=MAX_BYTES, json_schema_extra={"pattern": _JWS})]
 
 
@@ -30,12 +30,11 @@ class HeadView(Strict):
 
 
 class BusView(Strict):
-    """What anybody may know of a bus: its id and first record (null before there is one), and where its NATS plane is.
+    """Public information about a bus. `bus` and `genesis` (its first record) are null until it is created.
 
-    `nats_port` is on the same host as the control plane unless `nats_host` says otherwise; `nats_tls` says whether
-    it, and the WebSocket listener on `nats_ws_port` if there is one, speak TLS. `nodes` are URLs of the nodes that
-    serve this bus, as far as they are told where clients reach them; none on a node that is alone.
-    `nats_private` says that nobody but the nodes can put a record into an announcement.
+    NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_tls` also applies to the optional
+    WebSocket listener on `nats_ws_port`. `nats_private` means that only nodes can publish announcements. `nodes` lists
+    the advertised URLs of the cluster's nodes, and is empty on a single node.
     """
 
     bus: Digest | None
@@ -49,7 +48,7 @@ class BusView(Strict):
 
 
 class FoundRequest(Strict):
-    """The record that makes the bus. Goes with the bootstrap token as a bearer token (RFC 6750)."""
+    """The record that creates the bus. Sent with the bootstrap token as a bearer token (RFC 6750)."""
 
     record: JwsText
 
@@ -64,37 +63,38 @@ class AppendRequest(Strict):
 
 
 class JoinView(Strict):
-    """What an invite is for, for who holds it: the directory's head to extend, and the handle if it is not free."""
+    """What an invitee needs to join: the directory head to extend, and the handle if the invite sets one."""
 
     head: HeadView
     handle: str | None
 
 
 class JoinRequest(Strict):
-    """The record by which somebody joins."""
+    """An invitee's `user.join` record."""
 
     record: JwsText
 
 
 class RecordsPage(Strict):
-    """Records of a log in order, and the head that the log had. More follow while the last one is not the head."""
+    """Consecutive records and the log's current head. There are more pages until the last record is the head."""
 
     records: list[_ManyJwsText]
     head: HeadView
 
 
 class RoomsPage(Strict):
-    """Ids of the asker's rooms, sorted; `next` is where the next page begins, null on the last."""
+    """The caller's room IDs, sorted. `next` is the cursor for the next page, or null on the last."""
 
     rooms: list[str]
     next: str | None
 
 
 class AuditEntry(Strict):
-    """One entry of a node's audit trail.
+    """One entry of a node's audit log.
 
-    `at` is in Unix seconds; `actor` a public nkey or `-`; `origin` the address it came from; `facts` what else is
-    known, for refusals `code` and `reason`; `left_out` how many refusals of the same actor before it were not noted.
+    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `facts` holds details,
+    including `code` and `reason` for a rejection. `left_out` counts the actor's earlier rejections that were suppressed
+    by rate limiting.
     """
 
     number: Annotated[int, Field(ge=1)]
@@ -109,14 +109,14 @@ class AuditEntry(Strict):
 
 
 class AuditPage(Strict):
-    """Entries of a node's audit trail in order; ask on with `after` the last one's number."""
+    """Consecutive audit log entries. Pass the last entry's number as `after` to get the next page."""
 
     node: str
     entries: list[AuditEntry]
 
 
 class Replicas(Strict):
-    """On how many nodes of a cluster everything is kept."""
+    """The desired number of replicas for all of the cluster's data."""
 
     replicas: Literal[1, 3, 5]
 
@@ -128,33 +128,33 @@ class NodeName(Strict):
 
 
 class SealedKey(Strict):
-    """A room key sealed to the asker: it came with the room's record `sequence`."""
+    """A room key sealed to the caller, with the sequence number of the record that it belongs to."""
 
     sequence: Annotated[int, Field(ge=1)]
     sealed: Annotated[str, Field(max_length=2048)]
 
 
 class KeysPage(Strict):
-    """Keys sealed to the asker in one room, in order."""
+    """The keys sealed to the caller in one room, in order."""
 
     keys: list[SealedKey]
 
 
 class BlobBegin(Strict):
-    """Begins an upload: how many bytes the blob has, sealed."""
+    """Starts an upload. `size` is the encrypted size in bytes."""
 
     size: Annotated[int, Field(ge=_LEAST_BLOB, le=MAX_SIZE)]
 
 
 class BlobComplete(Strict):
-    """Ends an upload: the sealed manifest, in base64url, and the blob's id where the upload goes by another name."""
+    """Completes an upload: the encrypted manifest in base64url, and the blob ID if it is not the upload ID."""
 
     manifest: Annotated[str, Field(max_length=MAX_MANIFEST * 4 // 3 + 1)]
     id: Digest | None = None
 
 
 class UploadView(Strict):
-    """The asker's upload: the next part begins at `offset`. `stored`: the blob is there, nothing is to be sent."""
+    """The caller's upload. The next part starts at `offset`, unless the blob is already `stored`."""
 
     offset: Annotated[int, Field(ge=0)]
     size: Annotated[int, Field(ge=0)]
@@ -162,10 +162,10 @@ class UploadView(Strict):
 
 
 class BlobView(Strict):
-    """What the server knows of a blob: id, sealed size, who stored it when (Unix seconds), and the sealed manifest."""
+    """A blob's server-side metadata. `size` and `manifest` are as encrypted; `stored_at` is in Unix seconds."""
 
     id: Digest
-    # Shown, and not checked here: one that was stored when less was taken must not end the list of a room's blobs.
+    # The minimum is documented but not enforced, so that one undersized blob cannot break a room's listing.
     size: Annotated[int, Field(json_schema_extra={"minimum": _LEAST_BLOB})]
     uploader: UserText
     stored_at: Annotated[int, Field(ge=0)]
@@ -173,7 +173,7 @@ class BlobView(Strict):
 
 
 class BlobsPage(Strict):
-    """Blobs of a room by id; `next` is where the next page begins, null on the last."""
+    """A room's blobs, sorted by ID. `next` is the cursor for the next page, or null on the last."""
 
     blobs: list[BlobView]
     next: str | None

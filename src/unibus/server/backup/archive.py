@@ -1,6 +1,6 @@
-"""Reads a backup's file once, from beginning to end, and verifies each byte against the manifest.
+"""Single-pass reader for backup files that verifies every byte against the manifest.
 
-Whatever differs is refused by name. The caller chooses where files are written, never the backup.
+Output paths are always chosen by the caller, never by the archive.
 """
 
 from collections.abc import Callable, Iterator
@@ -40,7 +40,7 @@ READ = 2**20
 
 
 def stream_state(part: Messages) -> StreamState:
-    """The state of the stream that a manifest describes."""
+    """Return the stream state that a manifest line describes."""
     return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.jumps))
 
 
@@ -52,9 +52,10 @@ def damaged_part(part: Part, detail: str) -> Damage:
 
 
 class Archive:
-    """A backup that is being read. `progress` is called with the number of bytes so far. Blocks.
+    """A blocking backup reader. `progress` is called with the number of bytes read so far.
 
-    A member with the wrong hash is passed to `on_damage`. Methods raise BackupInvalidError if reading cannot continue.
+    A member with the wrong hash is passed to `on_damage`. Methods raise `BackupInvalidError` if reading cannot
+    continue.
     """
 
     def __init__(self, file: BinaryIO, progress: Callable[[int], object], on_damage: DamageHandler = fail_fast) -> None:
@@ -66,7 +67,7 @@ class Archive:
 
     @property
     def digest(self) -> bytes:
-        """The SHA-256 of all that was read so far."""
+        """The SHA-256 of the bytes read so far."""
         return self._hasher.digest()
 
     def extract_manifest(self, path: Path) -> None:
@@ -77,9 +78,9 @@ class Archive:
                 file.write(block)
 
     def expect(self, part: Part) -> Iterator[bytes]:
-        """The bytes of the next member, which must be `part`. Use the iterator up to its end."""
+        """Yield the next member, which must be `part`. Its hash is checked when the iterator is exhausted."""
         if self._exactly(BLOCK) != member(part.name, part.size):
-            raise BackupInvalidError(f"where {part.name} should be, there is something else")
+            raise BackupInvalidError(f"expected the tar header of {part.name}")
         hasher = sha256()
         for block in self._contents(part.size):
             hasher.update(block)
@@ -94,16 +95,16 @@ class Archive:
                 file.write(block)
 
     def signature(self) -> tuple[str, Seal]:
-        """The last member: who signed the backup, and what they signed. Nothing may follow it."""
+        """Verify the final signature member and return the signer and payload."""
         found = b64u(self.digest)
         size = read_size(self._exactly(BLOCK), SIGNATURE)
         if size > MAX_SEAL:
-            raise BackupInvalidError("its signature is too long to be one")
+            raise BackupInvalidError(f"the signature is too long: {size} bytes")
         signer, seal = read_seal(b"".join(self._contents(size)))
         if seal.sha256 != found:
-            raise BackupInvalidError("it is not what was signed: it was altered")
+            raise BackupInvalidError("the contents do not match the signature: the file was altered")
         if self._exactly(len(END)) != END or self._file.read(1):
-            raise BackupInvalidError("something follows its signature")
+            raise BackupInvalidError("unexpected data after the signature")
         return signer, seal
 
     def _contents(self, size: int) -> Iterator[bytes]:
@@ -113,44 +114,44 @@ class Archive:
             left -= len(block)
             yield block
         if self._exactly(len(padding(size))) != padding(size):
-            raise BackupInvalidError("there is something between its members")
+            raise BackupInvalidError("unexpected data between archive members")
 
     def _exactly(self, size: int) -> bytes:
         data = self._file.read(size)
         self._position += len(data)
         if len(data) != size:
-            raise BackupInvalidError(f"it is cut short after {self._position} bytes: fetch it again")
+            raise BackupInvalidError(f"the file is truncated after {self._position} bytes: download it again")
         self._hasher.update(data)
         self._progress(self._position)
         return data
 
 
 class Manifest:
-    """A manifest in a file, read line by line. Iterators raise BackupInvalidError if its order is wrong."""
+    """A manifest file, read lazily. Methods raise `BackupInvalidError` if it is malformed or out of order."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def header(self) -> Header:
-        """The first line."""
+        """Return the header, which is the first line."""
         match next(self.lines(), None):
             case Header() as header:
                 return header
             case _:
-                raise BackupInvalidError("its manifest does not begin as one of this version does")
+                raise BackupInvalidError("the manifest does not start with a header")
 
     def messages(self) -> Messages:
-        """The second line."""
+        """Return the stream snapshot's entry, which is the second line."""
         rest = self.lines()
         next(rest, None)
         match next(rest, None):
             case Messages() as messages:
                 return messages
             case _:
-                raise BackupInvalidError("its manifest names no messages")
+                raise BackupInvalidError("the manifest lists no messages")
 
     def parts(self) -> Iterator[Part]:
-        """All members between manifest and signature: the messages, blobs, the records."""
+        """Yield the members between manifest and signature: messages, blobs, then records."""
         self.header()
         yield self.messages()
         rest = islice(self.lines(), 2, None)
@@ -162,29 +163,29 @@ class Manifest:
                     yield line
                     break
                 case _:
-                    raise BackupInvalidError("its manifest is out of order")
+                    raise BackupInvalidError("the manifest is out of order")
         else:
-            raise BackupInvalidError("its manifest names no records")
+            raise BackupInvalidError("the manifest lists no records")
 
     def blobs(self) -> Iterator[StoredBlob]:
-        """The blobs, even if the manifest lacks other parts."""
+        """Iterate over the blobs, even if the manifest lacks other parts."""
         return (line for line in self.lines() if isinstance(line, StoredBlob))
 
     def heads(self) -> Iterator[LogHead]:
-        """The heads of all logs, which end the manifest."""
+        """Yield the log heads at the end of the manifest."""
         rest = self.lines()
         for line in rest:
             if isinstance(line, Records):
                 break
         for line in rest:
             if not isinstance(line, LogHead):
-                raise BackupInvalidError("its manifest is out of order")
+                raise BackupInvalidError("the manifest is out of order")
             yield line
 
     def lines(self) -> Iterator[Line]:
-        """All lines, without checking their order."""
+        """Yield all lines without checking their order."""
         with self._path.open("rb") as file:
             while text := file.readline(MAX_LINE + 1):
                 if len(text) > MAX_LINE:
-                    raise BackupInvalidError("its manifest has a line that is too long")
+                    raise BackupInvalidError("the manifest has a line that is too long")
                 yield read_line(text)

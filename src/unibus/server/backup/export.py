@@ -1,8 +1,8 @@
-"""Makes backups of a running bus: copies everything aside, verifies the copies, then streams them as one file.
+"""Online backups: snapshot a running bus, verify the snapshots, then stream them as one file.
 
-The order is messages, blobs, records: so everything that a message or blob refers to is among the records. The copies
-are in a directory of their own, which is removed when the backup ends, however it ends. Memory does not depend on the
-size. A backup contains what the node stores anyway, but no nonces.
+Messages are copied first, then blobs, then records, so the records cover everything that a message or blob refers to.
+Snapshots live in a working directory that is always removed afterwards. Memory use is independent of the backup's size.
+Nonces are not included.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ READ = 2**20
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """A backup that is ready to be sent: its size, and its bytes."""
+    """A verified backup that is ready to stream."""
 
     size: int
     blocks: AsyncGenerator[bytes, None]
@@ -75,7 +75,7 @@ class Scan:
 
 
 class Backups:
-    """Makes one backup at a time. `work` must be on the blobs' file system. `clock` gives Unix seconds."""
+    """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class Backups:
 
     @asynccontextmanager
     async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[Prepared]:
-        """Make a verified backup, which can be streamed until the block ends.
+        """Create a verified backup, which can be streamed until the block ends.
 
         Args:
             actor: An admin's public key.
@@ -133,7 +133,7 @@ class Backups:
         """Reserve the working directory for one `scan`, and write `action` to the audit log.
 
         Raises:
-            Forbidden: `actor` is not an admin.
+            ForbiddenError: `actor` is not an admin.
             LimitReachedError: Another backup or verification is running.
         """
         self._gate.admin(actor)
@@ -141,7 +141,7 @@ class Backups:
             raise LimitReachedError("another backup or verification is running: try again when it is done")
         async with self._one:
             try:
-                # A damaged database may reject the entry. Data never leaves unaudited, but a diagnosis may.
+                # A damaged database may reject the entry. Exports must be audited; verification may go on.
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
                     await self._audit.done(action, actor=actor)
                 yield
@@ -149,7 +149,7 @@ class Backups:
                 await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
 
     async def find_damage(self, progress: ProgressHandler) -> list[Damage]:
-        """Check the cluster's replicas, then `scan` this node. Requires `reserve`, and raises as `scan`."""
+        """Check the cluster's replicas, then `scan` this node. Requires `reserve`."""
         progress("checking replicas", 0, None)
         replicas = await self._messages.verify_replicas()
         damage = [
@@ -176,7 +176,7 @@ class Backups:
             raise NotFoundError("this bus has no users yet")
         header = Header(bus=bus, at=int(self._clock()), node=self._node)
         try:
-            # An earlier one may not have been able to remove its own.
+            # An earlier run may have failed to clean up.
             await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
             await asyncio.to_thread(self._work.mkdir, mode=0o700)
             with self._damage.full_scan() as findings:
@@ -237,7 +237,7 @@ class Backups:
         yield END
 
     async def _read(self, actor: str, path: Path, size: int, wanted: str | None) -> AsyncGenerator[bytes, None]:
-        """The bytes of one member of the file and its padding, for as long as the actor is an admin."""
+        """Yield one member and its padding, rechecking for each block that `actor` is still an admin."""
         hasher = sha256()
         with path.open("rb") as file:
             left = size
@@ -247,7 +247,7 @@ class Backups:
                 self._gate.admin(actor)
                 yield block
         if left or (wanted is not None and b64u(hasher.digest()) != wanted):
-            raise StorageUnavailableError(f"{path.name} is damaged on disk: a backup with it could not be restored")
+            raise StorageUnavailableError(f"{path.name} is damaged on disk: the backup would not be restorable")
         yield padding(size)
 
 
@@ -276,10 +276,16 @@ async def put_aside(
     store: Store,
     on_damage: DamageHandler = fail_fast,
 ) -> int:
-    """Copy messages and records into the directory `work`, and write a manifest that lists them and the `blobs`.
+    """Snapshot messages and records into `work_dir`, and write a manifest for them and `blobs`.
 
-    Returns the size of the backup's file, without its signature. Raises BackupInvalidError, StorageUnavailableError,
-    BrokerUnavailableError, OSError.
+    Returns:
+        The size of the backup file without its signature.
+
+    Raises:
+        BackupInvalidError: The data is damaged and `on_damage` is the default.
+        StorageUnavailableError: A store cannot be read.
+        BrokerUnavailableError: nats-server does not respond.
+        OSError: The snapshots cannot be written.
     """
     size = len(END)
     with (work / MANIFEST).open("xb", READ) as manifest:
@@ -323,14 +329,18 @@ async def _copied(
 
 
 def measure(path: Path) -> tuple[int, str]:
-    """A file's size in bytes, and its SHA-256."""
+    """Return a file's size and base64url SHA-256."""
     with path.open("rb") as file:
         found = b64u(file_digest(file, "sha256").digest())
         return file.tell(), found
 
 
 def write_heads(store: Path, manifest: BinaryIO) -> None:
-    """Append the heads of all logs in a copy of the store to a manifest. Raises BackupInvalidError."""
+    """Append the log heads of a store snapshot to a manifest.
+
+    Raises:
+        BackupInvalidError: The snapshot is unreadable.
+    """
     with read_snapshot(store) as snapshot:
         for log, sequence, last in snapshot.heads():
             manifest.write(write_line(LogHead(log=log, sequence=sequence, hash=b64u(digest(last)))))

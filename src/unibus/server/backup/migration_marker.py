@@ -1,6 +1,6 @@
-"""The note in a data directory that its bus was moved to a cluster. While it exists, no daemon starts there.
+"""The marker file that stops a daemon from starting in a data directory whose bus was migrated.
 
-It is on disk before anything is moved, so that a crash cannot lose it.
+It is synced to disk before any data is sent, so a crash cannot leave two live copies of the bus.
 """
 
 import contextlib
@@ -14,7 +14,7 @@ from unibus.server.data_dir import MOVED
 
 
 class Moved(BaseModel):
-    """The bus, the node that it goes to, when it stood still (Unix seconds), and whether all of it is there."""
+    """The bus ID, the target node, when the migration started (Unix seconds), and whether it has finished."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -25,36 +25,44 @@ class Moved(BaseModel):
 
 
 def read_moved(data_dir: Path) -> Moved | None:
-    """The note, if there is one. Raises StartupError when it cannot be read."""
+    """Return the marker, if there is one.
+
+    Raises:
+        StartupError: The marker is unreadable.
+    """
     path = data_dir / MOVED
     try:
         return Moved.model_validate_json(path.read_bytes())
     except FileNotFoundError:
         return None
     except (OSError, ValidationError) as error:
-        raise StartupError(f"{path} cannot be read: it says where the bus of this directory lives now") from error
+        raise StartupError(f"{path} cannot be read: it records where this bus was migrated to") from error
 
 
 def check_not_moved(data_dir: Path) -> None:
-    """Return if the bus in the directory is not moved away. Raises StartupError, which says where it is."""
+    """Check that the directory has no migration marker.
+
+    Raises:
+        StartupError: The bus has been or is being migrated.
+    """
     moved = read_moved(data_dir)
     if moved is None:
         return
     if moved.done:
-        raise StartupError(f"the bus {moved.bus} in {data_dir} was moved to {moved.to}: it lives there, use that node")
+        raise StartupError(f"the bus {moved.bus} in {data_dir} was migrated to {moved.to}: use that node")
     raise StartupError(
-        f"the bus {moved.bus} in {data_dir} is being moved to {moved.to}: repeat unibus migrate-to-kv; or wipe "
-        f"the nodes there for good, and remove {data_dir / MOVED}"
+        f"the bus {moved.bus} in {data_dir} is being migrated to {moved.to}: run `unibus migrate-to-kv` again, "
+        f"or wipe the target nodes and remove {data_dir / MOVED}"
     )
 
 
 def note_moved(data_dir: Path, moved: Moved) -> None:
-    """Write the note, durably. Raises OSError."""
+    """Write the marker durably."""
     replace(data_dir / MOVED, moved.model_dump_json().encode())
 
 
 def forget_moved(data_dir: Path) -> None:
-    """Take the note away, durably. Raises OSError."""
+    """Remove the marker durably."""
     with contextlib.suppress(FileNotFoundError):
         (data_dir / MOVED).unlink()
     sync(data_dir)

@@ -1,4 +1,4 @@
-"""The manifest of a bus that is moved in. It stays on disk, so that a million blobs take little memory."""
+"""Index of an incoming migration's manifest. The lines stay on disk, so many blobs need little memory."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,9 +15,12 @@ from unibus.server.store.blobs.interface import Place
 
 @dataclass(slots=True)
 class Plan:
-    """A manifest in a file. `blobs` has the offset of each blob's line, by room and id.
+    """An indexed manifest file.
 
-    `begun` is set once the records are verified.
+    Attributes:
+        source: The digest of the migrated data.
+        blobs: The file offset of each blob's line, by room and blob ID.
+        started: Whether the records have been received and verified.
     """
 
     manifest: Path
@@ -30,32 +33,39 @@ class Plan:
 
     @property
     def state(self) -> StreamState:
-        """What the stream of messages must contain."""
-        found = self.messages
-        return stream_state(found)
+        """The expected state of the message stream."""
+        return stream_state(self.messages)
 
     def blob(self, room: str, blob: str) -> StoredBlob:
-        """The manifest's entry for a blob. Raises NotFoundError."""
+        """Return the manifest line for a blob.
+
+        Raises:
+            NotFoundError: The manifest does not list it.
+        """
         try:
             offset = self.blobs[room, blob]
         except KeyError:
-            raise NotFoundError("the manifest names no such blob") from None
+            raise NotFoundError("the manifest lists no such blob") from None
         with self.manifest.open("rb") as file:
             file.seek(offset)
             match read_line(file.readline()):
                 case StoredBlob() as part:
                     return part
                 case _:
-                    raise BackupInvalidError("its manifest has changed")
+                    raise BackupInvalidError("the manifest changed on disk")
 
 
 def place_of(part: StoredBlob) -> Place:
-    """Where a blob goes."""
+    """Return the blob store key for a manifest line."""
     return Place(part.room, part.id, part.owner)
 
 
 def read_plan(path: Path) -> Plan:
-    """What a manifest in a file says. Blocks. Raises BackupInvalidError."""
+    """Read and index a manifest file, with blocking I/O.
+
+    Raises:
+        BackupInvalidError: The manifest is invalid.
+    """
     manifest = Manifest(path)
     header, messages = manifest.header(), manifest.messages()
     records = next(part for part in manifest.parts() if isinstance(part, Records))

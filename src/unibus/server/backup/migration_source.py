@@ -1,7 +1,7 @@
-"""Reads the bus of a stopped daemon to move it to a cluster. Everything is verified, and nothing is changed.
+"""The source side of a migration: export and verify the bus of a stopped daemon.
 
-Copies of records and messages are in a temporary directory. Only the note about the move stays. It is written before
-anything reaches the cluster: from then on no daemon starts here, so that there are never two of the same bus.
+Snapshots go to a temporary directory. The only lasting change is the migration marker, which is written before any data
+reaches the cluster, so that two copies of the bus never run at once.
 """
 
 import asyncio
@@ -35,13 +35,13 @@ from unibus.server.store.kv.engine import KvStore
 
 _NODE = "migrate-to-kv"
 READY_WITHIN = 60.0
-"""Seconds that a store on a nats-server may take to be current."""
+"""Seconds to wait for a KV store's replica to catch up."""
 Progress = Callable[[str, int, int | None], object]
-"""Told what is being done, how far it is, and of how much where that is known."""
+"""Called with the current stage, the units done, and the total if it is known."""
 
 
 class Source:
-    """A bus that does not run. `bus` is its id. Call `copy` before using its contents."""
+    """A stopped bus. Call `copy` before accessing its contents."""
 
     def __init__(
         self, data_dir: Path, store: Store, blobs: BlobStore, server: Private, bus: str, clock: Callable[[], float]
@@ -54,13 +54,19 @@ class Source:
         self._server = server
         moved = read_moved(data_dir)
         self._noted = moved is not None
-        # The time is that of the first try, so that a try that goes on moves the same thing.
+        # Reuse the first attempt's timestamp, so that a resumed migration sends the same manifest.
         self._at = moved.at if moved is not None else int(clock())
 
     async def copy(self, progress: Progress) -> Totals:
-        """Put copies aside and verify them; how much there is.
+        """Snapshot and verify the bus.
 
-        Raises BackupInvalidError, BrokerUnavailableError, StorageUnavailableError.
+        Returns:
+            The amount of data to migrate.
+
+        Raises:
+            BackupInvalidError: The data fails verification.
+            BrokerUnavailableError: The temporary nats-server does not respond.
+            StorageUnavailableError: The snapshots cannot be written.
         """
         progress("copying", 0, None)
         header = Header(bus=self.bus, at=self._at, node="")
@@ -70,12 +76,12 @@ class Source:
 
     @property
     def manifest(self) -> Path:
-        """The file that names all parts."""
+        """The manifest file."""
         return self._work / MANIFEST
 
     @property
     def records(self) -> Path:
-        """The copy of the store."""
+        """The snapshot of the record store."""
         return self._work / "store.sqlite3"
 
     @property
@@ -85,32 +91,32 @@ class Source:
 
     @property
     def digest(self) -> str:
-        """The digest of all that there is, as `model.migration.contents` gives it."""
+        """The digest of the bus's contents; see `manifest_digest`."""
         found = Manifest(self.manifest)
         return contents(chain([found.header()], found.parts(), found.heads()))
 
     def blobs(self) -> list[StoredBlob]:
-        """All blobs."""
+        """List all blobs."""
         return [part for part in Manifest(self.manifest).parts() if isinstance(part, StoredBlob)]
 
     def read(self, blob: StoredBlob, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """A blob's bytes from `start` up to `stop`."""
+        """Stream a blob's bytes from `start` up to `stop`."""
         return self._blobs.read(blob.room, blob.id, start, stop)
 
     def note(self, to: str, *, done: bool) -> None:
-        """Note that the bus goes `to` a node, or lives there once it is `done`. No daemon starts here any more."""
+        """Write the migration marker, after which no daemon starts in this directory."""
         with _writing(self._data_dir):
             note_moved(self._data_dir, Moved(bus=self.bus, to=to, at=self._at, done=done))
 
     def forget(self) -> None:
-        """Take the note away, if it was not there when this began: nothing has come of the move."""
+        """Remove the marker after a migration failed to start, unless an earlier attempt wrote it."""
         if not self._noted:
             forget_moved(self._data_dir)
 
     async def _held(self) -> AsyncIterator[Held]:
-        """All blobs, which need no copies, in an order that each try has."""
+        """Yield all blobs in a deterministic order. They need no snapshot, because the daemon is stopped."""
         _, held = await self._blobs.survey()
-        for one in sorted(held, key=lambda held: held.place):
+        for one in sorted(held, key=lambda blob: blob.place):
             yield one
 
     def _verify(self, progress: Progress) -> Totals:
@@ -129,32 +135,41 @@ class Source:
 
 @contextlib.contextmanager
 def _writing(data_dir: Path) -> Iterator[None]:
-    """What the disk refuses in here is told as what the move needs it for."""
     try:
         yield
     except OSError as error:
         raise StorageUnavailableError(
-            f"cannot copy records and messages within {data_dir}: {reason_of(error)}; mend that and try again"
+            f"cannot copy records and messages within {data_dir}: {reason_of(error)}; fix that and try again"
         ) from error
 
 
 @asynccontextmanager
 async def open_source(data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float]) -> AsyncIterator[Source]:
-    """The bus in `data_dir`, held until this is left. `clock` gives Unix seconds.
+    """Lock a data directory and open its bus for migration.
 
-    Raises StartupError when a daemon uses the directory or it holds no bus that can be moved, StorageUnavailableError.
+    Args:
+        data_dir: The data directory of a stopped daemon.
+        nats_server: The binary that reads the messages, or None for the installed one.
+        clock: Returns Unix seconds.
+
+    Yields:
+        The source, which is usable until the block exits.
+
+    Raises:
+        StartupError: The directory is in use or has no bus that can be migrated.
+        StorageUnavailableError: The data cannot be read.
     """
     kv = (data_dir / REPLICA).exists()
     if not kv and not (data_dir / STORE).exists():
-        raise StartupError(f"{data_dir} holds no bus: name the data directory of the node that it is moved from")
+        raise StartupError(f"{data_dir} contains no bus: specify the data directory of the source node")
     async with AsyncExitStack() as stack:
         stack.enter_context(DataDir(data_dir))
         if clustered(data_dir):
-            raise StartupError(f"{data_dir} belongs to a cluster: its bus is in the kv already")
+            raise StartupError(f"{data_dir} already belongs to a cluster: there is nothing to migrate")
         if (data_dir / BUS_KEYS).exists() or not (data_dir / MESSAGES).exists():
             raise StartupError(
                 f"the messages of {data_dir} may be in an external nats-server: make a backup, restore it into a new "
-                "directory, and move that"
+                "directory, and migrate that"
             )
         work = data_dir / MOVING
         work.mkdir(mode=0o700)
@@ -172,14 +187,16 @@ async def open_source(data_dir: Path, *, nats_server: Path | None, clock: Callab
             raise StartupError(f"{data_dir} has damaged blobs: start its daemon and run `unibus verify`")
         first = await store.entries(DIRECTORY, 0, 1)
         if not first:
-            raise StartupError(f"the bus in {data_dir} has no users yet: found one with unibus init at the new node")
+            raise StartupError(
+                f"the bus in {data_dir} has no users yet: run `unibus init` against the new node instead"
+            )
         yield Source(data_dir, store, blobs, server, b64u(digest(first[0].value)), clock)
 
 
 async def _kv(
     data_dir: Path, server: Private, stack: AsyncExitStack, clock: Callable[[], float]
 ) -> tuple[Store, BlobStore]:
-    """The store of a node that was alone; what its replica has not caught up with is in the server."""
+    """Open a single node's KV store, and wait for its local replica to catch up with the server."""
 
     async def durable() -> bool:
         return False
@@ -196,7 +213,7 @@ async def _kv(
     )
 
     async def leave() -> None:
-        with contextlib.suppress(StorageUnavailableError):  # then it counts as a node that is away until it is removed
+        with contextlib.suppress(StorageUnavailableError):  # on failure, it is listed as offline until removed
             await store.forget_node(_NODE)
         await store.close()
 

@@ -1,9 +1,9 @@
-"""Moves a bus from another node into this cluster. Everything is verified before it counts, and compared at the end.
+"""The target side of a migration: receive, verify and import a bus into an empty cluster.
 
-Manifest and records come first, and are verified like those of a backup. Then the store notes that a move has begun, so
-that no node serves, and stores the bus's first record: of two buses that are moved or created at the same time, one
-wins. Blobs, messages and the other records follow; what is there already is skipped. A last note completes the move.
-All of it takes the bootstrap token. Must never change an existing bus.
+The manifest and records arrive first and are verified like a backup. The migration log then records the start, which
+stops all nodes from serving, and the bus's first record is stored, so only one concurrent migration or bus creation can
+win. Blobs, messages and the remaining records follow, skipping what already exists. After a final comparison, another
+log entry completes the migration. An existing bus is never modified.
 """
 
 import asyncio
@@ -32,15 +32,14 @@ from unibus.server.store.blobs.interface import BlobStore, Held, Upload
 from unibus.server.store.interface import Append, PositionTaken, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
-_ANEW = "go on with that one, or start the cluster anew, with empty data directories"
+_ANEW = "resume the original migration, or restart the cluster with empty data directories"
 
 
 class Moving:
-    """Takes in one bus, in steps that can each be repeated. `work` is a directory for copies.
+    """Imports one bus in idempotent steps, each of which requires the bootstrap token.
 
-    `bootstrap` gives the token that creates a bus, None if there is one; `clock` gives Unix seconds. `shared` says that
-    the store is a cluster's: a bus can be moved to no other. All methods raise BootstrapTokenError, ConstraintError and
-    StorageUnavailableError.
+    `bootstrap` returns that token, or None once a bus exists. `shared` is true for the KV store, the only valid target.
+    Every method can raise the errors of `check`.
     """
 
     def __init__(
@@ -70,16 +69,22 @@ class Moving:
         self._doing, self._done, self._of = "", 0, 0
 
     def check(self, token: str) -> None:
-        """Return if `token` allows to create a bus here, and there is none yet."""
+        """Check that `token` authorizes a migration to this node.
+
+        Raises:
+            BootstrapTokenError: The token is wrong, or a bus already exists.
+            ConstraintError: The node does not use the KV store.
+            StorageUnavailableError: The store is not ready.
+        """
         self._books.check_read()
         check_bootstrap(token, self._bootstrap(), self._audit, "bus.move")
         if not self._shared:
             raise ConstraintError(
-                "this node keeps its bus in sqlite: start it with --store kv and a --data-dir of its own"
+                "the target node uses the sqlite store: start it with --store kv and its own --data-dir"
             )
 
     async def look(self, token: str) -> MoveView:
-        """How far the move is."""
+        """Return the migration's progress."""
         self.check(token)
         _, move = await last_move(self._store)
         here = self._plan is not None and await self._messages.holds(self._plan.state)
@@ -89,7 +94,11 @@ class Moving:
         return told.model_copy(update={"stage": move.stage, "bus": move.bus, "source": move.source})
 
     async def take_manifest(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
-        """Take the manifest, which lists all parts of the bus. Does not change the store. Raises InvalidInputError."""
+        """Receive the manifest. This does not modify the store.
+
+        Raises:
+            InvalidInputError: The source's clock is ahead of this node's.
+        """
         self.check(token)
         async with self._step():
             self._plan = None
@@ -99,15 +108,13 @@ class Moving:
             await _write(path, blocks)
             plan = await asyncio.to_thread(read_plan, path)
             if plan.header.at > self._clock() + WINDOW:
-                raise InvalidInputError(
-                    "the clock of the bus's old node is ahead of this node's: set one of them right"
-                )
+                raise InvalidInputError("the source node's clock is ahead of this node's: synchronize the clocks")
             await self._check_move(plan)
             self._plan = plan
         return await self.look(token)
 
     async def take_records(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
-        """Take the copy of the store, verify all of it, and begin. From here on no node serves until the end."""
+        """Receive and verify the store snapshot, then start the migration. No node serves until it finishes."""
         self.check(token)
         async with self._step():
             plan = self._planned()
@@ -118,7 +125,11 @@ class Moving:
         return await self.look(token)
 
     async def upload(self, token: str, room: str, blob: str) -> Upload | Held:
-        """How much of a blob is here; the blob, if it is complete. Raises NotFoundError if the manifest does not list it."""
+        """Return a blob's upload progress, or the blob if it is complete.
+
+        Raises:
+            NotFoundError: The manifest does not list the blob.
+        """
         self.check(token)
         part = self._begun().blob(room, blob)
         place = place_of(part)
@@ -128,7 +139,7 @@ class Moving:
     async def receive(
         self, token: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]
     ) -> Upload | Held:
-        """Take a part of a blob; after the last part, the blob itself. Raises as `BlobStore` does."""
+        """Store part of a blob with `BlobStore.receive`. Return the progress, or the blob once it is complete."""
         self.check(token)
         part = self._begun().blob(room, blob)
         if (held := await self._blobs.find(room, blob)) is not None:
@@ -140,7 +151,11 @@ class Moving:
         return await self._blobs.finish(place_of(part), unb64u(part.note), part.stored_at)
 
     async def take_messages(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
-        """Take the snapshot of the messages and import it. Raises BrokerUnavailableError."""
+        """Receive and import the stream snapshot.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+        """
         self.check(token)
         async with self._step():
             plan = self._begun()
@@ -151,16 +166,17 @@ class Moving:
         return await self.look(token)
 
     async def finish(self, token: str) -> MoveView:
-        """Copy all records, compare everything with what was sent, and begin to serve the bus.
+        """Import the records, compare everything with the source, and start serving. A retry resumes the import.
 
-        Raises BrokerUnavailableError. Can be repeated, and then continues.
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
         """
         self.check(token)
         async with self._step():
             plan = self._begun()
             await self._check_blobs(plan)
             if not await self._messages.holds(plan.state):
-                raise ConstraintError("the messages are not here yet: move them first")
+                raise ConstraintError("the messages have not been migrated yet: upload them first")
             await self._copy_records(plan)
             bus, source = plan.header.bus, plan.source
             await self._audit.done("bus.move", actor=NOBODY, target=bus, source=source)
@@ -172,17 +188,17 @@ class Moving:
 
     @asynccontextmanager
     async def _step(self) -> AsyncIterator[None]:
-        """Runs one step at a time, and turns its errors into ones for the client."""
+        """Serialize steps and translate their errors for the client."""
         async with self._turn:
             try:
                 yield
             except BackupInvalidError as error:
-                raise ConstraintError(f"what is to be moved does not hold: {error.message}") from error
+                raise ConstraintError(f"the migration data is invalid: {error.message}") from error
             except PositionTaken as error:
-                raise ConstraintError("another move into this cluster goes on at the same time") from error
+                raise ConstraintError("another migration to this cluster is in progress") from error
             except OSError as error:
-                reason = "the disk is full" if is_disk_full(error) else "the disk refuses to read or write"
-                raise StorageUnavailableError(f"the move cannot go on: {reason}; mend that and try again") from error
+                reason = "the disk is full" if is_disk_full(error) else "disk I/O error"
+                raise StorageUnavailableError(f"the migration failed: {reason}; fix that and try again") from error
             finally:
                 self._tell("", 0)
 
@@ -194,23 +210,23 @@ class Moving:
 
     def _planned(self) -> Plan:
         if self._plan is None:
-            raise ConstraintError("this node knows nothing of this move: begin again, what is there is kept")
+            raise ConstraintError("this node has no manifest for the migration: run it again to resume")
         return self._plan
 
     def _begun(self) -> Plan:
         plan = self._planned()
         if not plan.begun:
-            raise ConstraintError("the records come before all else")
+            raise ConstraintError("the records must be uploaded first")
         return plan
 
     async def _check_move(self, plan: Plan) -> tuple[int, bool]:
-        """How many moves were noted, and whether this one has begun. Raises ConstraintError if another one has."""
+        """Return the migration log's length and whether this migration has started. Reject a conflicting one."""
         after, move = await last_move(self._store)
         begun = move is not None and move.stage == "begun"
         if move is not None and begun and move.bus != plan.header.bus:
-            raise ConstraintError(f"the bus {move.bus} is being moved in here: {_ANEW}")
+            raise ConstraintError(f"the bus {move.bus} is being migrated to this cluster: {_ANEW}")
         if move is not None and begun and move.source != plan.source:
-            raise ConstraintError(f"this bus is not as it was when its move began: {_ANEW}")
+            raise ConstraintError(f"this bus has changed since its migration started: {_ANEW}")
         return after, begun
 
     async def _receive(self, part: Messages | Records, blocks: AsyncIterator[bytes]) -> Path:
@@ -218,18 +234,18 @@ class Moving:
         path.unlink(missing_ok=True)
         self._tell("receiving", 0)
         if await _write(path, blocks) != (part.size, part.sha256):
-            raise BackupInvalidError(f"{part.name} is not what the manifest names")
+            raise BackupInvalidError(f"{part.name} does not match the manifest")
         return path
 
     def _verify(self, plan: Plan) -> bytes:
-        """Verify the records and the blobs' manifests; the first record of the bus. Blocks."""
+        """Verify the records and blob manifests with blocking I/O, and return the bus's first record."""
         records = self._work / plan.records.name
         verified = verify(
             Manifest(plan.manifest), records, plan.header.bus, lambda done, of: self._tell("verifying", of, done)
         )
-        # The floor under signed requests is set by that time. What the node's own clock has seen tells of a lie.
+        # The manifest's time sets the replay cutoff, so reject one that the source's audit log contradicts.
         if verified.latest > plan.header.at + WINDOW:
-            raise BackupInvalidError("it was in use after the time that it names as its end")
+            raise BackupInvalidError("the audit log has entries later than the manifest's timestamp")
         with read_snapshot(records, checked=True) as snapshot:
             _, genesis, _ = next(snapshot.entries(DIRECTORY))
             return genesis
@@ -246,14 +262,14 @@ class Moving:
             (first,) = await self._store.entries(DIRECTORY, 0, 1)
             if first.value != genesis:
                 await note_move(self._store, after, move.model_copy(update={"stage": "dropped"}))
-                raise ConstraintError("this cluster has a bus already, which stays as it is") from error
+                raise ConstraintError("this cluster already has a bus, which was left unchanged") from error
 
     async def _check_blobs(self, plan: Plan) -> None:
-        self._tell("looking for blobs", len(plan.blobs))
+        self._tell("checking blobs", len(plan.blobs))
         for room, blob in plan.blobs:
             part = plan.blob(room, blob)
             if await self._blobs.find(room, blob) != Held(place_of(part), part.size, unb64u(part.note), part.stored_at):
-                raise ConstraintError(f"the blob {blob} is not here yet: move the blobs first")
+                raise ConstraintError(f"the blob {blob} has not been migrated yet: upload the blobs first")
             self._progress()
 
     async def _copy_records(self, plan: Plan) -> None:
@@ -275,7 +291,7 @@ def _compare(records: Path, copy: Path, bus: str) -> None:
 
 
 async def _write(path: Path, blocks: AsyncIterator[bytes]) -> tuple[int, str]:
-    """Write the new file `path`; its size and its SHA-256."""
+    """Write a new file and return its size and SHA-256."""
     hasher = hashlib.sha256()
     with path.open("xb") as file:
         async for block in blocks:

@@ -1,7 +1,7 @@
-"""Copies a bus's records from a verified copy into another store, and compares both byte by byte.
+"""Import of records from a verified snapshot into another store.
 
-The directory comes last. Records that are there already are skipped, so an interrupted copy can continue. Must never
-count a record as copied because it was sent: only what the store returns counts.
+The directory is copied last. Existing records are skipped, so an interrupted import can resume. Success is established
+by reading everything back and comparing it, not by acknowledgements.
 """
 
 import contextlib
@@ -12,28 +12,30 @@ from itertools import zip_longest
 from unibus.errors import StorageUnavailableError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.backup.verify import AUDIT_PREFIX
-from unibus.server.services.migration_log import LOG as MOVES
+from unibus.server.services.migration_log import LOG as MIGRATION_LOG
 from unibus.server.store.interface import Append, PositionTaken, Store
 from unibus.server.store.sqlite.snapshot import Snapshot
 from unibus.tasks import for_each
 
 AT_ONCE = 32
-"""Logs that are copied at the same time: each write waits for a majority's disks."""
+"""Logs are copied concurrently because each write waits for a quorum to sync."""
 
 
 def moved_name(log: str, bus: str) -> str | None:
-    """The name of a moved log in its new store; None for one that only concerned the old store.
+    """Return a log's name in the target store, or None if it is not migrated.
 
-    Each node writes its own audit trail from its first start, so one that is moved gets the bus's id in its name.
+    Target nodes already have audit logs, so migrated ones get the bus ID as a suffix.
     """
-    if log == MOVES:
+    if log == MIGRATION_LOG:
         return None
     return f"{log}@{bus[:8]}" if log.startswith(AUDIT_PREFIX) else log
 
 
 async def copy_records(source: Snapshot, store: Store, bus: str, progress: Callable[[], object]) -> None:
-    """Append everything from `source` that `store` lacks. `progress` is called for each entry. Raises
-    StorageUnavailableError.
+    """Append the entries of `source` that `store` lacks, calling `progress` for each entry.
+
+    Raises:
+        StorageUnavailableError: The store cannot be written.
     """
     lengths = {log: length for log, length, _ in source.heads()}
     marks: dict[str, dict[str, bytes]] = defaultdict(dict)
@@ -61,21 +63,27 @@ async def _copy_log(
     there = last.position if last is not None else 0
     for position, value, attached in source.entries(log):
         if position > there:
-            # What the whole log gives comes with its last entry: nobody reads marks before the move is through.
+            # Nothing reads the index during a migration, so write its final state with the last entry.
             change = Append(name, position, value, attached, marks if position == length else {})
-            with contextlib.suppress(PositionTaken):  # the same move, sent twice; `compare` tells whether it is
+            with contextlib.suppress(PositionTaken):  # probably a concurrent retry; the final comparison checks
                 await store.append(change)
         progress()
 
 
 def compare(source: Snapshot, copy: Snapshot, bus: str) -> None:
-    """Check that `copy` has everything in `source`, byte for byte. Raises StorageUnavailableError, naming a difference."""
+    """Check that `target` contains everything in `source`, byte for byte.
+
+    Raises:
+        StorageUnavailableError: A log or the index differs.
+    """
     for log, _, _ in source.heads():
         if (name := moved_name(log, bus)) is None:
             continue
         if any(ours != theirs for ours, theirs in zip_longest(source.entries(log), copy.entries(name))):
             raise StorageUnavailableError(
-                f"the log {log!r} is not here as it was sent: start the cluster anew, and move again"
+                f"the imported log {log!r} differs from the source: wipe the cluster and migrate again"
             )
     if dict(source.marks()) != dict(copy.marks()):
-        raise StorageUnavailableError("who is in which room is not here as it was sent: start the cluster anew")
+        raise StorageUnavailableError(
+            "the imported membership index differs from the source: wipe the cluster and migrate again"
+        )

@@ -1,7 +1,7 @@
-"""Restores a bus from a backup while no daemon runs: verifies everything, then puts it into place in one step.
+"""Offline restore and verification of backup files.
 
-It is prepared in a directory of its own below the data directory, and becomes the bus by a rename. Until then nothing
-else is changed, and an interrupted restore leaves the directory as it was.
+A backup is unpacked and verified in a subdirectory of the data directory, then committed with one rename. An
+interruption before that leaves the data directory unchanged.
 """
 
 import contextlib
@@ -41,7 +41,7 @@ from unibus.server.store.sqlite.engine import SqliteStore
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """What was restored: the bus, when and by whom the backup was made, and how much it contains."""
+    """Summary of a restore: the bus, when and by whom the backup was signed, and item counts."""
 
     bus: str
     at: int
@@ -56,10 +56,22 @@ class Restored:
 async def restore(
     path: Path, data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], progress: ProgressHandler
 ) -> Restored:
-    """Put the bus in the backup at `path` into `data_dir`. `clock` gives Unix seconds.
+    """Restore a backup into a data directory that has no bus.
 
-    Raises BackupInvalidError for what does not verify; StartupError when the directory is in use or holds a bus, when the
-    clock is wrong or there is no nats-server to use; StorageUnavailableError when the disk does not take it.
+    Args:
+        path: The backup.
+        data_dir: The destination, which is created if necessary.
+        nats_server: The binary that restores the messages, or None for the installed one.
+        clock: Returns Unix seconds.
+        progress: Called as the restore advances.
+
+    Returns:
+        A summary of what was restored.
+
+    Raises:
+        BackupInvalidError: The backup fails verification.
+        StartupError: The directory is in use or has a bus, the clock is wrong, or nats-server is missing.
+        StorageUnavailableError: The data cannot be written.
     """
     with _new_or_empty(data_dir) as held:
         work = data_dir / RESTORING
@@ -71,11 +83,9 @@ async def restore(
             held.commit()
         except OSError as error:
             reason = "the disk is full" if is_disk_full(error) else reason_of(error)
-            raise StorageUnavailableError(
-                f"the backup cannot be restored: {reason}; mend that and try again"
-            ) from error
+            raise StorageUnavailableError(f"the backup cannot be restored: {reason}; fix that and try again") from error
         except BackupInvalidError as error:
-            raise BackupInvalidError(f"{path} is not a backup to restore: {error.message}") from error
+            raise BackupInvalidError(f"{path} is not a valid backup: {error.message}") from error
         finally:
             shutil.rmtree(work, ignore_errors=True)
     return restored
@@ -135,32 +145,32 @@ def _extract_for_checks(
 
 def _check_signer(verified: Verified, signer: str, seal: Seal) -> None:
     if seal.bus != verified.directory.bus:
-        raise BackupInvalidError("it was signed for another bus")
+        raise BackupInvalidError("the backup was signed for another bus")
     if not verified.directory.is_admin(signer):
-        raise BackupInvalidError("it is not signed by an admin of its bus")
+        raise BackupInvalidError("the backup is not signed by an admin of its bus")
 
 
 @contextlib.contextmanager
 def _new_or_empty(path: Path) -> Iterator[DataDir]:
-    """The data directory, held; as it was before when this ends in an error."""
+    """Lock a data directory that has no bus. On error, remove what this function created."""
     made = not path.exists()
     had_lock = (path / "lock").exists()
     with DataDir(path) as held:
         if held.holds_bus:
-            raise StartupError(f"{path} holds a bus already: move it away, or name another --data-dir")
+            raise StartupError(f"{path} already contains a bus: move it away, or use another --data-dir")
         try:
             yield held
         except BaseException:
             if not had_lock:
                 (path / "lock").unlink()
             if made:
-                with contextlib.suppress(OSError):  # somebody else has put something there
+                with contextlib.suppress(OSError):  # another process has added files
                     path.rmdir()
             raise
 
 
 class _Restore:
-    """One restore into `work`, step by step."""
+    """Unpacks and verifies one backup in `work_dir`."""
 
     def __init__(self, work: Path, clock: Callable[[], float], progress: ProgressHandler) -> None:
         self._work = work
@@ -176,9 +186,9 @@ class _Restore:
         )
         _check_signer(verified, signer, seal)
         now = int(self._clock())
-        # The floor under signed requests is set by this clock. What the node's own has seen tells when it is behind.
+        # This clock sets the replay cutoff, so it must not be behind any time that the backed-up node has seen.
         if max(header.at, verified.latest) > now + WINDOW:
-            raise StartupError("this machine's clock is behind the backup: set it first")
+            raise StartupError("this machine's clock is behind the backup: correct it first")
         frames = await self._restore_messages(messages, header.node, nats_server)
         await self._note(header.node, signer, seal.sha256, now)
         for used in (MANIFEST, messages.name):

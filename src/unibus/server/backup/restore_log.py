@@ -1,7 +1,7 @@
-"""The store's notes about restored backups, so that nothing that was used before a restore can be used again.
+"""The log of restores, which prevents replay of requests from before a restore.
 
-Used nonces are not in a backup. Instead, requests are refused that could have been used before the restore: all that
-were signed up to a full time window after it, because a signer's clock may be that far ahead.
+Backups do not contain used nonces. Instead, all requests signed up to `MAX_CLOCK_SKEW` after the restore are rejected,
+because a signer's clock may be that far ahead.
 """
 
 from unibus.crypto.encoding import dump_json, load_json
@@ -13,14 +13,14 @@ LOG = "restores"
 
 
 async def note_restore(store: Store, at: int, backup: str) -> None:
-    """Note that the backup with the digest `backup` was restored at the Unix time `at`."""
+    """Record that the backup with digest `backup` was restored at Unix time `at`."""
     last = await store.last(LOG)
     entry = {"at": at, "backup": backup, "floor": at + WINDOW}
     await store.append(Append(LOG, last.position + 1 if last else 1, dump_json(entry)))
 
 
 async def floor(store: Store) -> int:
-    """The Unix time up to which signed requests are refused; 0 if no backup was restored."""
+    """Return the Unix time up to which signed requests are rejected, or 0 if there was no restore."""
     last = await store.last(LOG)
     if last is None:
         return 0
@@ -28,4 +28,4 @@ async def floor(store: Store) -> int:
         case {"floor": int(seconds)}:
             return seconds
         case _:
-            raise StorageUnavailableError("the note of the last restore is damaged: restore from a backup")
+            raise StorageUnavailableError("the restore log is damaged: restore from a backup")

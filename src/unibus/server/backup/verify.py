@@ -1,8 +1,7 @@
-"""Verifies a whole backup by the daemon's own rules, before any of it is used.
+"""Verification of a backup's records and blob manifests, treating the backup as untrusted input.
 
-The same reducers check here what clients check: signatures, hash chains, rules and commitments. Marks, which only nodes
-use, must be what the records give. Messages are not checked: with `--bus-auth off` anybody may have sent some, and
-every reader checks them. Must never believe anything only because the backup says so.
+The reducers check signatures, hash chains, rules and commitments, as they do in clients. Index entries must match the
+records. Messages are left to readers to verify, because with `--bus-auth off` anyone may have published them.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -22,10 +21,10 @@ from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record
 from unibus.model.room import Room
 from unibus.server.backup.archive import Manifest
-from unibus.server.backup.restore_log import LOG as RESTORES
+from unibus.server.backup.restore_log import LOG as RESTORE_LOG
 from unibus.server.services.audit import read_entry
 from unibus.server.services.membership import check_sealed_keys, marks_of
-from unibus.server.services.migration_log import LOG as MOVES
+from unibus.server.services.migration_log import LOG as MIGRATION_LOG
 from unibus.server.store.sqlite.snapshot import Snapshot, read_snapshot
 
 AUDIT_PREFIX = "audit/"
@@ -34,9 +33,11 @@ Progress = Callable[[], object]
 
 @dataclass(slots=True)
 class Verified:
-    """What a backup's records contain: the directory, the marks, and the number of epochs of each room.
+    """The state derived from a backup's records.
 
-    `latest` is the latest time in the audit trails, in Unix seconds of the clock that checked signed requests.
+    Attributes:
+        epochs: The number of epochs in each room.
+        latest_audit_time: The latest Unix time in the audit logs, by the clock that checked signed requests.
     """
 
     directory: Directory = field(default_factory=Directory)
@@ -55,7 +56,7 @@ def verify(
     progress: Callable[[int, int], object],
     on_damage: DamageHandler = fail_fast,
 ) -> Verified:
-    """Verify a copy of the store, and the owners of the blobs, against a manifest. Blocks.
+    """Verify a store snapshot and the blobs' owners against a manifest, with blocking I/O.
 
     Args:
         manifest: Lists the expected log heads and the blobs.
@@ -91,21 +92,21 @@ def verify_records(
     with checking(on_damaged_log, "log", DIRECTORY):
         _verify_directory(snapshot, verified, progress)
         if verified.directory.bus != bus:
-            raise BackupInvalidError("its records are those of another bus than its manifest names")
+            raise BackupInvalidError("the records belong to another bus than the manifest")
     named = iter(heads)
     for log, sequence, last in snapshot.heads():
         with checking(on_damaged_log, "log", log):
             if next(named, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
-                raise BackupInvalidError(f"its manifest does not name the head that the log {log!r} has")
+                raise BackupInvalidError(f"the head of the log {log!r} does not match the manifest")
             if log.startswith(ROOM_PREFIX):
                 if DIRECTORY not in verified.damaged_logs:
                     _verify_room(snapshot, log, verified, progress)
             elif log != DIRECTORY:
                 _verify_notes(snapshot, log, verified, progress)
     if (missing := next(named, None)) is not None:
-        raise BackupInvalidError(f"its manifest names a log {missing.log!r}, which is not there")
+        raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
     if not verified.damaged_logs and dict(snapshot.marks()) != verified.marks:
-        on_damage(Damage(kind="database", detail="who is in which room is not what its records say"))
+        on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified
 
 
@@ -115,7 +116,7 @@ def _verify_blob(part: StoredBlob, verified: Verified) -> None:
         manifest = unb64u(part.note)
         envelope = read_envelope(manifest)
         if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or envelope.sender != part.owner:
-            raise BackupInvalidError(f"the blob {part.id} belongs to nobody")
+            raise BackupInvalidError(f"the blob {part.id} has an invalid room, epoch or owner")
         epoch = Room(str(verified.directory.bus), part.room).epoch_ref(envelope.epoch)
         verify_frame(manifest, envelope, epoch, manifest_purpose(part.id))
 
@@ -127,7 +128,7 @@ def _verify_directory(snapshot: Snapshot, verified: Verified, progress: Progress
             record = read_record(raw)
             directory.check(record)
             if attached:
-                raise BackupInvalidError("its directory carries keys, which no directory does")
+                raise BackupInvalidError("a directory record has unexpected sealed keys")
             directory.apply(record)
             progress()
     verified.records += directory.head.sequence
@@ -151,28 +152,28 @@ def _verify_room(snapshot: Snapshot, log: str, verified: Verified, progress: Pro
 
 
 def _verify_notes(snapshot: Snapshot, log: str, verified: Verified, progress: Progress) -> None:
-    if log not in {MOVES, RESTORES} and not log.startswith(AUDIT_PREFIX):
-        raise BackupInvalidError(f"it has a log {log!r}, which no bus has")
+    if log not in {MIGRATION_LOG, RESTORE_LOG} and not log.startswith(AUDIT_PREFIX):
+        raise BackupInvalidError(f"unexpected log {log!r}")
     last = 0.0
     for number, (position, raw, attached) in enumerate(snapshot.entries(log), 1):
         with _naming(f"the log {log!r}"):
             load_json(raw)
             found = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
         if position != number or attached or (found is not None and found.number != number):
-            raise BackupInvalidError(f"the log {log!r} is not whole")
+            raise BackupInvalidError(f"the log {log!r} has gaps or unexpected attachments")
         if found is not None:
-            last = found.at  # earlier ones may be from when the clock was ahead
+            last = found.at  # not max(): earlier entries may date from when the clock was ahead
         progress()
     verified.latest = max(verified.latest, last)
 
 
 @contextmanager
 def _naming(what: str) -> Iterator[None]:
-    """Turns any error into BackupInvalidError that names `what`."""
+    """Convert validation errors to a `BackupInvalidError` that names `item`."""
     try:
         yield
     except BackupInvalidError:
         raise
     except (UnibusError, ValueError) as error:
-        reason = error.message if isinstance(error, UnibusError) else "an entry is of no known form"
-        raise BackupInvalidError(f"{what} does not hold: {reason}") from error
+        reason = error.message if isinstance(error, UnibusError) else "malformed entry"
+        raise BackupInvalidError(f"{what} is invalid: {reason}") from error

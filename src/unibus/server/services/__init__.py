@@ -1,1 +1,1 @@
-"""The only writers: authorize, append, publish the change. Never speaks HTTP or NATS itself."""
+"""Application services: authorize a change, write it to the store, and publish it. Independent of HTTP and NATS."""

@@ -1,8 +1,7 @@
-"""Deletes the contents of abandoned rooms, whose last member was removed from the bus: after a while, or for an admin.
+"""Deletion of the messages and blobs of abandoned rooms, whose members have all been revoked.
 
-Nobody can ever read such a room again, because a revoked identity never comes back and only members can add others. Its
-records stay, as all records do. Must never delete anything from a room with an active member, whoever asks, and must
-not reveal whether a room exists.
+Such a room can never be read again, because revocation is permanent and only members can add members. Its records are
+kept. Not even an admin can purge a room with an active member, or learn here whether a room exists.
 """
 
 from collections.abc import Callable
@@ -27,7 +26,7 @@ log = structlog.stdlib.get_logger("unibus.abandoned")
 
 
 class Abandoned:
-    """The contents of abandoned rooms. `clock` gives Unix seconds; they are kept for `grace` seconds."""
+    """Purges abandoned rooms on request, or automatically after `grace` seconds. `clock` returns Unix seconds."""
 
     def __init__(
         self,
@@ -51,22 +50,28 @@ class Abandoned:
         self._freed: set[str] = set()
 
     async def purge(self, actor: str, room: str) -> None:
-        """Delete the contents of an abandoned room at once. For admins.
+        """Purge an abandoned room immediately.
 
-        Raises Forbidden, InvalidInputError, StorageUnavailableError, BrokerUnavailableError, and NotFoundError for a room that does not exist
-        or is not abandoned.
+        Raises:
+            ForbiddenError: `actor` is not an admin.
+            InvalidInputError: The room ID is malformed.
+            NotFoundError: The room does not exist or is not abandoned.
+            StorageUnavailableError: The store is unavailable.
+            BrokerUnavailableError: nats-server does not respond.
         """
         self._gate.admin(actor)
         await self._catch_up()
         self._gate.admin(actor)
         if await self._abandoned_since(check_room_id(room)) is None:
-            raise NotFoundError("there is no such room without members on the bus")
+            raise NotFoundError("the room does not exist or still has active members")
         await self._free({room}, actor)
 
     async def sweep(self) -> int:
-        """Delete the contents of all rooms that have been abandoned for longer than the grace period; how many rooms.
+        """Purge the rooms whose grace period has passed and return their number.
 
-        Raises StorageUnavailableError, BrokerUnavailableError.
+        Raises:
+            StorageUnavailableError: The store is unavailable.
+            BrokerUnavailableError: nats-server does not respond.
         """
         await self._catch_up()
         before, due = self._clock() - self._grace, set()
@@ -76,17 +81,17 @@ class Abandoned:
                 due.add(room)
         if due:
             await self._free(due, NOBODY)
-            log.info("freed what rooms without members held", rooms=len(due))
+            log.info("purged abandoned rooms", rooms=len(due))
         return len(due)
 
     async def _catch_up(self) -> None:
-        # Somebody may have been let into a room by another node just now.
+        # Another node may have just added a member.
         await self._store.sync()
         await self._books.refresh()
         self._books.check_current()
 
     async def _candidates(self) -> set[str]:
-        """Rooms with revoked members and, according to the marks, no active ones: only their logs have to be read."""
+        """Find the rooms that have only revoked members according to the index, to avoid reading every log."""
         directory = self._books.directory
         found: set[str] = set()
         for user in [user for user in directory.users if not directory.active(user)]:
@@ -107,9 +112,9 @@ class Abandoned:
         return rooms
 
     async def _abandoned_since(self, room: str) -> int | None:
-        """When the room's last member was revoked, in Unix seconds; None if one is active, or there is no room.
+        """Return the Unix time of the last member's revocation, or None if the room is missing or not abandoned.
 
-        The room's own log decides. Marks only tell where to look.
+        This reads the room's log, which unlike the index is authoritative.
         """
         try:
             state = await self._books.room(room)
@@ -120,7 +125,7 @@ class Abandoned:
             return None
         found = await self._store.entries(DIRECTORY, ended - 1, 1)
         if not found:
-            raise StorageUnavailableError("the directory's record of a revocation is not there: restore from a backup")
+            raise StorageUnavailableError("a revocation record is missing from the directory: restore from a backup")
         return read_record(found[0].value).at
 
     def _last_revocation(self, room: Room) -> int | None:

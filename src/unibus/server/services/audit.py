@@ -1,9 +1,8 @@
-"""The audit trail: who did what, to whom, from where, with what result. An append-only log in the store.
+"""The audit log: an append-only record of who did what, from where, and with which outcome.
 
-Every change and every refusal leaves an entry. A record and its entry are written in one step, so nothing can happen
-unseen, not even when the store is full. The number of refusals that are noted for each actor is limited
-(`server.services.log_throttle`), so that nobody can fill the disk with them; the actor's next entry tells how many were left out.
-Must never contain a secret or anything of a message.
+A record and its audit entry are written atomically, so no change goes unaudited even if the disk is full. Entries for
+rejections are rate limited per actor (`server.services.log_throttle`), and the actor's next entry counts the suppressed
+ones. Entries never contain secrets or message content.
 """
 
 import asyncio
@@ -23,21 +22,21 @@ from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, Store
 
 ORIGIN: ContextVar[str] = ContextVar("unibus_origin", default="-")
-"""Where the current action comes from: the address of a request or of a bus connection."""
+"""The client address of the current HTTP request or NATS connection."""
 
 ACTOR: ContextVar[str] = ContextVar("unibus_actor", default="-")
-"""Who does it, once authenticated: a public nkey."""
+"""The public nkey of the current user, once authenticated."""
 
 NOBODY = "-"
-"""The actor as long as nobody is authenticated."""
+"""The actor recorded when there is no authenticated user."""
 
-WAITING = 10_000  # refusals that may wait to be written
+WAITING = 10_000
 
 Outcome = Literal["ok", "refused"]
 
 
 class _Line(NamedTuple):
-    """An entry to write, whose allowance it counts against, and how many refusals it says were left out."""
+    """An unwritten entry, with its throttle key and the number of suppressed rejections that it reports."""
 
     entry: Append
     counted: str | None
@@ -45,7 +44,7 @@ class _Line(NamedTuple):
 
 
 class Audit:
-    """The trail of one node. `clock` gives Unix seconds."""
+    """One node's audit log. `clock` returns Unix seconds."""
 
     def __init__(
         self, store: Store, node: str, clock: Callable[[], float], damage: DamageTracker | None = None
@@ -57,14 +56,18 @@ class Audit:
         self._allowed = Refusals()
         self._waiting: set[asyncio.Task[None]] = set()
         self._grown: asyncio.Event | None = None
-        """Set when an entry is written, if anybody waits for that."""
+        """Set when an entry is written. Only created if a reader is waiting."""
 
     async def close(self) -> None:
-        """Write the entries that are waiting."""
+        """Wait for pending entries to be written."""
         await asyncio.gather(*self._waiting, return_exceptions=True)
 
     async def done(self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None) -> None:
-        """Note an action; the entry is on disk when this returns. Raises StorageUnavailableError."""
+        """Record a successful action durably.
+
+        Raises:
+            StorageUnavailableError: The entry cannot be written.
+        """
         with self.entry(action, actor=actor, target=target, **facts) as entry:
             await self._store.append(entry)
 
@@ -84,9 +87,15 @@ class Audit:
         stranger: bool = False,
         **facts: str | int | None,
     ) -> None:
-        """Note a refusal, without waiting for the disk. Each error is noted once, and beyond a limit only counted.
+        """Record a rejection in the background, at most once per error and subject to rate limiting.
 
-        `stranger` says that the actor is authenticated but no user.
+        Args:
+            action: What was attempted.
+            error: Why it was rejected.
+            actor: A public nkey, or `ANONYMOUS`.
+            target: The object of the action.
+            unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
+            **details: Further fields. None values are omitted.
         """
         if error.noted:
             return
@@ -101,7 +110,7 @@ class Audit:
         task.add_done_callback(self._waiting.discard)
 
     async def read(self, after: int, limit: int) -> list[AuditEntry]:
-        """Up to `limit` entries with numbers above `after`."""
+        """Return up to `limit` entries with numbers above `after`."""
         found = await self._store.entries(self._log, after, limit)
         try:
             return [read_entry(entry.position, entry.value) for entry in found]
@@ -110,7 +119,7 @@ class Audit:
             raise StorageUnavailableError("the audit log is damaged: run `unibus verify`") from error
 
     async def wait(self, after: int, seconds: float) -> None:
-        """Return when there is an entry above `after`, or after `seconds`. Raises StorageUnavailableError."""
+        """Wait up to `timeout` seconds for an entry with a number above `after`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while True:
@@ -120,9 +129,9 @@ class Audit:
                     await grown.wait()
 
     async def end_now(self) -> None:
-        """If the last entry is from when the clock was ahead, add one. Call this only while the clock is right.
+        """Append an entry if the last one is dated in the future. Call this only when the clock is trusted.
 
-        The end of a trail tells a restore how late it is at least. That of a quiet node would forbid it until then.
+        A restore requires the clock to be past the last entry, so a future entry on an idle node would block restores.
         """
         last = await self._store.last(self._log)
         ahead = read_entry(last.position, last.value).at - self._clock() if last is not None else 0.0
@@ -150,13 +159,13 @@ class Audit:
         }
         if left_out:
             entry["left_out"] = left_out
-        # Facts keep their order for display. Text from a request may contain lone surrogates.
+        # Details keep their order for display. Text from a request may contain lone surrogates.
         encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         return _Line(Append(self._log, None, encoded), counted, left_out)
 
     @contextlib.contextmanager
     def _pending(self, line: _Line) -> Iterator[Append]:
-        """Wake readers if the block succeeds; otherwise keep the count of omitted refusals for the next entry."""
+        """Wake readers if the block succeeds; otherwise carry the suppressed count over to the next entry."""
         try:
             yield line.entry
         except BaseException:
@@ -167,18 +176,22 @@ class Audit:
             self._grown = None
 
     async def _try_to_write(self, line: _Line) -> None:
-        # The refusal stands without its entry; what is done is what must never go unseen.
+        # Best effort: only successful actions are guaranteed an entry.
         with contextlib.suppress(StorageUnavailableError), self._pending(line) as entry:
             await self._store.append(entry)
 
 
 def _counted(actor: str) -> str | None:
-    """The actor for `Refusals`: None if nobody is authenticated."""
     return None if actor == NOBODY else actor
 
 
 def read_entry(position: int, value: bytes) -> AuditEntry:
-    """The entry at this position of a trail. Raises InvalidInputError or ValueError if it is invalid."""
+    """Parse the audit entry stored at `position`.
+
+    Raises:
+        InvalidInputError: The value is not valid JSON.
+        ValueError: The value does not match the schema.
+    """
     found = load_json(value)
-    # Where it stands is its number. Entries once held that, too.
+    # An entry's number is its position in the log.
     return AuditEntry.model_validate({"number": position, **found} if isinstance(found, dict) else found)

@@ -1,6 +1,6 @@
-"""Counts how many bytes of blobs each user and the whole bus store, and enforces their quotas. Pure.
+"""Accounting for per-user and bus-wide blob quotas.
 
-An upload counts in full from its beginning, so two that begin at the same time cannot both take the last space.
+An upload reserves its full size when it starts, so concurrent uploads cannot overcommit.
 """
 
 from collections import Counter
@@ -10,17 +10,17 @@ from unibus.errors import QuotaExceededError, TooLargeError, UploadConflictError
 from unibus.server.store.blobs.interface import Place
 
 OVERHEAD = 3 * 16_384
-"""Bytes that each blob counts in addition to its own, so that very many tiny ones are not free.
+"""Bytes charged per blob on top of its size, so that tiny blobs cannot exhaust inodes.
 
-On disk each is a directory and two files, and most file systems have one inode for every 16 KiB."""
+Each blob is a directory and two files, and most file systems have one inode per 16 KiB.
+"""
 
 OTHERS = 8
-"""Nodes of a cluster beside this one, at most."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlobLimits:
-    """The most bytes of one blob, of all blobs of one user, and of all blobs."""
+    """Size limits in bytes: per blob, per user and for the whole bus."""
 
     blob: int = 10 << 30
     user: int = 10 << 30
@@ -28,21 +28,21 @@ class BlobLimits:
 
 
 class Ledger:
-    """What counts towards the quotas, by place."""
+    """Tracks the quota usage of each blob and upload."""
 
     def __init__(self, limits: BlobLimits) -> None:
         self._limits = limits
         self._sizes: dict[Place, int] = {}
         self._by_owner: Counter[str] = Counter()
         self.total = 0
-        self._begun: Counter[str] = Counter()  # here since the last count, by owner
+        self._begun: Counter[str] = Counter()  # bytes reserved on this node since the last recount, by owner
 
     def places(self) -> set[Place]:
-        """Everything that is counted."""
+        """Return the keys of all tracked blobs and uploads."""
         return set(self._sizes)
 
     def note(self, place: Place, size: int) -> None:
-        """Count something that exists, even if it exceeds a quota."""
+        """Track existing data, even if it exceeds a quota."""
         self.release(place)
         cost = size + OVERHEAD
         self._sizes[place] = cost
@@ -50,16 +50,24 @@ class Ledger:
         self.total += cost
 
     def reserve(self, place: Place, size: int) -> bool:
-        """Count a new upload; False if it is counted already.
+        """Reserve space for an upload.
 
-        Raises TooLargeError, QuotaExceededError, UploadConflictError if it was begun with another size.
+        Returns:
+            False if it was already reserved.
+
+        Raises:
+            TooLargeError: The blob exceeds the size limit.
+            QuotaExceededError: The user's or the bus's quota would be exceeded.
+            UploadConflictError: The upload was started with a different size.
         """
         if size > self._limits.blob:
-            raise TooLargeError(f"a blob has at most {self._limits.blob} bytes here", limit=self._limits.blob)
+            raise TooLargeError(
+                f"the blob exceeds this bus's limit of {self._limits.blob} bytes", limit=self._limits.blob
+            )
         cost = size + OVERHEAD
         if place in self._sizes:
             if self._sizes[place] != cost:
-                raise UploadConflictError("this upload was begun with another size: give it up first", offset=0)
+                raise UploadConflictError("this upload was started with another size: abort it first", offset=0)
             return False
         if self._by_owner[place.owner] + cost > self._limits.user:
             left = max(0, self._limits.user - self._by_owner[place.owner])
@@ -67,25 +75,25 @@ class Ledger:
                 f"blob quota exceeded ({left} bytes left): delete some of your blobs", remaining=left
             )
         if self.total + cost > self._limits.total:
-            raise QuotaExceededError("the bus may store no more blobs: delete some, or ask its operator for more room")
+            raise QuotaExceededError("the bus's blob quota is exceeded: delete blobs, or ask the operator to raise it")
         self.note(place, size)
         return True
 
     def counting(self) -> None:
-        """What all nodes have taken in up to now is about to be noted."""
+        """Reset the local reservation counters before a cluster-wide recount."""
         self._begun.clear()
 
     def unsure(self, place: Place) -> bool:
-        """Whether, with the upload that begins here, it is time to count again what all nodes have taken in.
+        """Count a new local upload and return whether a cluster-wide recount is due.
 
-        That is when a limit would be exceeded if each of the others had taken in as much since the last count.
+        It is due if a quota would be exceeded had every other node accepted as much since the last recount.
         """
         self._begun[place.owner] += self._sizes[place]
         left = self._limits.user - self._by_owner[place.owner], self._limits.total - self.total
         return self._begun[place.owner] * OTHERS > left[0] or self._begun.total() * OTHERS > left[1]
 
     def release(self, place: Place) -> None:
-        """Count it no longer. Safe to call twice."""
+        """Release a blob's or upload's space. Idempotent."""
         cost = self._sizes.pop(place, 0)
         self.total -= cost
         self._by_owner[place.owner] -= cost

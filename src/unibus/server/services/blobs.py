@@ -1,7 +1,7 @@
-"""Blobs of rooms: who may store, fetch and delete them, and how much. Never sees a key or a plaintext.
+"""Access control and quotas for encrypted blobs.
 
-Whoever may write in a room may store blobs there, and all its members may fetch them. The uploader and the room's
-owners may delete a blob. Rights are checked again for each part of an upload and for each block of a download.
+A room's writers may upload, all its members may download, and the uploader or an owner may delete. Permissions are
+rechecked for every upload part and download block.
 """
 
 import asyncio
@@ -31,15 +31,16 @@ from unibus.server.services.blob_quota import BlobLimits, Ledger
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.blobs.interface import BlobStore, Held, Place, Upload
 
-GRACE = 24 * 3600.0  # seconds that an upload may rest, and that a blob of an unknown room is kept
+GRACE = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms
 
 log = structlog.stdlib.get_logger("unibus.blobs")
 
 
 class Blobs:
-    """The blobs of all rooms. `clock` gives Unix seconds. Call `recount` once before anything else.
+    """Stores and serves the blobs of all rooms. Call `recount` before any other method.
 
-    `shared` says that other nodes store blobs, too.
+    `clock` returns Unix seconds, and `shared` means that other nodes write to the same store. Methods that take an
+    `actor` can raise the errors of `Authorizer.require_member`; uploads also `ForbiddenError` without write access.
     """
 
     def __init__(
@@ -64,11 +65,11 @@ class Blobs:
 
     @property
     def stored_bytes(self) -> int:
-        """What all blobs and uploads count towards the quota."""
+        """The quota usage of all blobs and uploads."""
         return self._ledger.total
 
     async def recount(self) -> None:
-        """Count what is stored: at the start, and regularly if other nodes store too. Raises StorageUnavailableError."""
+        """Reload quota usage from the store. Call this at startup, and periodically if the store is shared."""
         self._ledger.counting()
         known = self._ledger.places()
         there = await self._store.sizes()
@@ -78,9 +79,15 @@ class Blobs:
             self._ledger.note(place, size)
 
     async def begin(self, actor: str, room: str, blob: str, size: int) -> Upload | Held:
-        """Begin an upload of `size` encrypted bytes, or find it again; the blob, if it exists already.
+        """Start or resume an upload of `size` encrypted bytes.
 
-        Raises UnknownUserError, NotFoundError, Forbidden, InvalidInputError, TooLargeError, QuotaExceededError, UploadConflictError.
+        Returns:
+            The upload, or the blob if it already exists.
+
+        Raises:
+            TooLargeError: The blob exceeds the size limit.
+            QuotaExceededError: A quota would be exceeded.
+            UploadConflictError: The upload was started with a different size.
         """
         place = await self._writable(actor, room, blob)
         async with self._counting(place):
@@ -96,7 +103,7 @@ class Blobs:
                 await self._count(place)
                 raise
             held = await self._store.find(room, blob)
-            if held is not None:  # it came by another name and another node meanwhile: see `_finish`
+            if held is not None:  # another node just completed it under another upload ID; see `_finish`
                 await self._store.abandon(place)
                 await self._count(place)
                 return held
@@ -104,9 +111,9 @@ class Blobs:
             return upload
 
     async def _reserve_again(self, place: Place, size: int) -> None:
-        """See that an upload which has begun is still allowed with all that other nodes have taken in.
+        """Recheck a started upload against cluster-wide usage.
 
-        Of two nodes that do this at a time at least one sees what began on the other.
+        If two nodes do this concurrently, at least one sees the other's upload.
         """
         await self.recount()
         self._ledger.release(place)
@@ -117,23 +124,27 @@ class Blobs:
             raise
 
     async def upload(self, actor: str, room: str, blob: str) -> Upload | Held:
-        """How far the actor's upload is; the blob, if it exists already. Raises NotFoundError if there is neither."""
+        """Return the actor's upload, or the blob if it already exists.
+
+        Raises:
+            NotFoundError: Neither exists.
+        """
         place = await self._writable(actor, room, blob)
         found = await self._store.find(room, blob) or await self._store.upload(place)
         if found is None:
-            raise NotFoundError("there is no such upload of yours: begin it")
+            raise NotFoundError("no such upload: start it first")
         return found
 
     async def receive(
         self, actor: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
     ) -> Upload:
-        """Store the part of an upload that begins at `offset`. Raises as `BlobStore.receive`."""
+        """Store the upload part that starts at `offset`. See `BlobStore.receive` for arguments and errors."""
         place = await self._writable(actor, room, blob)
 
         async def while_writable() -> AsyncIterator[bytes]:
             async for block in blocks:
                 yield block
-            await self._writable(actor, room, blob)  # it may have waited for its turn, and come for minutes
+            await self._writable(actor, room, blob)  # queueing and receiving the part can take minutes
 
         try:
             return await self._store.receive(place, offset, while_writable(), through)
@@ -142,11 +153,23 @@ class Blobs:
             raise
 
     async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> Held:
-        """Turn a complete upload into the blob with this id, by default its name, with its encrypted manifest.
+        """Turn a fully received upload into a blob.
 
-        If that blob exists already, it is returned as it is. Raises InvalidInputError for a manifest that the actor did not
-        sign for this blob, HeadConflictError if it was encrypted for another epoch than the room's current one,
-        UploadConflictError, DigestMismatchError.
+        Args:
+            actor: The uploader.
+            room: The room ID.
+            upload: The upload ID.
+            manifest: The encrypted manifest.
+            blob: The blob ID, if it differs from the upload ID.
+
+        Returns:
+            The blob. One that already exists is returned unchanged.
+
+        Raises:
+            InvalidInputError: The manifest was not signed for this blob.
+            HeadConflictError: The manifest does not use the room's current epoch.
+            UploadConflictError: The upload is incomplete.
+            DigestMismatchError: The data does not match the blob ID.
         """
         place = await self._writable(actor, room, upload)
         final = place if blob is None else Place(room, check_blob_id(blob), actor)
@@ -158,7 +181,7 @@ class Blobs:
             else:
                 _check_manifest(await self._gate.room(actor, room), actor, final.blob, manifest)
                 held = await self._finish(place, final, manifest)
-        if held.place == final:  # a repeat is noted too: the entry of the first time may have found the disk full
+        if held.place == final:  # audit retries too: the first entry may have failed on a full disk
             await self._audit.done("blob.store", actor=actor, target=final.blob, room=room, size=held.size)
         return held
 
@@ -173,49 +196,62 @@ class Blobs:
         if held.place == final:
             self._ledger.note(final, held.size)
             if place != final:
-                # An upload by the blob's own id would count as the blob from now on, however large it is.
+                # An upload under the blob's own ID would now share its ledger entry and escape the quota.
                 await self._store.abandon(final)
         return held
 
     async def abandon(self, actor: str, room: str, blob: str) -> None:
-        """Give up an upload. Raises NotFoundError."""
+        """Abort an upload.
+
+        Raises:
+            NotFoundError: The actor has no such upload.
+        """
         place = await self._writable(actor, room, blob)
         if not await self._drop_upload(place):
-            raise NotFoundError("there is no such upload of yours")
+            raise NotFoundError("no such upload")
 
     async def find(self, actor: str, room: str, blob: str) -> Held:
-        """A blob's facts, for members of the room. Raises UnknownUserError, NotFoundError, InvalidInputError."""
+        """Return a blob's metadata.
+
+        Raises:
+            NotFoundError: The blob does not exist.
+        """
         await self._gate.room(actor, room)
         held = await self._store.find(room, check_blob_id(blob))
         if held is None:
-            raise NotFoundError("there is no such blob for you")
+            raise NotFoundError("no such blob in this room")
         return held
 
     async def page(self, actor: str, room: str, after: str, limit: int) -> Sequence[Held]:
-        """Up to `limit` blobs of a room with ids above `after`."""
+        """Return up to `limit` of a room's blobs whose IDs sort after `after`."""
         await self._gate.room(actor, room)
         return await self._store.page(room, after, limit)
 
     async def read(self, actor: str, held: Held, start: int, stop: int) -> AsyncGenerator[bytes, None]:
-        """The bytes from `start` up to `stop`, for as long as the actor is a member of the room."""
+        """Stream the bytes from `start` up to `stop`, failing as soon as the actor stops being a member."""
         async with aclosing(self._store.read(held.place.scope, held.place.blob, start, stop)) as blocks:
             async for block in blocks:
                 await self._gate.room(actor, held.place.scope)
                 yield block
 
     async def delete(self, actor: str, room: str, blob: str) -> Held:
-        """Delete a blob, for its uploader and the room's owners; what was deleted. Raises NotFoundError, Forbidden."""
+        """Delete a blob and return its metadata.
+
+        Raises:
+            NotFoundError: The blob does not exist.
+            ForbiddenError: The actor is neither the uploader nor a room owner.
+        """
         state = await self._gate.room(actor, room)
         held = await self.find(actor, room, blob)
         if actor != held.place.owner and state.role(actor, self._books.directory) != "owner":
-            raise ForbiddenError("only who stored a blob, and an owner of the room, deletes it")
+            raise ForbiddenError("only the uploader or a room owner can delete a blob")
         if await self._drop_blob(held.place):
             await self._audit.done("blob.delete", actor=actor, target=blob, room=room, size=held.size)
         return held
 
     async def sweep(self) -> int:
-        """Delete abandoned uploads, and blobs of rooms without a log; how many. Raises StorageUnavailableError."""
-        self._books.check_current()  # rooms that are not read yet would pass for rooms that do not exist
+        """Delete idle uploads and the blobs of unknown rooms, and return their number."""
+        self._books.check_current()  # on a stale node, existing rooms would look unknown
         before, dropped = self._clock() - GRACE, 0
         uploads, held = await self._store.survey()
         for upload in uploads:
@@ -228,14 +264,11 @@ class Blobs:
                 if found.place.scope == scope and found.stored_at < before and await self._drop_blob(found.place):
                     dropped += 1
         if dropped:
-            log.info("swept blobs that nothing refers to", dropped=dropped)
+            log.info("deleted orphaned blobs and uploads", dropped=dropped)
         return dropped
 
     async def drop(self, rooms: Collection[str]) -> Counter[str]:
-        """Delete all blobs and uploads of `rooms` that have no members left; how many bytes of each room.
-
-        Raises StorageUnavailableError.
-        """
+        """Delete all blobs and uploads of abandoned `rooms`, and return the bytes freed per room."""
         freed: Counter[str] = Counter()
         uploads, held = await self._store.survey()
         for upload in uploads:
@@ -249,14 +282,14 @@ class Blobs:
     async def _writable(self, actor: str, room: str, blob: str) -> Place:
         state = await self._gate.room(actor, room)
         if not state.may_write(actor, self._books.directory):
-            raise ForbiddenError("you may fetch blobs from this room, not store any")
+            raise ForbiddenError("cannot upload blobs: this room is read-only for you")
         return Place(room, check_blob_id(blob), actor)
 
     @asynccontextmanager
     async def _counting(self, *places: Place) -> AsyncIterator[None]:
-        """Locks `places`, so that what is stored there and what is counted for it stay the same."""
+        """Lock `keys`, to keep the store and the ledger consistent."""
         async with AsyncExitStack() as stack:
-            for place in sorted(set(places)):  # in one order, so that no two wait for each other
+            for place in sorted(set(places)):  # a fixed order prevents deadlock
                 await stack.enter_async_context(self._locks.setdefault(place, asyncio.Lock()))
             yield
 
@@ -278,7 +311,7 @@ class Blobs:
             await self._count(place)
 
     async def _count(self, place: Place) -> None:
-        # Looked at in this order, an upload that becomes a blob meanwhile is seen as one of the two.
+        # In this order, an upload that completes concurrently is seen by at least one lookup.
         upload = await self._store.upload(place)
         held = await self._store.find(place.scope, place.blob)
         if held is not None and held.place == place:
@@ -291,19 +324,17 @@ class Blobs:
 
 def _check_manifest(room: Room, actor: str, blob: str, manifest: bytes) -> None:
     if len(manifest) > MAX_MANIFEST:
-        raise TooLargeError(f"a manifest has at most {MAX_MANIFEST} bytes", limit=MAX_MANIFEST)
+        raise TooLargeError(f"a manifest may be at most {MAX_MANIFEST} bytes", limit=MAX_MANIFEST)
     try:
         envelope = read_envelope(manifest)
         if envelope.epoch != room.epoch.number:
             raise HeadConflictError(
-                "the manifest is sealed under another epoch than the room's: fetch what is new and seal it again",
+                "the manifest does not use the room's current epoch: fetch the new records and encrypt it again",
                 sequence=room.head.sequence,
                 hash=room.head.hash,
             )
         verify_frame(manifest, envelope, room.epoch_ref(envelope.epoch), manifest_purpose(blob))
     except FrameInvalidError as error:
-        raise InvalidInputError(
-            "the manifest is not one for this blob: sign it for the room and the blob's id"
-        ) from error
+        raise InvalidInputError("invalid manifest: it must be signed for this room and blob id") from error
     if envelope.sender != actor:
-        raise ForbiddenError("a manifest is brought by who signed it")
+        raise ForbiddenError("the manifest and the request must have the same signer")

@@ -1,7 +1,4 @@
-"""Claims in the store, such as nonces, each followed by an update of the directory.
-
-Must never let anything be decided by a directory that is older than the claim.
-"""
+"""Single-use claims, such as request nonces, combined with a directory refresh."""
 
 from collections.abc import Callable
 
@@ -10,10 +7,10 @@ from unibus.server.store.interface import Store
 
 
 class Claims:
-    """Claims in the store. After each one, the directory here is at least as new as the claim.
+    """Takes claims in the store. Afterwards the local directory is always at least as recent as the claim.
 
-    `check_clock` raises StorageUnavailableError while this node's clock cannot be trusted. A node that is `alone` has no
-    others to wait for.
+    `check_clock` raises `StorageUnavailableError` while this node's clock is untrusted. A `standalone` node skips
+    cluster coordination.
     """
 
     def __init__(
@@ -32,21 +29,34 @@ class Claims:
         return claimed
 
     async def turn(self, what: str, every: float, now: float) -> bool:
-        """Whether this node should do `what`, which only one node does in each period of `every` seconds.
+        """Elect one node to run a periodic job.
 
-        The first to claim the period that contains the Unix time `now` does it. Raises StorageUnavailableError.
+        Args:
+            job: The job's name.
+            interval: The length of a period in seconds.
+            now: The current Unix time.
+
+        Returns:
+            Whether this node was the first to claim the current period.
+
+        Raises:
+            StorageUnavailableError: The claim cannot be written.
         """
         if self._alone:
             return True
         span = int(now // every)
-        # On a clock that was set back the store refuses what ends sooner, for as long as it had been ahead.
+        # The store rejects claims that expire before its pruning horizon, which is in the future if the clock was set
+        # back.
         until = max(int((span + 2) * every), await self._store.forgotten() + 1)
         return await self.claim(f"upkeep/{what}/{span}", until)
 
     async def catch_up(self) -> None:
-        """Update the directory to everything that any node has acknowledged. Raises StorageUnavailableError.
+        """Update the directory to include everything that any node has acknowledged.
 
-        In a cluster this takes one write, which all concurrent callers share.
+        In a cluster this costs one write, which concurrent callers share.
+
+        Raises:
+            StorageUnavailableError: The store or the clock is unusable.
         """
         self._check_clock()
         self._books.check_read()

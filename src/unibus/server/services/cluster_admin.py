@@ -1,6 +1,6 @@
-"""What an admin can do to the cluster: raise the number of replicas, and remove a node that is gone for good.
+"""Cluster administration: raising the replica count and removing dead nodes.
 
-Must never remove a node that is up: it would go on serving without learning of any change.
+A running node must never be removed, because it would keep serving without receiving changes.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -12,9 +12,10 @@ from unibus.server.services.interfaces import ClusterPlace
 
 
 class Nodes:
-    """`known` gives the nodes of the cluster and whether each is up; `forget` removes one of them.
+    """Authorizes and audits cluster changes.
 
-    `place` is None on a single node.
+    `cluster` is None on a single node. `liveness` maps each node to whether it is up, and `forget` deletes a node's
+    heartbeat.
     """
 
     def __init__(
@@ -32,18 +33,31 @@ class Nodes:
         self._forget = forget
 
     async def keep_on(self, actor: str, replicas: int) -> None:
-        """Store everything on so many nodes. Raises Forbidden, ConstraintError, BrokerUnavailableError."""
+        """Set the replica count for all data.
+
+        Raises:
+            ForbiddenError: `actor` is not an admin.
+            ConstraintError: There is no cluster, or it cannot use that count.
+            BrokerUnavailableError: nats-server does not respond.
+        """
         await self._checked(actor).keep_on(replicas)
         await self._audit.done("cluster.scale", actor=actor, replicas=replicas)
 
     async def remove(self, actor: str, node: str) -> None:
-        """Remove a node that is gone for good. Raises Forbidden, NotFoundError, ConstraintError, BrokerUnavailableError."""
+        """Permanently remove a dead node.
+
+        Raises:
+            ForbiddenError: `actor` is not an admin.
+            NotFoundError: The node is unknown.
+            ConstraintError: There is no cluster, or the node is still running.
+            BrokerUnavailableError: nats-server does not respond.
+        """
         place = self._checked(actor)
         alive = self._known().get(node)
         if alive is None:
-            raise NotFoundError(f"no node of this cluster is called {node}: /healthz names them")
+            raise NotFoundError(f"this cluster has no node named {node}: see /healthz for the list")
         if alive:
-            raise ConstraintError(f"{node} is there: end it for good first, and try again some seconds later")
+            raise ConstraintError(f"{node} is still running: stop it permanently, then retry after a few seconds")
         await place.give_up(node)
         await self._forget(node)
         await self._audit.done("cluster.remove", actor=actor, node=node)
@@ -51,5 +65,5 @@ class Nodes:
     def _checked(self, actor: str) -> ClusterPlace:
         self._gate.admin(actor)
         if self._place is None:
-            raise ConstraintError("this node is in no cluster")
+            raise ConstraintError("this node is not part of a cluster")
         return self._place

@@ -1,7 +1,6 @@
-"""What has to happen on the bus after a record was appended, as a pure function of the record and the new state.
+"""The broker actions that follow an appended record, computed from the record and the new state.
 
-Connections are cut before the change is announced: when anybody hears of a removal, the removed user can no longer
-send. `perform` carries the actions out.
+Disconnects come before announcements, so a removed user can no longer send by the time others learn of the removal.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,14 +15,14 @@ from unibus.server.services.interfaces import BusEffects, Taken
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """End all connections and deliveries of `user`."""
+    """Close all connections and deliveries of `user`."""
 
     user: str
 
 
 @dataclass(frozen=True, slots=True)
 class Withdraw:
-    """Take one room from one user."""
+    """Revoke a user's access to one room."""
 
     user: str
     room: str
@@ -31,7 +30,7 @@ class Withdraw:
 
 @dataclass(frozen=True, slots=True)
 class Announce:
-    """Tell `users` about a log's new record, and each the key that is `sealed` to them with it."""
+    """Send a new record to `users`, each with their own sealed key."""
 
     users: frozenset[str]
     record: Record
@@ -40,7 +39,7 @@ class Announce:
 
 @dataclass(frozen=True, slots=True)
 class Retain:
-    """Delete what a room no longer keeps."""
+    """Delete the messages that exceed a room's retention limits."""
 
     room: str
     seconds: int | None
@@ -51,7 +50,7 @@ Action = Retain | Cut | Withdraw | Announce
 
 
 def after_directory(record: Record, directory: Directory) -> Sequence[Action]:
-    """The actions after a directory record that `directory` has just applied."""
+    """Return the actions for a record that `directory` has just applied."""
     announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
     if isinstance(record.body, UserRevoke):
         return (Cut(record.body.user), announce)
@@ -59,10 +58,10 @@ def after_directory(record: Record, directory: Directory) -> Sequence[Action]:
 
 
 def after_room(record: Record, room: Room, directory: Directory, sealed: Mapping[str, bytes]) -> Sequence[Action]:
-    """The actions after a room record that `room` has just applied, and that came with the keys `sealed`."""
+    """Return the actions for a record that `room` has just applied."""
     members = frozenset(room.roles).difference(directory.revoked)
     poorer = _who_may_less(record, members)
-    # Who was removed hears of it too, and finds the room closed when they look.
+    # Notify removed users too, so that their clients close the room.
     announce = Announce(members | poorer, record, sealed)
     return (*(Withdraw(user, room.id) for user in sorted(poorer)), announce, *_retain(record, room))
 
@@ -88,13 +87,13 @@ def _who_may_less(record: Record, members: frozenset[str]) -> frozenset[str]:
 
 
 def taken_by(actions: Sequence[Action]) -> list[Taken]:
-    """Who loses what by `actions`."""
+    """List the access that `actions` revoke."""
     cut: list[Taken] = [(action.user, None) for action in actions if isinstance(action, Cut)]
     return cut + [(action.user, action.room) for action in actions if isinstance(action, Withdraw)]
 
 
 async def perform(actions: Sequence[Action], effects: BusEffects) -> None:
-    """Carry out `actions` in order."""
+    """Run `actions` in order."""
     for action in actions:
         match action:
             case Announce(users, record, sealed):

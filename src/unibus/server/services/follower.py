@@ -1,7 +1,7 @@
-"""Applies records that other nodes have appended: updates the state here, and disconnects whoever has lost a right.
+"""Applies records appended by other nodes: updates the local state and disconnects users who lost access.
 
-The store reports all records in order. They were checked before they were stored, and the reducers check them again
-when they are read. Only the node that appended a record announces it.
+The store reports all records in order, and the reducers verify them again on reading. Only the node that appended a
+record announces it.
 """
 
 import asyncio
@@ -16,29 +16,29 @@ from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomSetRole,
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, TYPES, Record, read_record
 from unibus.server.services.effects import Action, Cut, Withdraw, after_directory, after_room, perform
 from unibus.server.services.interfaces import BusEffects
-from unibus.server.services.migration_log import LOG as MOVES
+from unibus.server.services.migration_log import LOG as MIGRATION_LOG
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
 
 AGAIN = 0.5  # seconds
 MOST = 10_000
-"""Records that are remembered: other nodes ask within seconds."""
+"""Enough history, because peers request confirmation within seconds."""
 UNTOLD = 1.0
-"""Seconds after which a stored record must have been reported by the store; normally it takes milliseconds."""
+"""Seconds within which the store must report a stored record. It normally takes milliseconds."""
 
 _TAKES_AWAY = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
-# How the payloads that `write_record` makes end. What ends a JSON text is outermost in it, no member stands twice, and
-# a quotation mark right after a comma begins a name or ends a text: what follows would be no JSON there.
+# Payload suffixes of non-revoking records, as `write_record` encodes them. A suffix cannot be spoofed: the end of a
+# JSON text belongs to the outermost object, duplicate keys are rejected, and if the quote after the comma closed a
+# string instead of opening a key, the rest would be invalid JSON.
 _TAKES_NOTHING = tuple(f',"type":"{kind}","v":1}}'.encode() for kind, body in TYPES.items() if body not in _TAKES_AWAY)
 
-log = structlog.stdlib.get_logger("unibus.following")
+log = structlog.stdlib.get_logger("unibus.follower")
 
 
 class Followed:
     """Tracks which revoking records have taken effect on this node, because other nodes wait for that.
 
-    Call `begin` when `store` reports one, and `end` only after everyone affected is disconnected. Records from before
-    this process started are already in effect.
+    Records from before this process started are already in effect.
     """
 
     def __init__(self, store: Store, untold: float = UNTOLD, most: int = MOST) -> None:
@@ -49,23 +49,23 @@ class Followed:
         self._done: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
 
     def begin(self, log: str, position: int) -> None:
-        """The record `position` of `log` was reported, and has no effect yet."""
+        """Mark a record as reported by the store but not yet enforced."""
         self._begun.add((log, position))
 
     def end(self, log: str, position: int) -> None:
-        """It has taken effect. Does nothing for a record that did not begin."""
+        """Mark a pending record as enforced. Call this only after all affected users are disconnected."""
         if (log, position) in self._begun:
             self._begun.discard((log, position))
             self._event(log, position).set()
 
     async def until(self, log: str, position: int) -> None:
-        """Return once the record has taken effect here. That may be never: the caller needs a time-out."""
+        """Wait until a record is enforced on this node. The caller must apply a timeout."""
         while not (event := self._event(log, position)).is_set():
             try:
                 async with asyncio.timeout(self._untold):
                     await event.wait()
             except TimeoutError:
-                # One that was there when this process began is in what it began with.
+                # Stored but never reported: it was part of the state loaded at startup.
                 if (log, position) not in self._begun and await self._stored(log, position):
                     event.set()
 
@@ -84,9 +84,9 @@ class Followed:
 
 
 class Following:
-    """Register `heard` with the store, and run `run`. `take_up` reads this node's whole state anew.
+    """Follows the store's records. Register `on_record` with the store and start `run`.
 
-    `followed` learns of each record that removes a right, when it arrives and when it has taken effect.
+    `reload` reloads the node's whole state after a migration. `tracker` is updated for each revoking record.
     """
 
     def __init__(
@@ -96,18 +96,19 @@ class Following:
         self._books = books
         self._effects = effects
         self._followed = followed
-        self._waiting: deque[tuple[str, int, bytes | None]] = deque()  # None: it takes nothing from anybody
+        # the value is None unless the record revokes access
+        self._waiting: deque[tuple[str, int, bytes | None]] = deque()
         self._more = asyncio.Event()
 
     def heard(self, log: str, position: int, value: bytes) -> None:
-        """Note that this node can now read the record `position` of `log`. Never waits."""
-        if log in {DIRECTORY, MOVES} or log.startswith(ROOM_PREFIX):
+        """Handle a record that has become readable on this node, without blocking."""
+        if log in {DIRECTORY, MIGRATION_LOG} or log.startswith(ROOM_PREFIX):
             self._books.heard(log, position)
-            # Most records take nothing from anybody: their rooms are read on when somebody asks for them.
+            # Most records revoke nothing, so their rooms can be updated lazily.
             taking = takes_away(value)
             if taking:
                 self._followed.begin(log, position)
-            if taking or log in {DIRECTORY, MOVES}:
+            if taking or log in {DIRECTORY, MIGRATION_LOG}:
                 self._waiting.append((log, position, value if taking else None))
                 self._more.set()
 
@@ -121,18 +122,18 @@ class Following:
                 try:
                     await self._follow(name, taking)
                 except StorageUnavailableError as error:
-                    # Nobody may be forgotten here: what takes something away is tried until it is done.
-                    log.warning("a record of another node has no effect yet", reason=error.message)
+                    # A revocation must never be skipped, so retry until it succeeds.
+                    log.warning("cannot apply a replicated record, retrying", reason=error.message)
                     await asyncio.sleep(AGAIN)
                 else:
                     self._waiting.popleft()
                     self._followed.end(name, position)
 
     async def _follow(self, name: str, taking: bytes | None) -> None:
-        if name == MOVES:
+        if name == MIGRATION_LOG:
             await self._take_up()
-        if name == MOVES or self._books.moving:
-            return  # nobody is on a bus that is not all here, so nothing is taken from anybody
+        if name == MIGRATION_LOG or self._books.moving:
+            return  # no users are connected during a migration
         await self._books.refresh()
         if taking is not None:
             actions = await self._after(read_record(taking))
@@ -146,9 +147,9 @@ class Following:
 
 
 def takes_away(raw: bytes) -> bool:
-    """Whether a record removes a right from somebody, or may do so because it is not understood.
+    """Return whether a record may revoke access. Unparseable records count as revoking.
 
-    This only tells which records to look at, and verifies nothing.
+    This is a fast filter that verifies nothing.
     """
     try:
         text = unb64u(raw.split(b".")[1])

@@ -1,4 +1,4 @@
-"""The interfaces between the services and the bus. Neither side knows the other's implementation."""
+"""The interfaces between the services and the broker. Neither side imports the other's implementation."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from contextlib import AbstractAsyncContextManager
@@ -14,10 +14,12 @@ from unibus.model.replicas import ReplicaStatus
 
 @dataclass(frozen=True, slots=True)
 class Grants:
-    """What one bus connection of `user` (a public nkey) may do.
+    """The permissions of one NATS connection. Stored messages are authorized separately, per delivery.
 
-    It may publish into the rooms in `write`, and receive signals of the rooms in `read`. Stored messages are read
-    through deliveries, which are requested separately.
+    Attributes:
+        user: The user's public nkey.
+        write: The rooms that it may publish to.
+        read: The rooms whose signals it may receive.
     """
 
     user: str
@@ -26,25 +28,27 @@ class Grants:
 
 
 Decided = Callable[[str, str, UnibusError | None], None]
-"""Called for each bus connection: the claimed user, the address, and the error if it was refused.
+"""Called for each NATS login with the claimed user, the address, and the error if it was rejected.
 
-Meanwhile `server.services.audit.ACTOR` has the authenticated user."""
+During the call, `server.services.audit.ACTOR` holds the authenticated user.
+"""
 
 Undelivered = Callable[[str, str | None, UnibusError], None]
-"""Called for each refused delivery: the user, the room if known, and the error."""
+"""Called for each rejected delivery request with the user, the room if known, and the error."""
 
 Scaled = Callable[[str, str, str, int], Awaitable[None]]
-"""Called before an operator's own tool raises the number of replicas: operator, address, stream, number.
+"""Called with operator, address, stream and count before an operator's NATS tool raises a replica count.
 
-Raises StorageUnavailableError, and then it is not raised."""
+Raising `StorageUnavailableError` prevents the change.
+"""
 
 
 Taken = tuple[str, str | None]
-"""A user who has lost a right: to this room, or None for the whole bus."""
+"""A user and the room that they lost access to, or None for the whole bus."""
 
 
 class BusPolicy(Protocol):
-    """What the bus asks of the services: who may connect and what they may do, by the current state."""
+    """Authorization decisions that the services provide to the broker."""
 
     def bus_id(self) -> str:
         """Return the bus id, to which login certificates are bound.
@@ -55,10 +59,18 @@ class BusPolicy(Protocol):
         """
 
     async def admit(self, user: str, rooms: Sequence[str] | None) -> Grants:
-        """The rights of a new connection of `user` that names `rooms`; None means all rooms that fit one connection.
+        """Compute the permissions of a new connection.
 
-        Named rooms that are archived, or that the user is not in, are left out. Raises UnknownUserError, or LimitReachedError when
-        too many are named.
+        Args:
+            user: The authenticated user.
+            rooms: The requested rooms, or None for as many of the user's rooms as one connection allows.
+
+        Returns:
+            The grants, without archived rooms and rooms that the user is not in.
+
+        Raises:
+            UnknownUserError: The user is unknown or revoked.
+            LimitReachedError: Too many rooms were requested.
         """
 
     async def may_write(self, user: str, room: str) -> bool:
@@ -72,38 +84,55 @@ class BusPolicy(Protocol):
         """
 
     async def may_read(self, user: str, room: str) -> None:
-        """Return if `user` may read `room` now. Raises UnknownUserError, or NotFoundError, also for a room of others."""
+        """Check that `user` may currently read `room`.
+
+        Raises:
+            UnknownUserError: The user is unknown or revoked.
+            NotFoundError: The room does not exist or the user is not a member.
+        """
 
 
 class BusEffects(Protocol):
-    """What the services ask of the bus after an append. None of these fails because a client is gone."""
+    """Broker operations that follow an append. None of them fails because a client has disconnected."""
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
-        """Tell `users` that `record` was appended, with the keys that are `sealed` to them."""
+        """Notify users of an appended record.
+
+        Args:
+            users: The recipients.
+            record: The new record.
+            sealed: Sealed keys by user. Each recipient gets only their own.
+        """
 
     async def withdraw(self, user: str, room: str) -> None:
-        """Take `room` from `user` now: end its deliveries, and close all connections that may use it."""
+        """Close the user's deliveries for `room` and all their connections that can access it."""
 
     async def cut(self, user: str) -> None:
-        """Disconnect `user` now: end all deliveries and connections, including those that are still being opened."""
+        """Close all the user's deliveries and connections, including those still being opened."""
 
     async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
-        """Return once the record that has `taken` these rights has taken effect on all nodes that are up.
+        """Wait a few seconds at most for all live nodes to enforce a revoking record.
 
-        It waits for some seconds at most. If a node does not answer, its deliveries of what was taken are ended from
-        here.
+        Args:
+            log: The record's log.
+            position: The record's sequence number.
+            revoked: The access that it revokes. If a node does not respond, this node deletes that node's affected
+                consumers.
         """
 
     async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
-        """Delete the room's messages older than `seconds`, and the oldest above `size` bytes; None means no limit.
+        """Delete a room's oldest messages on a best-effort basis. A later call deletes what this one could not.
 
-        What cannot be deleted now is deleted by a later call.
+        Args:
+            room: The room ID.
+            seconds: The maximum age, or None for no limit.
+            size: The maximum total bytes, or None for no limit.
         """
 
 
 @dataclass(frozen=True, slots=True)
 class StreamState:
-    """What a stream contains: number of messages, their bytes, and the first and last sequence numbers."""
+    """A stream's message count, total size, and first and last sequence numbers."""
 
     messages: int
     bytes: int
@@ -113,17 +142,32 @@ class StreamState:
 
 
 class MessageDrop(Protocol):
-    """What the deletion of abandoned rooms asks of the bus."""
+    """The broker operation for purging abandoned rooms."""
 
     async def drop(self, room: str) -> int:
-        """Drop all messages of `room`; how many there were. Raises BrokerUnavailableError."""
+        """Delete all messages of `room`.
+
+        Returns:
+            The number of deleted messages.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+        """
 
 
 class MessageCopies(Protocol):
-    """What a backup asks of the bus."""
+    """The broker operation for exporting messages."""
 
     async def snapshot(self, path: Path) -> StreamState:
-        """Write all messages as they are at one moment to the new file `path`. Raises BrokerUnavailableError, OSError."""
+        """Write a point-in-time snapshot of all messages to the new file `path`.
+
+        Returns:
+            The state of the stream in the snapshot.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+            OSError: The file cannot be written.
+        """
 
 
 class VerifiableMessages(MessageCopies, Protocol):
@@ -133,7 +177,11 @@ class VerifiableMessages(MessageCopies, Protocol):
         """Read every replica in the cluster, and return those that are not confirmed intact."""
 
     def verified_leaders(self, *, allow_message_loss: bool) -> AbstractAsyncContextManager[None]:
-        """Guard a backup: raise BrokerUnavailableError unless it reads from replicas that were just confirmed intact."""
+        """Ensure that a backup inside the block reads only from replicas that were just verified.
+
+        Raises:
+            BrokerUnavailableError: That cannot be confirmed.
+        """
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
         """Restore the snapshot at `path` into a temporary server, and compare the result with the running stream.
@@ -147,24 +195,45 @@ class VerifiableMessages(MessageCopies, Protocol):
 
 
 class ClusterPlace(Protocol):
-    """What the services ask of the cluster."""
+    """Broker operations for cluster administration."""
 
     async def keep_on(self, replicas: int) -> None:
-        """Store everything on so many nodes. Raises ConstraintError if that is impossible, BrokerUnavailableError."""
+        """Set the replica count of every stream.
+
+        Raises:
+            ConstraintError: The cluster cannot use that count.
+            BrokerUnavailableError: nats-server does not respond.
+        """
 
     async def give_up(self, node: str) -> None:
-        """Remove `node` from the cluster for good. Raises BrokerUnavailableError."""
+        """Permanently remove `node` from the cluster.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+        """
 
 
 class MessagesPlace(Protocol):
-    """What a move asks of the bus that messages are moved into."""
+    """Broker operations for the target of a migration."""
 
     async def holds(self, state: StreamState) -> bool:
-        """Whether the messages of this bus are `state`. Raises BrokerUnavailableError."""
+        """Return whether the message stream matches `state`.
+
+        Raises:
+            BrokerUnavailableError: nats-server does not respond.
+        """
 
     async def take_in(self, path: Path, state: StreamState) -> None:
-        """Import the messages of the snapshot `path`, which contains `state`, with their sequence numbers.
+        """Import a stream snapshot, preserving its sequence numbers. Idempotent.
 
-        Does nothing if they are there already. Raises ConstraintError if there are others, BackupInvalidError if the file does
-        not match `state`, StorageUnavailableError if there is too little room, BrokerUnavailableError, OSError.
+        Args:
+            path: The snapshot file.
+            state: Its expected contents.
+
+        Raises:
+            ConstraintError: The stream already contains other messages.
+            BackupInvalidError: The snapshot does not match `state`.
+            StorageUnavailableError: There is not enough disk space.
+            BrokerUnavailableError: nats-server does not respond.
+            OSError: The file cannot be read.
         """

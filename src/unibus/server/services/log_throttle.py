@@ -1,19 +1,19 @@
-"""Limits how many refusals are noted in the audit trail, or lines in a log, and counts the rest. Pure.
+"""Rate limits for audit entries and log lines, with counts of what was suppressed.
 
-Each user has an allowance, so nobody can hide the refusals of others by causing many. Strangers share one, because
-anybody can make new keys. Memory is bounded.
+Each user has their own budget, so one user's flood cannot hide another's entries. Unknown clients share one budget,
+because keys are free to generate. Memory use is bounded.
 """
 
 from collections import OrderedDict
 
 ACTOR_AT_ONCE, USERS_AT_ONCE, STRANGERS_AT_ONCE = 60, 600, 120
 WITHIN = 3600.0
-"""Seconds in which an allowance is refilled. At most, strangers cause 1 MB a day on disk, and users 5 MB."""
-REMEMBERED = 4096  # actors; whoever was refused longest ago is forgotten first
+"""Seconds to refill a budget. This caps daily disk use at about 1 MB for unknown clients and 5 MB for users."""
+REMEMBERED = 4096  # the least recently seen is evicted first
 
 
 class Allowance:
-    """At most `most` at once, refilled within `WITHIN` seconds. `now` is any clock in seconds; it may be set back."""
+    """A token bucket of size `burst` that refills in `REFILL_INTERVAL`. Tolerates a clock that goes back."""
 
     __slots__ = ("_at", "_left", "_most", "left_out")
 
@@ -24,7 +24,7 @@ class Allowance:
         self.left_out = 0
 
     def take(self, now: float) -> bool:
-        """Whether one more is allowed."""
+        """Take a token, and return whether one was available."""
         self._left = min(self._most, self._left + max(0.0, now - self._at) * self._most / WITHIN)
         self._at = now
         if self._left < 1:
@@ -33,7 +33,7 @@ class Allowance:
         return True
 
     def note(self, now: float) -> int | None:
-        """How many were left out before this one; None if this one is not allowed either, and is counted instead."""
+        """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
         if not self.take(now):
             self.left_out += 1
             return None
@@ -42,7 +42,7 @@ class Allowance:
 
 
 class Refusals:
-    """The allowances of one node: for each user, for all users together, and for all strangers."""
+    """Log budgets per user, for all users together, and for unknown clients, whose `actor` is None."""
 
     def __init__(self) -> None:
         self._each: OrderedDict[str, Allowance] = OrderedDict()
@@ -53,20 +53,20 @@ class Refusals:
         return len(self._each)
 
     def take(self, actor: str | None, now: float) -> bool:
-        """Whether a refusal of the user `actor`, None for a stranger, may be noted; otherwise it is counted."""
+        """Return whether an event from `actor` may be logged. If not, count it as suppressed."""
         allowance = self._of(actor)
-        # Their own comes first: what is over that must not use up what all users have together.
+        # Check the actor's budget first, so that their excess does not drain the shared one.
         noted = allowance.take(now) and (actor is None or self._users.take(now))
         if not noted:
             allowance.left_out += 1
         return noted
 
     def note(self, actor: str | None, now: float) -> int | None:
-        """How many refusals of `actor` were left out before this one; None if this one may not be noted."""
+        """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
         return self.left_out(actor) if self.take(actor, now) else None
 
     def left_out(self, actor: str | None) -> int:
-        """How many refusals of `actor` were left out since the last call."""
+        """Return and reset the actor's count of suppressed events."""
         allowance = self._strangers if actor is None else self._each.get(actor)
         if allowance is None:
             return 0
@@ -74,7 +74,7 @@ class Refusals:
         return number
 
     def give_back(self, actor: str | None, number: int) -> None:
-        """Count so many as left out again, because the entry that should have told of them was not written."""
+        """Add a suppressed count back after the entry that reported it could not be written."""
         if number:
             self._of(actor).left_out += number
 
@@ -85,5 +85,5 @@ class Refusals:
         self._each.move_to_end(actor)
         if len(self._each) > REMEMBERED:
             _, forgotten = self._each.popitem(last=False)
-            self._strangers.left_out += forgotten.left_out  # told of at least there
+            self._strangers.left_out += forgotten.left_out  # so that the count is still reported
         return allowance

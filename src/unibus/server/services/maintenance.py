@@ -1,6 +1,6 @@
-"""Regular maintenance for as long as a node runs. Some of it is done by only one node of a cluster.
+"""Periodic maintenance loops. Some jobs run on only one node of a cluster.
 
-All loops log a store that fails, and go on. Other services decide what is old or unused.
+Every loop logs storage failures and continues until it is cancelled.
 """
 
 import asyncio
@@ -21,15 +21,15 @@ EVERY = 60.0  # seconds
 PAGE = 500
 SWEEP_EVERY = 3600.0  # seconds
 SWEEP_AGAIN = 15.0
-"""Seconds until a failed sweep is tried again; the pause doubles with each further failure."""
+"""Initial delay in seconds before retrying a failed sweep. It doubles after each failure."""
 LEFT_OVER = 86_400.0
 """Seconds after which an unfinished write counts as abandoned."""
 
-log = structlog.stdlib.get_logger("unibus.upkeep")
+log = structlog.stdlib.get_logger("unibus.maintenance")
 
 
 async def repeat(work: Callable[[], Awaitable[object]], undone: str, every: float = EVERY) -> None:
-    """Call `work` every so many seconds, until cancelled. When the store fails, `undone` is logged."""
+    """Call `work` every `interval` seconds, logging `failure_event` if the store is unavailable."""
     while True:
         await asyncio.sleep(every)
         try:
@@ -46,9 +46,9 @@ async def sweep(
     ready: Callable[[], None],
     every: float = SWEEP_EVERY,
 ) -> None:
-    """Call `work`, named `what`, once `ready` raises nothing, and then every so many seconds, until cancelled.
+    """Call `work` as soon as `check_ready` passes, and then every `interval` seconds.
 
-    In a cluster one node does it. If it fails there, that node tries again until it succeeds.
+    In a cluster, one node claims `job` for each period and retries until it succeeds.
     """
     ours, pause = False, SWEEP_AGAIN
     while True:
@@ -64,7 +64,7 @@ async def sweep(
             ours, pause = False, SWEEP_AGAIN
             await asyncio.sleep(every)
         except (StorageUnavailableError, BrokerUnavailableError) as error:
-            log.warning("a sweep was not done", of=what, reason=error.message)
+            log.warning("sweep failed", job=what, reason=error.message)
             await asyncio.sleep(min(every, pause))
             pause = min(SWEEP_EVERY, 2 * pause)
 
@@ -76,11 +76,11 @@ async def sweep_parts(
     ready: Callable[[], None],
     every: float = SWEEP_EVERY,
 ) -> None:
-    """A `sweep` with `drop`, which deletes what was left unfinished before a Unix time, and returns how much it was."""
+    """Sweep incomplete records. `drop` deletes those older than a Unix time and returns their number."""
 
     async def work() -> None:
         if dropped := await drop(clock() - LEFT_OVER):
-            log.info("parts of records that were never finished were dropped", records=dropped)
+            log.info("deleted incomplete records", records=dropped)
 
     await sweep(claims, "parts", work, clock, ready, every)
 
@@ -93,9 +93,9 @@ async def drop_old_messages(
     ready: Callable[[], None],
     every: float = EVERY,
 ) -> None:
-    """Regularly delete the messages that rooms with a retention no longer keep, when `ready` raises nothing.
+    """Apply every room's retention policy periodically, while `check_ready` passes.
 
-    While a bus is being moved in, its messages must stay until all of it was compared.
+    The check keeps messages from being deleted before a migration's final comparison.
     """
     failing: set[str] = set()
 
@@ -107,40 +107,37 @@ async def drop_old_messages(
                 for after, kept in page:
                     await _retain(effects, after.removeprefix(retention_mark()), kept, failing)
 
-    await repeat(drop, "old messages not dropped", every)
+    await repeat(drop, "retention sweep failed", every)
 
 
 async def _retain(effects: BusEffects, room: str, kept: bytes, failing: set[str]) -> None:
-    """Apply the retention in a room's mark. Whatever goes wrong with one room, the others are still handled.
-
-    An error is logged once, until the room has succeeded again; `failing` are the rooms for which it was.
-    """
+    """Apply one room's policy without raising. Log a failure once, tracking it in `failing` until it recovers."""
     try:
         limits = RoomRetention.model_validate_json(kept)
         await effects.retain(room, limits.seconds, limits.bytes)
-    except Exception:  # what members send must not end a node, whatever was overlooked
+    except Exception:  # member-controlled data must never crash the node
         if room not in failing:
-            log.exception("a room's old messages cannot be dropped", room=room)
+            log.exception("cannot apply room retention", room=room)
         failing.add(room)
     else:
         failing.discard(room)
 
 
 async def measure(store: Store, blobs: Blobs, report: Callable[[str, float], None], every: float = EVERY / 4) -> None:
-    """Report how much the node stores, as `rooms`, `records` and `blob_bytes`, every so many seconds."""
+    """Report the `rooms`, `records` and `blob_bytes` gauges every `interval` seconds."""
     while True:
         try:
             rooms, directory = await store.counts(ROOM_PREFIX), await store.counts(DIRECTORY)
             report("rooms", rooms.logs)
             report("records", rooms.entries + directory.entries)
         except StorageUnavailableError as error:
-            log.warning("the store could not be measured", reason=error.message)
+            log.warning("cannot collect store metrics", reason=error.message)
         report("blob_bytes", blobs.stored_bytes)
         await asyncio.sleep(every)
 
 
 async def watch_loop(report: Callable[[float], object]) -> None:
-    """Report once a second how late the event loop is, in seconds."""
+    """Report the event loop's lag in seconds, once per second."""
     loop = asyncio.get_running_loop()
     while True:
         due = loop.time() + 1

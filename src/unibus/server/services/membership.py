@@ -1,7 +1,7 @@
-"""The only writer of logs: checks signed records, appends them, and applies them on the bus.
+"""The write path for signed logs: validate a record, append it, and apply its effects on the broker.
 
-Once an append has begun it runs to its end, even if the request that brought it is cancelled, so that record, state and
-consequences always match. If a record is in the log already, repeating it succeeds as the first time.
+Appends are shielded from cancellation, so the log, the cached state and the broker stay consistent. They are also
+idempotent: resubmitting a stored record succeeds.
 """
 
 import asyncio
@@ -56,15 +56,16 @@ from unibus.tasks import look_at
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
 OWN_A_SECOND, OWN_AT_ONCE = 1, 10
-"""How many records without a special right one user may sign in one log: see `Membership._pace`."""
+"""Records per second, and burst, that a user may append to one log without being an admin or owner."""
 _PACED = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
 
 class Membership:
-    """Appends to the directory and to rooms. `clock` gives Unix seconds, `monotonic` those of a monotonic clock.
+    """Appends records to the directory and to room logs.
 
-    `bootstrap` gives the token that creates the bus, None once there is one; `founded` is called after that.
+    `clock` returns Unix seconds. `bootstrap` returns the bootstrap token, or None once the bus exists. `on_created` is
+    called after the bus is created.
     """
 
     def __init__(
@@ -91,60 +92,86 @@ class Membership:
         self._running: set[asyncio.Task[Head]] = set()
 
     def check_token(self, token: str) -> None:
-        """Return if `token` allows to create the bus. Raises BootstrapTokenError, StorageUnavailableError."""
+        """Check that `token` authorizes creating the bus.
+
+        Raises:
+            BootstrapTokenError: The token is wrong or already used.
+            StorageUnavailableError: This node's state may be stale.
+        """
         self._books.check_current()
         check_bootstrap(token, self._bootstrap(), self._audit, "bus.create")
 
     async def found(self, token: str, raw: bytes) -> Head:
-        """Append the first record of the bus, with the one-time bootstrap token.
+        """Append the bus's first record and return the new head.
 
-        Raises BootstrapTokenError, StorageUnavailableError, or as `Directory.check`.
+        Raises:
+            UnibusError: `check_token` or `Directory.check` fails.
         """
         self.check_token(token)
         record = read_record(raw)
         return await asyncio.shield(self._audited(record, self._append_genesis(record)))
 
     async def append_directory(self, actor: str, raw: bytes, sealed: Mapping[str, bytes] = NO_KEYS) -> Head:
-        """Append a directory record that `actor` signed. `sealed` must be empty. Raises as `Directory.check`."""
+        """Append a directory record and return the new head. `sealed` must be empty.
+
+        Raises:
+            ForbiddenError: `actor` did not sign the record.
+            UnibusError: `Directory.check` rejects the record.
+        """
         return await asyncio.shield(self._begin(self._read(actor, raw, sealed, DIRECTORY), sealed))
 
     async def join(self, invite: str, raw: bytes) -> Head:
-        """Append the record by which the holder of `invite` joins. Raises as `Directory.check`."""
+        """Append an invitee's `user.join` record and return the new head.
+
+        Raises:
+            ForbiddenError: The record does not redeem `invite`.
+            UnibusError: `Directory.check` rejects the record.
+        """
         record = read_record(raw)
         if not isinstance(record.body, UserJoin) or record.body.invite != invite:
-            raise ForbiddenError("an invite is good for joining by it, and for nothing else")
+            raise ForbiddenError("an invite key can only submit the user.join record for that invite")
         check_invite_of_restored(self._books, invite)
         return await asyncio.shield(self._audited(record, self._append_directory(record)))
 
     async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Head:
-        """Append a room record that `actor` signed, with the sealed keys that it commits to, in one atomic step.
+        """Append a room record and its sealed keys atomically.
 
-        Raises as `Room.check`; ConstraintError when the sealed keys are not exactly the recipients'.
+        Args:
+            actor: The authenticated user, who must have signed the record.
+            room: The room ID.
+            raw: The signed record.
+            sealed: The sealed keys that the record commits to, by recipient.
+
+        Returns:
+            The new head.
+
+        Raises:
+            ConstraintError: The sealed keys do not match the record.
+            UnibusError: `VerifiedRoom.check` rejects the record.
         """
         return await asyncio.shield(self._begin(self._read(actor, raw, sealed, room_log(room)), sealed))
 
     def _read(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
-        """The record that `actor` sends, which must be for `log`."""
         record = read_record(raw)
         if record.signer != actor:
-            raise ForbiddenError("a record is brought by who signed it")
+            raise ForbiddenError("the record and the request must have the same signer")
         if record.log != log:
             raise MalformedRecordError(f"this record belongs to the log {record.log}, not to {log}")
         if record.log == DIRECTORY:
             if sealed:
-                raise InvalidInputError("a directory record takes no sealed keys")
+                raise InvalidInputError("a directory record cannot have sealed keys")
             if record.sequence == 1:
-                raise ConstraintError("this bus exists already")
+                raise ConstraintError("this bus already exists")
         return record
 
     def _begin(self, record: Record, sealed: Mapping[str, bytes]) -> asyncio.Task[Head]:
-        """Start to append `record`. Shield the task, because the caller may stop waiting."""
+        """Start appending `record`. The caller must shield the task from cancellation."""
         if record.log == DIRECTORY:
             return self._audited(record, self._append_directory(record))
         return self._audited(record, self._append_room(record, record.log.removeprefix(ROOM_PREFIX), sealed))
 
     def _audited(self, record: Record, work: Coroutine[Any, Any, Head]) -> asyncio.Task[Head]:
-        # The audit line is the task's too: hanging up must not keep a refusal out of it.
+        # Audit inside the task, so that a client cannot hide a rejection by disconnecting.
         task = asyncio.create_task(self._audit_work(record, work))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -155,7 +182,7 @@ class Membership:
         try:
             return await work
         except UnibusError as error:
-            # A newcomer's key cost nothing yet.
+            # Keys are free to generate, so non-users get no audit budget of their own.
             actor = record.signer
             stranger = not self._books.directory.active(actor)
             self._audit.refused(
@@ -169,7 +196,7 @@ class Membership:
         )
 
     async def close(self) -> None:
-        """Wait for the appends that have begun."""
+        """Wait for in-flight appends to finish."""
         if self._running:
             await asyncio.wait(self._running)
 
@@ -186,7 +213,7 @@ class Membership:
             else:
                 self._check_time(record)
                 if isinstance(record.body, UserJoin):
-                    # By this node's clock: the newcomer chooses the record's time, and could take five minutes more.
+                    # Use this node's clock: the invitee could backdate the record by five minutes.
                     open_invite(books.directory, record.body.invite, int(self._clock()))
                 books.directory.check(record)
                 self._pace(record, entitled=books.directory.is_admin(record.signer))
@@ -205,13 +232,14 @@ class Membership:
             except HeadConflictError:
                 if not isinstance(record.body, RoomCreate) or state.head.sequence == 0:
                     raise
-                # The room was there. Its maker may say so again; for whoever is not in it there is no such room.
+                # The room already exists. Check again with its real state, so that the creator's retry succeeds and
+                # non-members get NotFoundError.
                 actions = await self._extend_room(record, await books.room(room), sealed)
         await self._follow(record, actions)
         return record.head
 
     async def _extend_room(self, record: Record, state: Room, sealed: Mapping[str, bytes]) -> Sequence[Action]:
-        """Append `record`; the actions that follow. There are none if it was in the log already."""
+        """Append `record` and return the resulting actions, or none if it is a duplicate."""
         books = self._books
         if await self._is_repeat(record, state.head):
             return ()
@@ -230,58 +258,57 @@ class Membership:
         if bus is None:
             raise ConstraintError("this bus has no users yet")
         if isinstance(record.body, RoomCreate) and not self._books.holds(room):
-            return Room(bus, room)  # the store finds out whether it is there, and nothing is read for that
+            return Room(bus, room)  # saves a read: the append conflicts if the room exists
         return await self._books.room(room)
 
     async def _is_repeat(self, record: Record, head: Head) -> bool:
-        # Its entry in the trail came with it, in one step. Another each time would let anybody fill the disk.
+        # Duplicates get no second audit entry, which would let anyone fill the disk.
         if record.sequence > head.sequence:
             return False
         found = await self._store.entries(record.log, record.sequence - 1, 1)
         return bool(found) and found[0].value == record.raw
 
     def _pace(self, record: Record, *, entitled: bool) -> None:
-        """Raise RateLimitedError if somebody who is not `entitled` to more signs too many records that need no right.
+        """Limit the rate and size of records that need no special role.
 
-        Each record forces others, who signed on the head before it, to sign again. Somebody who renames themselves all
-        the time could so keep an admin from revoking them. Raises InvalidInputError if such a record is padded: all who are
-        connected would have to fetch it.
+        Every append forces concurrent writers to sign again, so a user who renamed themselves constantly could keep an
+        admin from revoking them. Padded records are rejected because every connected client would download them.
         """
         if not entitled and isinstance(record.body, UserRename | RoomRotate):
             if record.padded:
-                raise InvalidInputError("this record is longer than it needs to be: write its JSON without blanks")
+                raise InvalidInputError("this record is padded: encode its JSON without whitespace")
             wait = self._own.wait(f"{record.log} {record.signer}", self._monotonic())
             if wait:
-                raise RateLimitedError("you change this too often: go on in a second", retry_after=round(wait, 3))
+                raise RateLimitedError("too many changes: retry in a second", retry_after=round(wait, 3))
 
     def _check_time(self, record: Record) -> None:
         if abs(record.at - self._clock()) > CLOCK_TOLERANCE:
             raise InvalidInputError(
-                "the record's time is over five minutes off this node's clock: set one of them right"
+                "the record's time differs from this node's clock by over five minutes: synchronize the clocks"
             )
 
     def _check_member(self, record: Record, state: Room) -> None:
         if not self._books.directory.active(record.signer):
             raise UnknownUserError
-        # Before anything else about the room: its head is no business of whoever is not, or no longer, in it.
+        # Check membership first, because a head conflict would reveal the room's head to a non-member.
         if state.head.sequence and record.signer not in state.roles:
-            raise NotFoundError("there is no such room for you")
+            raise NotFoundError("no such room, or you are not a member")
 
     def _check_rules(self, record: Record, state: Room) -> None:
         directory = self._books.directory
         try:
             state.check(record, directory)
         except LogForkedError as error:
-            # A client says so of a server. Seen from here it is the record that names a directory nobody has.
+            # LogForkedError blames the server. Here it is the client that referenced an unknown head.
             raise _directory_moved(directory) from error
-        # A room's record must know of every revocation, or it would seal the new key to somebody who is out.
+        # The record must reflect every revocation, or it could seal the new key to a revoked user.
         if record.directory is None or record.directory.sequence < directory.last_revocation:
             raise _directory_moved(directory)
 
     async def _follow(self, record: Record, actions: Sequence[Action]) -> None:
         await perform(actions, self._effects)
         taken = taken_by(actions)
-        # Whoever was asked first may have ended before the other nodes had followed, so a repeated record waits, too.
+        # Wait for duplicates too: the node that took the original may have crashed before its peers enforced it.
         if taken or (not actions and takes_away(record.raw)):
             await self._effects.took_effect(record.log, record.sequence, taken)
 
@@ -289,14 +316,14 @@ class Membership:
 def _target(record: Record) -> str | None:
     target: str | None = getattr(record.body, "user", None) or getattr(record.body, "invite", None)
     if target is None and record.card is not None and record.card.user != record.signer:
-        return record.card.user  # whom an admin lets in
+        return record.card.user  # the user being added
     return target
 
 
 def _directory_moved(directory: Directory) -> HeadConflictError:
     head = directory.head
     return HeadConflictError(
-        "the directory has moved on: fetch what is new and sign again",
+        "the directory has changed: fetch the new records and sign again",
         log=DIRECTORY,
         sequence=head.sequence,
         hash=head.hash,
@@ -304,8 +331,12 @@ def _directory_moved(directory: Directory) -> HeadConflictError:
 
 
 def check_bootstrap(token: str, wanted: str | None, audit: Audit, action: str) -> None:
-    """Return if `token` is the bootstrap token `wanted`; None means that there is none. Raises BootstrapTokenError."""
-    # A header's bytes that are no UTF-8 arrive as surrogates, which only "surrogatepass" encodes.
+    """Compare `token` with the bootstrap token in constant time, and audit a mismatch.
+
+    Raises:
+        BootstrapTokenError: The tokens differ or `expected` is None.
+    """
+    # Invalid UTF-8 in a header arrives as surrogates, which need "surrogatepass".
     given = token.encode("utf-8", "surrogatepass")
     if wanted is None or not hmac.compare_digest(given, wanted.encode()):
         refusal = BootstrapTokenError()
@@ -314,20 +345,22 @@ def check_bootstrap(token: str, wanted: str | None, audit: Audit, action: str) -
 
 
 def check_sealed_keys(state: Room, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
-    """Check that `sealed` are the keys that `record` commits to, for exactly the right recipients.
+    """Check the sealed keys of a record that has not been applied to `state` yet.
 
-    `record` is not applied to `state` yet. Raises ConstraintError, InvalidInputError.
+    Raises:
+        ConstraintError: They do not match the record's recipients or digest.
+        InvalidInputError: A key has the wrong size.
     """
     check_sealed(state, record, sealed, directory)
     if any(len(key) != SEALED_BYTES for key in sealed.values()):
-        raise InvalidInputError(f"a sealed key has {SEALED_BYTES} bytes")
+        raise InvalidInputError(f"a sealed key must be {SEALED_BYTES} bytes")
     committed = getattr(record.body, "sealed", None)
     if committed is not None and sealed_digest(sealed) != unb64u(committed):
-        raise ConstraintError("the sealed keys are not those that the record was signed for")
+        raise ConstraintError("the sealed keys do not match the digest in the record")
 
 
 def marks_of(record: Record, state: Room) -> dict[str, bytes | None]:
-    """The marks that a room's record changes."""
+    """Return the index entries that a room record changes. None deletes an entry."""
     match record.body:
         case RoomCreate():
             return {member_mark(record.signer, state.id): b"owner"}

@@ -1,7 +1,7 @@
-"""The store's notes about a bus that is being moved into it: that the move has begun, and that it is complete.
+"""The log that records the start and the end of a migration into this store.
 
-In between no node serves, because the bus is incomplete. Nonces are not moved. Instead, requests are refused that the
-old node could have accepted: all that were signed up to a full time window after it had stopped.
+No node serves in between, because the bus is incomplete. Nonces are not migrated. Instead, every request that the
+source could have accepted is rejected: those signed up to `MAX_CLOCK_SKEW` after it stopped.
 """
 
 from typing import Literal
@@ -18,8 +18,13 @@ LOG = "moves"
 
 
 class Move(Strict):
-    """One entry. `source` is the digest of what is moved (`model.migration.contents`), `at` when it stood still already,
-    in Unix seconds. A move is dropped when the bus turns out to be another's."""
+    """One entry of the migration log.
+
+    Attributes:
+        stage: `dropped` means that the cluster turned out to have another bus.
+        source: The digest of the migrated data; see `manifest_digest`.
+        at: A Unix time by which the source had stopped.
+    """
 
     stage: Literal["begun", "dropped", "finished"]
     bus: Digest
@@ -28,21 +33,25 @@ class Move(Strict):
 
     @property
     def floor(self) -> int:
-        """The Unix time up to which no signed request is good."""
+        """The Unix time up to which signed requests are rejected."""
         return self.at + WINDOW if self.stage == "finished" else 0
 
 
 async def last_move(store: Store) -> tuple[int, Move | None]:
-    """How many entries there are, and the last one. Raises StorageUnavailableError."""
+    """Return the log's length and its last entry.
+
+    Raises:
+        StorageUnavailableError: The log is unreadable or damaged.
+    """
     last = await store.last(LOG)
     if last is None:
         return 0, None
     try:
         return last.position, Move.model_validate_json(last.value)
     except ValidationError as error:
-        raise StorageUnavailableError("the note of the bus's move is damaged: restore from a backup") from error
+        raise StorageUnavailableError("the migration log is damaged: restore from a backup") from error
 
 
 async def note_move(store: Store, after: int, move: Move) -> None:
-    """Append an entry to the `after` that there are. Raises PositionTaken when there are more, StorageUnavailableError."""
+    """Append an entry at position `after + 1`. See `Store.append` for the errors."""
     await store.append(Append(LOG, after + 1, dump_json(move.model_dump())))

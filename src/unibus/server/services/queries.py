@@ -1,4 +1,4 @@
-"""Reads for the control plane: pages of logs, and the sealed keys of whoever asks."""
+"""The read path of the HTTP API: log pages, sealed keys and invites."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -13,65 +13,69 @@ from unibus.server.store.interface import Entry, Store
 
 
 class LogPage(NamedTuple):
-    """Some records of a log, as signed, and the log's head when they were read."""
+    """Consecutive raw records, and the log's head at the time of the read."""
 
     records: Sequence[bytes]
     head: Head
 
 
 class Reading:
-    """What users may read, after `Authorizer` has checked their rights."""
+    """Serves reads after checking them with the `Authorizer`."""
 
     def __init__(self, books: StateCache, store: Store, gate: Authorizer) -> None:
         self._books = books
         self._store = store
         self._gate = gate
         self._genesis: tuple[str, bytes] | None = None
-        """The bus's id and its first record, once that was asked for: it stays the same for as long as the bus."""
+        """The cached bus ID and first record, which never change."""
 
     async def directory(self, actor: str, after: int, limit: int) -> LogPage:
-        """Records of the directory, for every user."""
+        """Return a page of the directory. Requires an active user."""
         self._gate.user(actor)
         return await self._page(DIRECTORY, after, limit, self._books.directory.head)
 
     async def room(self, actor: str, room: str, after: int, limit: int) -> LogPage:
-        """Records of a room, for its members; for a former member, up to the record by which they left."""
+        """Return a page of a room's log. Former members can read up to their departure."""
         return await self._page(room_log(room), after, limit, await self._gate.room_head(actor, room))
 
     async def _page(self, log: str, after: int, limit: int, head: Head) -> LogPage:
-        if after >= head.sequence:  # nothing new, which is what most who ask find
+        if after >= head.sequence:  # the common case: the client is up to date
             return LogPage([], head)
         entries = await self._store.entries(log, after, min(limit, head.sequence - after))
         return LogPage([entry.value for entry in entries], head)
 
     async def keys(self, actor: str, room: str, after: int, limit: int) -> list[Entry]:
-        """The keys sealed to `actor` in a room, by the number of the record that they came with."""
+        """Return the keys sealed to `actor` in a room, ordered by record sequence. Requires membership."""
         await self._gate.room(actor, room)
         return await self._store.attachments(room_log(room), actor, after, limit)
 
     def is_invite(self, key: str) -> bool:
-        """Whether `key` is an invite of this bus, in any state."""
+        """Return whether `key` is an invite of this bus, usable or not."""
         return key in self._books.directory.invites
 
     def invitation(self, invite: str, now: int) -> tuple[Invite, Head]:
-        """A usable invite, and the directory head for the record that uses it. Raises the Invite errors."""
+        """Return an invite and the directory head to join at. See `get_usable_invite` for the errors."""
         directory = self._books.directory
         found = open_invite(directory, invite, now)
         check_invite_of_restored(self._books, invite)
         return found, directory.head
 
     def bus_id(self) -> str | None:
-        """The bus's id, for anybody; None before there is a bus. Raises StorageUnavailableError if that cannot be known."""
+        """Return the bus ID, or None if the bus has not been created.
+
+        Raises:
+            StorageUnavailableError: This node's state may be stale.
+        """
         self._books.check_current()
         return self._books.directory.bus
 
     async def genesis(self) -> bytes | None:
-        """The record that made the bus, for anybody: its hash is the bus's id. None before there is one."""
+        """Return the bus's first record, which is public, or None if the bus has not been created."""
         bus = self._books.directory.bus
         if self._genesis is not None and self._genesis[0] == bus:
             return self._genesis[1]
         if bus is None:
-            # Another node may have made it a moment ago, and then nobody must hear that there is none.
+            # Another node may have just created the bus, so sync before reporting that there is none.
             await self._store.sync()
             await self._books.refresh()
         first = await self._store.entries(DIRECTORY, 0, 1)

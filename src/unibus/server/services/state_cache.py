@@ -1,7 +1,7 @@
-"""The daemon's own verified state: the whole directory, and the rooms that were used last.
+"""The daemon's verified in-memory state: the whole directory and an LRU cache of rooms.
 
-It is computed from the store's records by the same code that clients use, which checks all signatures: a store that was
-tampered with does not load. Only services change it, through `extend`.
+It is built from stored records by the same reducers that clients use, so a tampered store fails to load. Services
+change it only through `append`.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from unibus.model.directory import Directory
 from unibus.model.migration import BEING_MOVED
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_records, room_log
 from unibus.model.room import Room
-from unibus.server.services.migration_log import LOG as MOVES
+from unibus.server.services.migration_log import LOG as MIGRATION_LOG
 from unibus.server.services.migration_log import Move, last_move
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, PositionTaken, Store
@@ -25,11 +25,11 @@ from unibus.tasks import spread
 PAGE = 500
 ROOMS_KEPT = 2048
 BEGUN_KEPT = 64
-_READING = "this node is still reading the bus's records: try again"
+_READING = "this node is still loading the bus's records: try again"
 
 
 class StateCache:
-    """The directory and rooms, as in the store. `lock(log)` serializes changes of one log."""
+    """Caches the directory and rooms. `lock(log)` serializes changes to one log."""
 
     def __init__(self, store: Store, damage: DamageTracker | None = None) -> None:
         self._damage = damage or DamageTracker()
@@ -37,82 +37,99 @@ class StateCache:
         self._loaded = False
         self.directory = Directory()
         self.restored = 0
-        """The Unix time up to which an invite may have been used before a backup was restored; 0 if none was."""
+        """Requests and invites dated up to this Unix time may predate the last restore. 0 if there was none."""
         self._move: Move | None = None
         self._moves_read = self._moves_heard = 0
         self._rooms: OrderedDict[str, Room] = OrderedDict()
         self._loading: Counter[str] = Counter()
         self._begun: dict[str, Room] = {}
-        """Rooms that were partly read when their caller gave up."""
+        """Rooms whose loading was cancelled, kept so that the next caller can resume."""
         self._heard: dict[str, int] = {}
-        """The newest known record of each log: the directory's, and those of rooms that are held, read or written."""
+        """The newest known position of the directory and of each room that is cached or in use."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def lock(self, log: str) -> asyncio.Lock:
-        """The lock of one log. Hold it from the first check until the change is applied."""
+        """Return a log's lock. Hold it from the first check until the change is applied."""
         return self._locks.setdefault(log, asyncio.Lock())
 
     def heard(self, log: str, position: int) -> None:
-        """The store has the record `position` of `log`: no later answer may ignore it."""
+        """Register that the store has a new record, so that later reads catch up to it."""
         room = log.removeprefix(ROOM_PREFIX)
-        if log == MOVES:
+        if log == MIGRATION_LOG:
             self._moves_heard = position
         elif log == DIRECTORY or room in self._rooms or room in self._loading:
             self._heard[log] = position
 
     async def refresh(self) -> None:
-        """Read what is new in the directory. Raises StorageUnavailableError."""
+        """Call `load` if the directory is known to have new records."""
         if self._heard.get(DIRECTORY, 0) > self.directory.head.sequence:
             await self.load()
 
     async def load(self) -> None:
-        """Read the directory on from the store. Raises StorageUnavailableError if its records are invalid."""
+        """Read new directory records from the store.
+
+        Raises:
+            StorageUnavailableError: The store is unavailable or contains an invalid record.
+        """
         while True:
             before, _ = await last_move(self._store)
             await self._read_on(DIRECTORY, self.directory)
             self._moves_read, self._move = await last_move(self._store)
-            if self._moves_read == before:  # or what was read may be a part of what was just being moved in
+            if self._moves_read == before:  # otherwise this may have read a partly migrated directory
                 break
         self._loaded = True
 
     @property
     def moving(self) -> bool:
-        """Whether a bus is being moved into this store, so that it is incomplete."""
+        """Whether a migration into this store is in progress."""
         begun = self._move is not None and self._move.stage == "begun"
         return begun or self._moves_heard > self._moves_read
 
     @property
     def floor(self) -> int:
-        """The Unix time up to which signed requests are refused: they may have been used before a restore or a move."""
+        """The Unix time up to which signed requests are rejected, as they may predate a restore or migration."""
         return max(self.restored, self._move.floor if self._move is not None else 0)
 
     def check_read(self) -> None:
-        """Return if the store is up to date and was read. Raises StorageUnavailableError."""
+        """Check that the store is up to date and has been loaded.
+
+        Raises:
+            StorageUnavailableError: It is stale or still loading.
+        """
         self._store.check_current()
         if not self._loaded:
             raise StorageUnavailableError(_READING)
 
     def check_current(self) -> None:
-        """Return if the directory is up to date. Raises StorageUnavailableError: an old one may have removed users."""
+        """Check that the state can be used for authorization. A stale directory could include revoked users.
+
+        Raises:
+            StorageUnavailableError: The state is stale, loading or being migrated.
+        """
         self.check_read()
         self.check_moved()
 
     def check_moved(self) -> None:
-        """Return unless a bus is just being moved in. Raises StorageUnavailableError."""
+        """Raise `StorageUnavailableError` if a migration is in progress."""
         if self.moving:
             raise StorageUnavailableError(BEING_MOVED)
 
     def holds(self, room: str) -> bool:
-        """Whether the room's state is in memory."""
+        """Return whether the room's state is in memory."""
         return room in self._rooms
 
     async def has(self, room: str) -> bool:
-        """Whether there is such a room, which is not read for that. Raises StorageUnavailableError."""
+        """Return whether the room exists, without loading it."""
         return await self._store.last(room_log(room)) is not None
 
     async def room(self, room: str) -> Room:
-        """The room's current state. Raises NotFoundError if it does not exist, StorageUnavailableError."""
+        """Return a room's current state, loading it if necessary.
+
+        Raises:
+            NotFoundError: The room does not exist.
+            StorageUnavailableError: The store is unavailable or contains an invalid record.
+        """
         log = room_log(room)
         if room not in self._rooms:
             await self._load_room(room)
@@ -124,11 +141,11 @@ class StateCache:
 
     async def _load_room(self, room: str) -> None:
         if not self._loaded:
-            raise StorageUnavailableError(_READING)  # another node's removal may be heard of before
+            raise StorageUnavailableError(_READING)  # a peer's removal can arrive before the first load
         if self.directory.bus is None:
             raise NotFoundError("this bus has no users yet")
-        # One after the other, each from where the last gave up. Whoever connects has less time than a large room takes,
-        # and after a restart all come at once: each by themselves, none would ever be through.
+        # One loader at a time, each resuming where the last was cancelled. A large room takes longer to load than the
+        # login timeout, and after a restart all its members connect at once, so independent loads would never finish.
         async with self._turns.setdefault(room, asyncio.Lock()):
             if room in self._rooms:
                 return
@@ -137,7 +154,7 @@ class StateCache:
             try:
                 await self._read_on(room_log(room), state)
                 if state.head.sequence == 0:
-                    raise NotFoundError("there is no such room for you")
+                    raise NotFoundError("no such room, or you are not a member")
                 self._keep(state)
             except asyncio.CancelledError:
                 self._begun[room] = state
@@ -148,7 +165,7 @@ class StateCache:
                 self._end_hearing(room)
 
     def _begin_hearing(self, room: str) -> None:
-        """Until `_end_hearing`, new records of `room` are noted although its state is not, or no longer, held."""
+        """Track the room's new records until `_unwatch`, even while it is not cached."""
         self._loading[room] += 1
 
     def _end_hearing(self, room: str) -> None:
@@ -162,7 +179,7 @@ class StateCache:
             self._heard.pop(room_log(room), None)
 
     def _keep(self, state: Room) -> None:
-        # Who makes a room and who reads it may have one each: the one that has seen more stays.
+        # A writer and a reader may each have built a state. Keep the newer one.
         known = self._rooms.get(state.id)
         if known is None or known.head.sequence < state.head.sequence:
             self._rooms[state.id] = state
@@ -194,7 +211,7 @@ class StateCache:
 
     def _damaged(self, log: str, error: UnibusError) -> StorageUnavailableError:
         self._damage.report(Damage(kind="log", name=log, detail=error.message))
-        return StorageUnavailableError(f"a stored record does not hold: {error}; restore from a backup")
+        return StorageUnavailableError(f"a stored record is invalid: {error}; restore from a backup")
 
     async def extend(
         self,
@@ -205,18 +222,25 @@ class StateCache:
         marks: Mapping[str, bytes | None] | None = None,
         beside: Sequence[Append] = (),
     ) -> None:
-        """Append a checked record and apply it. What is in `beside` is written in the same step.
+        """Store a checked record and apply it. The caller holds the log's lock and shields this from cancellation.
 
-        The caller holds the log's lock and shields this from cancellation. Raises HeadConflictError when another writer was
-        faster; its records are read before that.
+        Args:
+            record: The record, which has passed the reducer's `check`.
+            room: The room that it belongs to, or None for the directory.
+            attachments: Sealed keys by recipient.
+            index_entries: Index changes.
+            extra_appends: Entries for other logs, written in the same transaction.
+
+        Raises:
+            HeadConflictError: Another writer appended first. Its records have been applied.
         """
         if room is not None:
-            self._begin_hearing(room.id)  # others may go on with it at once
+            self._begin_hearing(room.id)  # another node may append right after this record
         try:
             await self._store.append(
                 Append(record.log, record.sequence, record.raw, attachments or {}, marks or {}), *beside
             )
-            # A store that tells of its records may have had this one read from it already.
+            # A store notification may have applied this record already.
             state = self.directory if room is None else room
             if state.head.sequence < record.sequence:
                 self._apply(record, room)
@@ -232,7 +256,7 @@ class StateCache:
         await self._read_on(log, self.directory if room is None else room)
         last = await self._store.last(log)
         return HeadConflictError(
-            f"the log's head is record {taken.length}: fetch what is new and sign again",
+            f"the log's head is record {taken.length}: fetch the new records and sign again",
             sequence=last.position if last else 0,
             hash=(Head(last.position, digest(last.value)) if last else EMPTY).hash,
         )
@@ -245,5 +269,4 @@ class StateCache:
 
 
 def _names(record: Record) -> int:
-    """The newest directory record that the signer of a room's record knew."""
     return record.directory.sequence if record.directory else 0

@@ -56,9 +56,9 @@ def test_the_command_in_the_greeting_names_what_tls_needs(guarded: Town, authori
         (
             {"lasts": -HOUR},
             "certificate has expired",
-            "; its operator has to renew it, or this machine's clock is wrong",
+            "; ask the operator to renew it, or correct this machine's clock",
         ),
-        ({"begins": HOUR}, "certificate is not yet valid", "; set this machine's clock right, or wait"),
+        ({"begins": HOUR}, "certificate is not yet valid", "; correct this machine's clock, or wait"),
         (
             {"host": DNSName("else.example")},
             "'127.0.0.1'",

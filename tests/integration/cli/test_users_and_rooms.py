@@ -53,7 +53,7 @@ def test_a_member_may_not_let_others_in(newcomer: Newcomer, stranger: Person) ->
 def test_a_handle_out_of_grammar_is_refused(ada: Person, stranger: Person, handle: str) -> None:
     stranger.does("identity", "new")
     said = ada.refused("user", "add", "--", handle, card(stranger))
-    assert said == "a handle is 1 to 32 of a-z 0-9 . _ - and starts with a letter or a digit"
+    assert said == "a handle must be 1 to 32 characters of a-z 0-9 . _ - and start with a letter or digit"
 
 
 def test_a_handle_or_an_identity_that_is_taken_is_refused(ada: Person, newcomer: Newcomer, stranger: Person) -> None:
@@ -70,7 +70,7 @@ def test_what_is_no_card_is_refused(ada: Person, stranger: Person) -> None:
     damaged = good[:middle] + ("A" if good[middle] != "A" else "B") + good[middle + 1 :]
     ada.write("seed.card", stranger.identity.read_bytes())
     for wrong in (damaged, good[:-1], good + "A", "seed.card"):
-        assert ada.refused("user", "add", "eve", wrong).startswith("this is not a whole identity card: "), wrong
+        assert ada.refused("user", "add", "eve", wrong).startswith("invalid identity card: "), wrong
     for wrong in ("none.card", ".", "x" * 5000):
         said = ada.refused("user", "add", "eve", wrong)
         assert said.endswith("is neither a card nor a readable card file: ask the new user to run identity show --card")
@@ -206,7 +206,10 @@ def test_a_name_is_that_of_the_room_which_is_not_archived(ada: Person, room: str
 
 @pytest.mark.parametrize("name", ["", "\x1b[31mops", "ops\u202e", "o\u0301ps"])
 def test_a_room_name_that_cannot_be_shown_is_refused(ada: Person, name: str) -> None:
-    assert ada.refused("room", "create", name) == "a room's name is 1 to 64 printable characters without outer blanks"
+    assert (
+        ada.refused("room", "create", name)
+        == "a room name must be 1 to 64 printable characters without surrounding spaces"
+    )
 
 
 def test_health_says_what_matters_in_words_and_all_as_json(stranger: Person) -> None:

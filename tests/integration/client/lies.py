@@ -147,7 +147,12 @@ AGAINST_DIRECTORY = [
     Lie(
         "admitted by a revoked user", directory_record("cyd", admission("dan", "dan")), LogInvalidError, "not an active"
     ),
-    Lie("a revoked user revived", directory_record("ada", admission("cyd", "cyd")), LogInvalidError, "stays so"),
+    Lie(
+        "a revoked user revived",
+        directory_record("ada", admission("cyd", "cyd")),
+        LogInvalidError,
+        "permanently revoked",
+    ),
     Lie("a handle taken over", directory_record("ada", admission("dan", "bob")), LogInvalidError, "is taken"),
     Lie("the last admin revoked", directory_record("ada", UserRevoke(user=user("ada"))), LogInvalidError, "last admin"),
     Lie(
@@ -161,6 +166,11 @@ AGAINST_ROOM = [
     Lie("added by who is no owner", ghost("bob"), LogInvalidError, "only an owner"),
     Lie("added by themselves", ghost("dan"), LogInvalidError, "only an owner"),
     Lie("added by a revoked owner", ghost("cyd"), LogInvalidError, "not on the bus"),
-    Lie("added by an owner before their revocation", ghost("cyd", knows=4), LogInvalidError, "never go back"),
-    Lie("added under another directory", ghost("ada", other_directory=True), LogForkedError, "another directory"),
+    Lie("added by an owner before their revocation", ghost("cyd", knows=4), LogInvalidError, "older directory head"),
+    Lie(
+        "added under another directory",
+        ghost("ada", other_directory=True),
+        LogForkedError,
+        "not in the known directory",
+    ),
 ]

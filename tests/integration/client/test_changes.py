@@ -133,7 +133,7 @@ def test_a_sealed_key_opens_only_for_its_recipient_room_and_epoch(world: World) 
 
 @pytest.mark.parametrize("handle", ["", "Ada", "ada lovelace", "-ada", "a" * 33, "аda"])
 def test_a_handle_is_checked_before_anything_is_signed(world: World, handle: str) -> None:
-    with pytest.raises(InvalidInputError, match="a handle is"):
+    with pytest.raises(InvalidInputError, match="a handle must be"):
         world.signer("ada").found(handle)
 
 

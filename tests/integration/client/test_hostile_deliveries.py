@@ -31,7 +31,7 @@ from unibus.errors import (
 )
 from unibus.model.bodies import RoomRename
 
-CLOSED = {"error": {"code": "not-found", "message": "there is no such room for you"}}
+CLOSED = {"error": {"code": "not-found", "message": "no such room, or you are not a member"}}
 
 
 @pytest.fixture

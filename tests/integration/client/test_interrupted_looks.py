@@ -28,7 +28,7 @@ async def test_a_record_is_not_wrong_because_the_directory_cannot_be_had(server:
         await bus.room(plans)
         known_to_the_newest_users(server.world, plans)
         server.answers[DIRECTORY] = always(503)
-        with pytest.raises(UnreachableError, match="answered 503"):
+        with pytest.raises(UnreachableError, match="returned HTTP 503"):
             await bus.room(plans)
         assert not context_of(bus).replica.lied(plans)
         server.answers.clear()

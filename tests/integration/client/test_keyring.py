@@ -127,7 +127,7 @@ async def test_a_swapped_key_is_named(server: Server, keyring: Keyring, plans: s
     sealed[-1] = other_key(world, plans, sealed[-1][0])
     error = await refused(keyring, world, plans, 2)
     assert type(error) is SealedKeyInvalidError
-    assert "another key than the record says" in error.message
+    assert "does not match the record's commitment" in error.message
     assert keyring.known(plans, 2) is None
 
 

@@ -94,7 +94,7 @@ def test_an_opened_delivery_names_where_it_begins() -> None:
 @pytest.mark.parametrize(
     ("answer", "kind"),
     [
-        (b'{"error":{"code":"not-found","message":"there is no such room for you"}}', NotFoundError),
+        (b'{"error":{"code":"not-found","message":"no such room, or you are not a member"}}', NotFoundError),
         (b'{"error":{"code":"news","message":"from a later version"}}', UnibusError),
         (b"", VerificationError),
         (b"[" * 100_000, VerificationError),

@@ -43,7 +43,7 @@ async def test_everything_is_kept_on_more_nodes_and_no_node_that_is_there_is_giv
                 await context_of(ada).api.keep_on(5)
             with pytest.raises(ConstraintError, match="cannot lower the replica count from 3"):
                 await context_of(ada).api.keep_on(1)
-            with pytest.raises(ConstraintError, match="n3 is there"):
+            with pytest.raises(ConstraintError, match="n3 is still running"):
                 await context_of(ada).api.give_up("n3")
             with pytest.raises(NotFoundError, match="n7"):
                 await context_of(ada).api.give_up("n7")

@@ -28,5 +28,5 @@ Use = Callable[[bytes, bytes], object]
 )
 def test_a_key_that_is_not_known_here_is_refused_and_breaks_nothing(tmp_path: Path, use: Use) -> None:
     chain, key = Authority(tmp_path).route()
-    with pytest.raises(InvalidInputError, match="of a kind that no server can use"):
+    with pytest.raises(InvalidInputError, match="unsupported key type"):
         use(chain.read_bytes(), key.read_bytes())

@@ -104,7 +104,7 @@ def test_a_frame_that_was_moved_does_not_verify(elsewhere: EpochRef) -> None:
 
 
 def test_a_room_key_alone_does_not_read_under_another_epoch_or_forge_a_sender() -> None:
-    with pytest.raises(FrameInvalidError, match="room's key"):
+    with pytest.raises(FrameInvalidError, match="room key"):
         read(FRAME, bytes(32))
     # Bob has the room key. He puts Ada's name on his own frame, and his own name on hers.
     bob = seal(by=BOB)
@@ -120,7 +120,7 @@ def test_a_frame_re_signed_by_another_does_not_open() -> None:
     header = forging.FRAME_HEADER.pack(1, 3, nkeys.decode_public(BOB.user), SESSION, 0)
     bound = transcript("unibus frame v1", EPOCH.bus, EPOCH.room, header)
     stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGES.signed(bound, FRAME[61:-64]))
-    with pytest.raises(FrameInvalidError, match="room's key"):
+    with pytest.raises(FrameInvalidError, match="room key"):
         read(stolen)
 
 
@@ -181,9 +181,9 @@ def test_a_frame_and_a_session_are_bounded() -> None:
     largest = seal(CONTENT._replace(messages=(bytes(room),)))
     assert len(largest) == MAX_FRAME
     assert read(largest).messages == (bytes(room),)
-    with pytest.raises(TooLargeError, match="send less"):
+    with pytest.raises(TooLargeError, match="smaller batch"):
         seal(CONTENT._replace(messages=(bytes(room + 1),)))
-    with pytest.raises(TooLargeError, match="begin another"):
+    with pytest.raises(TooLargeError, match="start a new session"):
         seal(counter=MAX_COUNTER)
     with pytest.raises(FrameInvalidError, match="length"):
         read_envelope(bytes(MAX_FRAME + 1))

@@ -96,8 +96,8 @@ def test_no_character_of_a_signed_request_can_change() -> None:
 @pytest.mark.parametrize(
     ("body", "digest", "told"),
     [
-        (b"", httpsig.content_digest(b""), "must be sent and signed where there is a body"),
-        (b"body", None, "must be sent and signed where there is a body"),
+        (b"", httpsig.content_digest(b""), "must be sent and signed if and only if there is a body"),
+        (b"body", None, "must be sent and signed if and only if there is a body"),
         (b"body", "sha-512=:AAAA:", "must be `sha-256=:…:`"),
         (b"body", f"{httpsig.content_digest(b'body')}, sha-512=:AAAA:", "must be `sha-256=:…:`"),
     ],
@@ -116,7 +116,7 @@ def test_no_parameter_is_left_out_for_another_that_is_there_twice(missing: int) 
     headers = httpsig.sign(ALICE, "GET", URI, b"", bus=BUS, created=NOW, nonce=NONCE)
     covered, *parameters = headers["Signature-Input"].split(";")
     parameters[missing] = parameters[missing - 1]
-    with pytest.raises(SignatureInvalidError, match="required form"):
+    with pytest.raises(SignatureInvalidError, match="malformed"):
         httpsig.parse(";".join([covered, *parameters]), headers["Signature"], None)
 
 

@@ -56,7 +56,7 @@ def test_what_openssl_wrote_is_opened() -> None:
 
 def test_an_export_that_opens_to_another_identity_than_it_names_is_refused(pem: bytes) -> None:
     stranger = Identity.from_secret(bytes(32)).user.encode()
-    with pytest.raises(InvalidInputError, match="opens to another identity"):
+    with pytest.raises(InvalidInputError, match="does not match the identity"):
         open_seed(pem.replace(Identity.from_secret(SEED).user.encode(), stranger), PHRASE)
 
 
@@ -90,7 +90,7 @@ def test_a_damaged_export_is_refused(pem: bytes) -> None:
         (b"SUAFPFJUIZEGP4XO2CBEWY72CZGFDXACX3LW6U7YIALHXF7A5ZEU5AN6JQ", "not an encrypted key"),
         (b"\xff" * 100, "not an encrypted key"),
         (other(Ed25519PrivateKey.from_private_bytes(SEED), NoEncryption()), "not encrypted"),
-        (other(X25519PrivateKey.from_private_bytes(SEED), BestAvailableEncryption(PHRASE)), "another kind"),
+        (other(X25519PrivateKey.from_private_bytes(SEED), BestAvailableEncryption(PHRASE)), "wrong key type"),
     ],
     ids=["empty", "a seed", "noise", "in the clear", "x25519"],
 )

@@ -47,7 +47,7 @@ def test_a_key_sealed_to_another_does_not_open_even_if_handed_over() -> None:
 
 def test_a_member_cannot_give_one_person_another_key() -> None:
     sealed = seal_to(OLD, EPOCH, ADA.user, ADA.sealing.public)
-    with pytest.raises(SealedKeyInvalidError, match="another key than the record says"):
+    with pytest.raises(SealedKeyInvalidError, match="does not match the record's commitment"):
         open_sealed(ADA, sealed, EPOCH, commitment(KEY, EPOCH))
 
 
@@ -74,12 +74,12 @@ def test_a_link_leads_to_the_key_before() -> None:
 
 @pytest.mark.parametrize("other", ELSEWHERE[:3])
 def test_a_link_leads_nowhere_from_another_place(other: EpochRef) -> None:
-    with pytest.raises(SealedKeyInvalidError, match="does not open"):
+    with pytest.raises(SealedKeyInvalidError, match="cannot decrypt"):
         follow_link(KEY, other, link(KEY, EPOCH, OLD), commitment(OLD, BEFORE))
 
 
 def test_a_link_to_another_key_than_the_log_says_is_refused() -> None:
-    with pytest.raises(SealedKeyInvalidError, match="another key"):
+    with pytest.raises(SealedKeyInvalidError, match="does not match"):
         follow_link(KEY, EPOCH, link(KEY, EPOCH, KEY), commitment(OLD, BEFORE))
 
 

@@ -57,7 +57,7 @@ def test_every_changed_byte_is_noticed(place: int, flip: int) -> None:
 @given(st.binary(max_size=40))
 def test_other_lengths_are_refused(data: bytes) -> None:
     for sealed in (data, SEALED[:7] + data, SEALED + data + b"\0"):
-        with pytest.raises(SealedKeyInvalidError, match="unknown form"):
+        with pytest.raises(SealedKeyInvalidError, match="unsupported sealed key format"):
             ADA.open(sealed, b"info")
 
 

@@ -44,7 +44,7 @@ def test_the_first_record_makes_the_bus_and_its_admin() -> None:
 
 
 def test_nobody_can_found_a_bus_in_somebody_elses_name() -> None:
-    with pytest.raises(ForbiddenError, match="own card"):
+    with pytest.raises(ForbiddenError, match="identity in its card"):
         Directory().check(read_record(genesis("eve", "ada")))
 
 
@@ -151,13 +151,13 @@ def test_a_member_may_leave_and_their_handle_goes_to_somebody_else(story: Story)
 
 def test_a_handle_that_was_left_goes_back_to_who_had_it_or_to_whom_an_admin_gives_it(story: Story) -> None:
     story.take(story.renaming("bob", "robert", by="bob"))
-    with pytest.raises(ConstraintError, match="was somebody else's"):
+    with pytest.raises(ConstraintError, match="belonged to another user"):
         story.take(story.renaming("cyd", "bob", by="cyd"))
     story.take(story.renaming("bob", "bob", by="bob"))
     story.take(story.renaming("bob", "robert", by="bob"))
     story.take(story.renaming("cyd", "bob", by="ada"))
     story.take(story.renaming("cyd", "cyd", by="cyd"))
-    with pytest.raises(ConstraintError, match="was somebody else's"):
+    with pytest.raises(ConstraintError, match="belonged to another user"):
         story.take(story.renaming("bob", "bob", by="bob"))
     assert [story.directory.handle_of(user(name)) for name in ("bob", "cyd")] == ["robert", "cyd"]
 

@@ -18,7 +18,7 @@ def test_handles(text: str) -> None:
     ["", "Ada", ".ada", "-ada", "_ada", "ada ", "ada\n", "a" * 33, "a*b", "a>b", "a/b", "аda", "ada\0", "ä", "a\u0301"],
 )
 def test_what_is_no_handle(text: str) -> None:
-    with pytest.raises(InvalidInputError, match="a handle is"):
+    with pytest.raises(InvalidInputError, match="a handle must be"):
         check_handle(text)
 
 

@@ -54,12 +54,17 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
 @pytest.mark.parametrize(
     ("status", "body", "kind", "message"),
     [
-        (502, b"<html>bad gateway</html>", UnreachableError, "something between here and the daemon answered 502"),
-        (504, b"", UnreachableError, "something between here and the daemon answered 504"),
+        (502, b"<html>bad gateway</html>", UnreachableError, "a proxy returned HTTP 502"),
+        (504, b"", UnreachableError, "a proxy returned HTTP 504"),
         (503, b'{"detail": "back at noon"}', UnibusError, "back at noon"),
-        (500, b"", UnibusError, "the server answered 500 without saying why"),
-        (200, b"[1, 2]", UnibusError, "the server answered 200 without saying why"),
-        (404, b'{"type": 7, "detail": ["x"], "title": {}}', UnibusError, "the server answered 404 without saying why"),
+        (500, b"", UnibusError, "the server returned HTTP 500 without details"),
+        (200, b"[1, 2]", UnibusError, "the server returned HTTP 200 without details"),
+        (
+            404,
+            b'{"type": 7, "detail": ["x"], "title": {}}',
+            UnibusError,
+            "the server returned HTTP 404 without details",
+        ),
         (400, b'{"type": "urn:unibus:problem:from-the-future", "detail": "new"}', UnibusError, "new"),
         (405, json.dumps(plain_problem(405, "allowed methods: GET")).encode(), UnibusError, "allowed methods: GET"),
         (404, b'{"type": "about:blank", "title": "not found"}', UnibusError, "not found"),
@@ -67,7 +72,7 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
         (404, b'{"type": "urn:unibus:problem:not-found"}', NotFoundError, "Not Found"),
         (413, b'{"type": "urn:unibus:problem:too-large", "detail": "a", "detail": "b"}', UnibusError, "the server"),
         (413, b'{"type": "urn:unibus:problem:too-large", "self": 1, "message": 2, "detail": "a"}', TooLargeError, "a"),
-        (400, b"[" * 100_000, UnibusError, "the server answered 400"),
+        (400, b"[" * 100_000, UnibusError, "the server returned HTTP 400"),
     ],
 )
 def test_answers_that_are_not_quite_ours(status: int, body: bytes, kind: type[UnibusError], message: str) -> None:

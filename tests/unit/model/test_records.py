@@ -133,7 +133,7 @@ def test_a_payload_that_is_not_one_plain_object_is_refused(payload: bytes) -> No
 def test_thousands_of_members_are_refused_before_each_is_looked_at() -> None:
     payload, many = payload_of(ADMISSION), {f"{number:x}": 0 for number in range(5000)}
     for padded in (payload | many, payload | {"body": payload["body"] | many}, payload | {"dir": many}):
-        with pytest.raises(MalformedRecordError, match="more members"):
+        with pytest.raises(MalformedRecordError, match="too many fields"):
             read_record(token(header(), padded))
 
 

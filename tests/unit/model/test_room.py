@@ -250,7 +250,7 @@ def test_nobody_can_make_another_room_of_the_same_id(room: RoomStory) -> None:
         sealed=ANY_DIGEST,
     )
     record = read_record(forged(room, "bob", body, after=EMPTY).raw)
-    with pytest.raises(ConstraintError, match="id follows from its creator"):
+    with pytest.raises(ConstraintError, match="id does not match its creator"):
         Room(room.story.bus, room.id).check(record, room.story.directory)
 
 
@@ -258,7 +258,7 @@ def test_who_goes_makes_no_key_for_those_who_stay(room: RoomStory) -> None:
     room.take(room.sign("ada", RoomSetRole(user=user("bob"), role="owner")))
     for name in ("ada", "bob"):
         record = read_record(room.removal(name, by=name).raw)
-        with pytest.raises(ConstraintError, match="who goes leaves"):
+        with pytest.raises(ConstraintError, match="cannot remove yourself"):
             room.state.check(record, room.story.directory)
     room.take(room.sign("ada", RoomLeave()))
     assert room.state.rotation_due(room.story.directory)
@@ -275,12 +275,12 @@ def test_a_room_begins_with_its_first_epoch(room: RoomStory) -> None:
 
 
 def test_a_room_whose_name_would_mislead_is_not_made(room: RoomStory) -> None:
-    with pytest.raises(ConstraintError, match="room's name"):
+    with pytest.raises(ConstraintError, match="room name"):
         RoomStory(room.story, name="pay\u202eslooc")
 
 
 def test_a_room_begins_with_its_creation(room: RoomStory) -> None:
-    with pytest.raises(ConstraintError, match="first record"):
+    with pytest.raises(ConstraintError, match="must start with"):
         Room(room.story.bus, room.id).check(
             read_record(forged(room, "ada", rotate(room), after=EMPTY).raw), room.story.directory
         )
@@ -290,9 +290,9 @@ def test_history_since_join_rekeys_for_each_newcomer_and_links_nothing() -> None
     story = Story()
     story.admit("bob")
     room = RoomStory(story, history="since-join")
-    with pytest.raises(ConstraintError, match="starts an epoch"):
+    with pytest.raises(ConstraintError, match="must start a new epoch"):
         room.take(room.sign("ada", RoomAdd(user=user("bob"), role="member", sealed=ANY_DIGEST)))
-    with pytest.raises(ConstraintError, match="links"):
+    with pytest.raises(ConstraintError, match="must link"):
         room.take(forged(room, "ada", rotate_with(room, previous="A" * 64)))
     room.add("bob")
     assert room.state.holders(1) == named("ada")
@@ -359,7 +359,7 @@ def test_a_room_keeps_an_owner_who_is_on_the_bus() -> None:
     room.take(room.addition("bob", role="owner"))
     story.admit("eve", role="admin")
     story.revoke("bob")
-    for body, why in ((RoomLeave(), "names a successor"), (RoomSetRole(user=user("ada"), role="member"), "one owner")):
+    for body, why in ((RoomLeave(), "name a successor"), (RoomSetRole(user=user("ada"), role="member"), "one owner")):
         with pytest.raises(ConstraintError, match=why):
             room.take(room.sign("ada", body))
 
@@ -440,5 +440,5 @@ def test_a_room_takes_no_more_members_than_a_key_can_be_sealed_to(room: RoomStor
     roles = room.state.roles
     roles |= dict.fromkeys(map(str, range(MOST_MEMBERS - 1 - len(roles))), "reader")
     room.add("cyd")
-    with pytest.raises(ConstraintError, match="10,000 members at most"):
+    with pytest.raises(ConstraintError, match="at most 10,000 members"):
         room.add("dan")

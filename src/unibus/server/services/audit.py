@@ -95,7 +95,7 @@ class Audit:
             actor: A public nkey, or `ANONYMOUS`.
             target: The object of the action.
             unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
-            **details: Further fields. None values are omitted.
+            **facts: Further fields. None values are omitted.
         """
         if error.noted:
             return
@@ -159,7 +159,7 @@ class Audit:
         }
         if left_out:
             entry["left_out"] = left_out
-        # Details keep their order for display. Text from a request may contain lone surrogates.
+        # Facts keep their order for display. Text from a request may contain lone surrogates.
         encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         return _Line(Append(self._log, None, encoded), counted, left_out)
 

@@ -58,7 +58,7 @@ def test_a_bus_goes_into_a_file_and_out_again(ada: Person, tmp_path: Path) -> No
     assert "by ada" in said[1]
     assert "unibus-membershipd --data-dir again" in said[-1]
     assert names(ada.home / "again") == ["blobs", "lock", "nats", "unibus.sqlite3"]
-    assert "holds a bus already" in ada.refused("restore", "bus.backup", "--data-dir", "again")
+    assert "already contains a bus" in ada.refused("restore", "bus.backup", "--data-dir", "again")
     (again,) = ada.values("restore", "bus.backup", "--data-dir", str(tmp_path / "third"))
     assert (again["bus"], again["handle"]) == (facts["bus"], "ada")
     assert "--data-dir" in ada.refused("restore", "bus.backup", status=2)
@@ -97,7 +97,7 @@ def test_what_is_no_backup_is_refused_in_a_line(ada: Person) -> None:
     ada.does("backup", "true.backup")
     true = (ada.home / "true.backup").read_bytes()
     ada.write("cut.backup", true[:-5000])
-    assert "cut.backup is not a backup to restore: it is cut short" in ada.refused(
+    assert "cut.backup is not a valid backup: the file is truncated" in ada.refused(
         "restore", "cut.backup", "--data-dir", "nowhere"
     )
     assert "nowhere" not in names(ada.home)

@@ -34,7 +34,7 @@ def test_a_file_goes_from_one_to_another(ada: Person, bob: Person, room: str) ->
     assert bob.values("blob", "get", room, blob, "again")[0]["path"] == "again"
     assert (bob.home / "again").read_bytes() == data
     assert "already" in bob.refused("blob", "get", room, blob)
-    assert "only who stored a blob" in bob.refused("blob", "rm", room, blob)
+    assert "only the uploader" in bob.refused("blob", "rm", room, blob)
     assert ada.does("blob", "rm", room, "report.pdf") == f"deleted {blob}\n"
     assert "no such blob" in bob.refused("blob", "get", room, blob, "third")
     assert not list(ada.home.glob(".config/unibus/*.uploads/*"))
@@ -66,7 +66,7 @@ def test_a_name_chosen_by_another_makes_no_hidden_file(ada: Person, room: str) -
 
 def test_what_is_no_name_is_refused(ada: Person, room: str) -> None:
     for name in ("../x", "", "\x1b[2J"):
-        assert "a blob's name is" in ada.refused("blob", "put", room, "-", f"--name={name}", stdin=b"x")
+        assert "a blob name must be" in ada.refused("blob", "put", room, "-", f"--name={name}", stdin=b"x")
 
 
 def test_a_name_that_is_not_unique_asks_for_an_id(ada: Person, room: str) -> None:
@@ -99,4 +99,4 @@ def test_a_directory_takes_the_name(ada: Person, bob: Person, room: str) -> None
 def test_an_id_that_begins_with_a_dash_is_no_option(ada: Person, room: str) -> None:
     blob = "-" + "h" * 41 + "A"
     for arguments in (["get", room, blob], ["get", room, blob, "here"], ["rm", room, blob], ["rm", room, "id:" + blob]):
-        assert "there is no such blob" in ada.refused("blob", *arguments)
+        assert "no such blob" in ada.refused("blob", *arguments)

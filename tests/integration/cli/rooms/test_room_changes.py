@@ -46,12 +46,12 @@ def test_what_a_room_keeps_is_said_and_done(ada: Person, dee: Person, room: str)
     assert line.endswith("2" * 50_000)
     assert ada.does("room", "retain", room) == f"{room} retains all messages\n"
     assert "invalid duration" in ada.refused("room", "retain", room, "--age", "long")
-    assert "a size is" in ada.refused("room", "retain", room, "--size", "large")
+    assert "invalid size" in ada.refused("room", "retain", room, "--size", "large")
     assert "64K to 1024T" in ada.refused("room", "retain", room, "--size", "50k")
 
 
 def test_who_leaves_is_out_and_the_last_owner_names_another(ada: Person, dee: Person, room: str) -> None:
-    assert ada.refused("room", "leave", room) == "the last owner names a successor on leaving, or archives the room"
+    assert ada.refused("room", "leave", room) == "the last owner must name a successor to leave, or archive the room"
     assert ada.does("room", "leave", room, "--successor", f"dee-{room}") == f"you left {room}\n"
     (shown,) = dee.values("room", "show", room)
     assert shown["members"] == {f"dee-{room}": "owner"}
@@ -70,7 +70,7 @@ def test_where_the_only_owner_was_revoked_a_member_is_told_to_become_one(
     fay.does("room", "add", f"fay-{room}", "ada")
     ada.does("user", "revoke", f"fay-{room}")
     said = ada.refused("room", "rename", f"fay-{room}", "ours")
-    assert said == "only an owner renames the room, and none is left: become one with unibus room role"
+    assert said == "only an owner can rename the room, and none is left: become one with `unibus room role`"
     ada.does("room", "role", f"fay-{room}", "ada", "owner")
     ada.does("room", "rename", f"fay-{room}", f"ours-{room}")
 
@@ -91,7 +91,7 @@ def test_what_revoked_people_alone_kept_is_freed_by_an_admin(ada: Person, newcom
     fay.does("send", "fays", "kept for nobody")
     fay.write("noise", "x" * 5000)
     fay.does("blob", "put", "fays", "noise")
-    refused = "there is no such room without members on the bus"
+    refused = "the room does not exist or still has active members"
     assert ada.refused("room", "purge", made["room"]) == refused
     assert fay.refused("room", "purge", made["room"]) == "only an admin may do this"
     ada.does("user", "revoke", "fay")
@@ -103,4 +103,4 @@ def test_what_revoked_people_alone_kept_is_freed_by_an_admin(ada: Person, newcom
     assert last["facts"]["blob_bytes"] >= 5000
     own = ada.values("room", "show", room)[0]["room"]
     assert ada.refused("room", "purge", own) == refused
-    assert re.match("a room id is", ada.refused("room", "purge", room))
+    assert re.match("a room id must be", ada.refused("room", "purge", room))

@@ -116,10 +116,10 @@ def test_without_a_terminal_there_is_no_prompt(person: Person) -> None:
 @pytest.mark.parametrize(
     ("phrase", "said"),
     [
-        (b"short\n", "a passphrase has 8 to 1024 bytes: a few random words make a good one"),
-        (b"\n", "a passphrase has 8 to 1024 bytes: a few random words make a good one"),
-        (b"x" * 2000, "a passphrase has 8 to 1024 bytes: a few random words make a good one"),
-        (b"\xff" * 20, "a passphrase is text in UTF-8"),
+        (b"short\n", "the passphrase must be 8 to 1024 bytes: use a few random words"),
+        (b"\n", "the passphrase must be 8 to 1024 bytes: use a few random words"),
+        (b"x" * 2000, "the passphrase must be 8 to 1024 bytes: use a few random words"),
+        (b"\xff" * 20, "the passphrase is not valid UTF-8"),
     ],
 )
 def test_a_passphrase_that_is_none_is_refused(person: Person, phrase: bytes, said: str) -> None:

@@ -82,7 +82,7 @@ def test_a_bus_without_users_says_who_begins(fresh: Town, tmp_path: Path) -> Non
 def test_what_is_no_handle_is_refused_before_anything_is_made(tmp_path: Path, handle: str) -> None:
     eve = Person(tmp_path / "eve")
     said = eve.refused("init", "--", handle)
-    assert said == "a handle is 1 to 32 of a-z 0-9 . _ - and starts with a letter or a digit"
+    assert said == "a handle must be 1 to 32 characters of a-z 0-9 . _ - and start with a letter or digit"
     assert not eve.identity.exists()
 
 

@@ -99,7 +99,7 @@ def test_a_role_changes_what_a_user_may_do(ada: Person, newcomer: Newcomer) -> N
     assert ada.does("user", "role", "bea", "admin") == "bea is now admin\n"
     assert bea.does("audit", "--since", "1")
     assert ada.values("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
-    assert ada.refused("user", "role", "bea", "member") == "this user has the role member already"
+    assert ada.refused("user", "role", "bea", "member") == "this user already has the role member"
     assert "admin" in bea.refused("user", "role", "bea", "admin")
 
 

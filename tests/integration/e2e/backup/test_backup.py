@@ -308,7 +308,7 @@ async def test_a_directory_in_use_or_with_a_bus_is_left_alone(place: Place, tmp_
         await restored(tmp_path / "backup", place.data_dir)
     await restored(tmp_path / "backup", tmp_path / "again")
     before = sorted(path.name for path in (tmp_path / "again").rglob("*"))
-    with pytest.raises(StartupError, match="holds a bus already"):
+    with pytest.raises(StartupError, match="already contains a bus"):
         await restored(tmp_path / "backup", tmp_path / "again")
     assert sorted(path.name for path in (tmp_path / "again").rglob("*")) == before
 

@@ -93,14 +93,14 @@ async def test_a_bit_that_flipped_anywhere_is_noticed(true: bytes, tmp_path: Pat
         altered[place] ^= 1
         (tmp_path / "altered").write_bytes(altered)
         said = await refusal(tmp_path / "altered", tmp_path / "target")
-        assert said.startswith(f"{tmp_path / 'altered'} is not a backup to restore: ")
+        assert said.startswith(f"{tmp_path / 'altered'} is not a valid backup: ")
 
 
 async def test_one_that_was_cut_is_noticed_wherever(true: bytes, tmp_path: Path) -> None:
     for size in (0, 1, BLOCK, BLOCK + 100, len(true) // 2, len(true) - len(END), len(true) - 1):
         (tmp_path / "cut").write_bytes(true[:size])
         said = await refusal(tmp_path / "cut", tmp_path / "target")
-        assert "cut short" in said
+        assert "truncated" in said
 
 
 def symbolic_link(data: bytes) -> bytes:
@@ -120,17 +120,20 @@ def at_the_end(extra: bytes) -> Callable[[bytes], bytes]:
 @pytest.mark.parametrize(
     ("edit", "words"),
     [
-        (at_the_end(packed("extra", b"x")), "something follows its signature"),
-        (lambda data: data + b"x", "something follows its signature"),
-        (lambda data: data + END, "something follows its signature"),
+        (at_the_end(packed("extra", b"x")), "unexpected data after the signature"),
+        (lambda data: data + b"x", "unexpected data after the signature"),
+        (lambda data: data + END, "unexpected data after the signature"),
         (lambda data: packed("extra", b"x") + data, "where manifest.jsonl should be"),
         (lambda data: packed("../../escaped", b"x") + data, "where manifest.jsonl should be"),
-        (lambda data: data.replace(b"store.sqlite3\0", b"../e.sqlite3\0\0"), "where store.sqlite3 should be"),
-        (symbolic_link, "where store.sqlite3 should be"),
-        (lambda data: member(MANIFEST, 2**40) + data[BLOCK:], "cut short"),
-        (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "none of a backup"),
-        (lambda data: data.replace(b'"version":1', b'"version":2'), "none of a backup"),
-        (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "it is not what was signed"),
+        (
+            lambda data: data.replace(b"store.sqlite3\0", b"../e.sqlite3\0\0"),
+            "expected the tar header of store.sqlite3",
+        ),
+        (symbolic_link, "expected the tar header of store.sqlite3"),
+        (lambda data: member(MANIFEST, 2**40) + data[BLOCK:], "truncated"),
+        (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "malformed or unsupported line"),
+        (lambda data: data.replace(b'"version":1', b'"version":2'), "malformed or unsupported line"),
+        (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
         (lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + END, "where signature.jws should be"),
         (lambda _: b"this is no backup " * 1000, "where manifest.jsonl should be"),
         (lambda _: bytes(20 * BLOCK), "where manifest.jsonl should be"),
@@ -192,28 +195,31 @@ OTHER = b64u(bytes(32))
         (signed_by("stranger"), "not signed by an admin"),
         (lambda forgery: setattr(forgery, "bus", OTHER), "signed for another bus"),
         (header(bus=OTHER), "another bus"),
-        (heads(lambda true: true[:-1]), "does not name the head"),
-        (heads(lambda true: [*true, LogHead(log="zoo", sequence=1, hash=OTHER)]), "'zoo', which is not there"),
-        (heads(lambda true: [head.model_copy(update={"hash": OTHER}) for head in true]), "does not name the head"),
-        (heads(lambda true: true[::-1]), "does not name the head"),
+        (heads(lambda true: true[:-1]), "the head of the log"),
+        (
+            heads(lambda true: [*true, LogHead(log="zoo", sequence=1, hash=OTHER)]),
+            "'zoo' is listed in the manifest but missing",
+        ),
+        (heads(lambda true: [head.model_copy(update={"hash": OTHER}) for head in true]), "the head of the log"),
+        (heads(lambda true: true[::-1]), "the head of the log"),
         (
             store("DELETE FROM entries WHERE log = :directory AND position = 4", heads=False),
             "does not name the head that the log 'directory' has",
         ),
-        (store("DELETE FROM entries WHERE log = :directory AND position = 2"), "the log 'directory' does not hold"),
+        (store("DELETE FROM entries WHERE log = :directory AND position = 2"), "the log 'directory' is invalid"),
         (
             store(
                 "UPDATE entries SET position = 99 WHERE log = :directory AND position = 2",
                 "UPDATE entries SET position = 2 WHERE log = :directory AND position = 3",
                 "UPDATE entries SET position = 3 WHERE log = :directory AND position = 99",
             ),
-            "the log 'directory' does not hold",
+            "the log 'directory' is invalid",
         ),
         (
             store("UPDATE entries SET value = CAST(value || 'A' AS BLOB) WHERE log = :room AND position = 2"),
-            "does not hold",
+            "is invalid",
         ),
-        (store("UPDATE attachments SET value = randomblob(length(value)) WHERE position = 1"), "does not hold"),
+        (store("UPDATE attachments SET value = randomblob(length(value)) WHERE position = 1"), "is invalid"),
         (store("DELETE FROM attachments WHERE position = 2"), "sealed keys"),
         (
             store(
@@ -224,28 +230,28 @@ OTHER = b64u(bytes(32))
         ),
         (
             store("INSERT INTO attachments VALUES (:directory, CAST('x' AS BLOB), 1, CAST('x' AS BLOB))"),
-            "its directory carries keys",
+            "unexpected sealed keys",
         ),
         (
             store("INSERT INTO marks VALUES (CAST('member/UEVE' || substr(:name, 5) AS BLOB), CAST('owner' AS BLOB))"),
-            "who is in which room",
+            "membership index",
         ),
-        (store("UPDATE marks SET value = CAST('reader' AS BLOB)"), "who is in which room"),
-        (store("DELETE FROM marks"), "who is in which room"),
+        (store("UPDATE marks SET value = CAST('reader' AS BLOB)"), "membership index"),
+        (store("DELETE FROM marks"), "membership index"),
         (
             store(
                 "INSERT INTO logs (name) VALUES (CAST('zoo' AS BLOB))",
                 "INSERT INTO entries SELECT id, 1, CAST('{}' AS BLOB) FROM logs ORDER BY id DESC LIMIT 1",
             ),
-            "a log 'zoo', which no bus has",
+            "unexpected log 'zoo'",
         ),
-        (store("UPDATE entries SET value = CAST('{}' AS BLOB) WHERE log = :audit AND position = 1"), "does not hold"),
+        (store("UPDATE entries SET value = CAST('{}' AS BLOB) WHERE log = :audit AND position = 1"), "is invalid"),
         (
             store(
                 "UPDATE entries SET position = position + 1 WHERE log = :audit AND position = "
                 "(SELECT max(position) FROM entries WHERE log = :audit)"
             ),
-            "is not whole",
+            "has gaps",
         ),
         (store("INSERT INTO claims VALUES (CAST('nonce/x' AS BLOB), 1)", heads=False), "unexpected schema"),
         (store("CREATE TABLE more (x)", heads=False), "unexpected schema"),
@@ -262,12 +268,12 @@ OTHER = b64u(bytes(32))
         (messages(messages=0), "snapshot does not match the manifest"),
         (messages(first=2), "snapshot does not match the manifest"),
         (messages(last=99), "snapshot does not match the manifest"),
-        (blob(owner=identity("bob").user), "belongs to nobody"),
-        (blob(room="a" * 26), "belongs to nobody"),
+        (blob(owner=identity("bob").user), "invalid room, epoch or owner"),
+        (blob(room="a" * 26), "invalid room, epoch or owner"),
         (blob(id=OTHER), "was altered"),
-        (blob(note=b64u(bytes(300))), "does not hold"),
-        (blob(room="../../../../../../tmp/escape"), "none of a backup"),
-        (blob(id="../" + "A" * 40), "none of a backup"),
+        (blob(note=b64u(bytes(300))), "is invalid"),
+        (blob(room="../../../../../../tmp/escape"), "malformed or unsupported line"),
+        (blob(id="../" + "A" * 40), "malformed or unsupported line"),
         (a_blob_of_other_bytes, "was altered"),
         (lambda forgery: forgery.blobs.clear(), ""),
     ],

@@ -113,7 +113,7 @@ async def test_a_bus_is_moved_and_its_members_go_on(kept: Kept, node: Daemon, tm
     assert (again.status, again.json) == (0, [{"bus": kept.bus, "to": node.url, "already_migrated": True}])
     status, why = await refused(source)
     assert status == 1
-    assert f"was moved to {node.url}" in why
+    assert f"was migrated to {node.url}" in why
 
 
 async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: Daemon, tmp_path: Path) -> None:
@@ -135,7 +135,7 @@ async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: D
     await asyncio.sleep(4)  # the rest of the cooldown
     await goes_on(kept, node.url, tmp_path / "members")
     status, why = await refused(source, "--store", "kv")
-    assert (status, "was moved to" in why) == (1, True)
+    assert (status, "was migrated to" in why) == (1, True)
 
 
 CUTS = (
@@ -179,9 +179,9 @@ async def test_a_move_whose_node_is_killed_goes_on(
     await no_nats_server(node.data_dir)
     again = await begin("node")
     await again.heard("this bus has no users yet")
-    with pytest.raises(StorageUnavailableError, match="is being moved in here"):
+    with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         await create_bus(again.url, identity("eve"), token(again).read_text().strip(), "eve", timeout=1.0)
-    assert "a bus is being moved in here" in str((await health(again))["reasons"])
+    assert "a migration to this cluster is in progress" in str((await health(again))["reasons"])
     assert (await migrate(source, again.url, token(again))).json[0]["resumed"]
     await goes_on(kept, again.url, tmp_path / "members")
 
@@ -199,12 +199,12 @@ async def test_what_is_not_to_be_moved_is_refused_in_a_line(kept: Kept, node: Da
 
     assert "token is wrong" in await refusal(source, wrong)
     assert "cannot read the bootstrap token" in await refusal(source, tmp_path / "missing")
-    assert "holds no bus" in await refusal(empty, token(node))
+    assert "contains no bus" in await refusal(empty, token(node))
     assert "unencrypted" in await refusal(source, token(node), "http://192.0.2.1:8470")
     assert "--ca" in await refusal(source, token(node), "https://192.0.2.1:8470")
     with without_triggers(source / "unibus.sqlite3") as db:
         db.execute("UPDATE entries SET value = CAST(replace(value, 'A', 'B') AS BLOB) WHERE position = 2")
-    assert "does not hold" in await refusal(source, token(node))
+    assert "is invalid" in await refusal(source, token(node))
     assert not (source / "moved").exists()
     assert await stage(node) == "none"
 

@@ -125,7 +125,7 @@ async def test_who_is_not_in_the_room_finds_nothing(scene: Scene) -> None:
                 await scene.ask("eve", method, known, body)
             # A HEAD response has no body to carry the message.
             if method != "HEAD":
-                assert (known, refused.value.message) == (known, "there is no such room for you")
+                assert (known, refused.value.message) == (known, "no such room, or you are not a member")
     assert scene.kept() == before
 
 

@@ -20,10 +20,10 @@ async def test_the_limits_hold_and_what_is_deleted_counts_no_more(start_daemon: 
         with pytest.raises(TooLargeError, match="102400 bytes"):
             await room.put_blob(io.BytesIO(bytes(102400)), "x")
         blob = await room.put_blob(io.BytesIO(bytes(100_000)), "x")
-        with pytest.raises(QuotaExceededError, match="bytes more in blobs"):
+        with pytest.raises(QuotaExceededError, match="delete some of your blobs"):
             await room.put_blob(io.BytesIO(bytes(100_000)), "x")
         await (await bob.room("ops")).put_blob(io.BytesIO(bytes(100_000)), "x")
-        with pytest.raises(QuotaExceededError, match="the bus may store no more"):
+        with pytest.raises(QuotaExceededError, match="the bus's blob quota is exceeded"):
             await (await cyd.room("ops")).put_blob(io.BytesIO(bytes(100_000)), "x")
         await room.delete_blob(blob)
         await (await cyd.room("ops")).put_blob(io.BytesIO(bytes(100_000)), "x")

@@ -71,10 +71,10 @@ def resized(blob: Path) -> None:
 @pytest.mark.parametrize(
     ("lie", "name"),
     [
-        (flip(0), "altered, or sealed with another key"),
-        (flip(COMMITMENT), "altered: its chunk 0"),
-        (flip(COMMITMENT + SEALED_CHUNK), "altered: its chunk 1"),
-        (flip(-1), "altered: its chunk 2"),
+        (flip(0), "altered, or encrypted with another key"),
+        (flip(COMMITMENT), "altered: chunk 0"),
+        (flip(COMMITMENT + SEALED_CHUNK), "altered: chunk 1"),
+        (flip(-1), "altered: chunk 2"),
         (cut(1), "reported size"),
         (cut(SEALED_CHUNK), "reported size"),
         (extend, "reported size"),

@@ -46,7 +46,7 @@ async def append_padded(bus: Client) -> None:
 async def test_a_padded_record_is_refused_of_a_member_and_not_sent_along_of_an_admin(place: Place) -> None:
     await place.found("bob")
     async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
-        with pytest.raises(InvalidInputError, match="longer than it needs to be"):
+        with pytest.raises(InvalidInputError, match="record is padded"):
             await append_padded(bob)
         connection = await context_of(bob).link.connection()
         heard = await connection.nats.subscribe(events(bob.user))

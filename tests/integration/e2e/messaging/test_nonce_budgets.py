@@ -92,7 +92,7 @@ def test_each_session_has_an_id_of_its_own() -> None:
 def test_nothing_is_sealed_beyond_a_budget() -> None:
     content, key = Content(0, EMPTY, EMPTY, (b"x",)), bytes(32)
     seal_frame(identity("ada").signing, key, EPOCH, bytes(16), MAX_COUNTER - 1, content)
-    with pytest.raises(TooLargeError, match="begin another"):
+    with pytest.raises(TooLargeError, match="start a new session"):
         seal_frame(identity("ada").signing, key, EPOCH, bytes(16), MAX_COUNTER, content)
     seal_chunks(key, b"x", MAX_CHUNKS - 1, ends=True)
     with pytest.raises(TooLargeError, match="2\\^32 chunks"):

@@ -82,7 +82,7 @@ async def test_who_loses_a_right_is_cut_at_once_whoever_else_is_there(tmp_path: 
 async def test_a_full_room_takes_nobody_until_somebody_is_removed(tmp_path: Path) -> None:
     async with large_room(tmp_path / "busy_bus", MOST_MEMBERS + 1, MOST_MEMBERS) as (room, users):
         outside = users[-1].user
-        with pytest.raises(ConstraintError, match="remove somebody first"):
+        with pytest.raises(ConstraintError, match="remove a member first"):
             await room.add(outside)
         await room.remove("user-0")
         await room.add(outside)

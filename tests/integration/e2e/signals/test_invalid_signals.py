@@ -216,7 +216,7 @@ async def test_an_answer_counts_from_who_was_asked_alone(scene: Scene) -> None:
         sealed, envelope = question.data, read_envelope(question.data)
         ref, purpose = scene.plans.state.epoch_ref(1), signal_purpose(user("bob"))
         for other in (key, pair_key(key, identity("cyd"), identity("ada").sealing.public)):
-            with pytest.raises(FrameInvalidError, match="does not open"):  # so no other member can read it
+            with pytest.raises(FrameInvalidError, match="cannot decrypt"):  # so no other member can read it
                 open_frame(sealed, envelope, other, ref, purpose)
         between = pair_key(key, identity("bob"), identity("ada").sealing.public)
         kind, number, text = open_frame(sealed, envelope, between, ref, purpose).messages

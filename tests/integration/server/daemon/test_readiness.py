@@ -66,4 +66,4 @@ async def test_a_node_with_a_certificate_that_ends_soon_is_ready(tmp_path: Path)
 async def test_while_a_bus_is_moved_in_the_node_is_not_ready(node: Node) -> None:
     node.state.books.heard(LOG, 1)
     status, said = await ready(node)
-    assert (status, "moved in" in said) == (503, True)
+    assert (status, "migration" in said) == (503, True)

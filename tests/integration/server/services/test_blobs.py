@@ -104,7 +104,7 @@ async def test_an_upload_by_another_name_counts_once_and_is_sealed_for_the_blob(
     await blobs.begin(bob, room.id, name, len(DATA))
     await blobs.receive(bob, room.id, name, 0, blocks(DATA), b64u(sha256(DATA).digest()))
     counted = blobs.stored_bytes
-    with pytest.raises(InvalidInputError, match="not one for this blob"):
+    with pytest.raises(InvalidInputError, match="invalid manifest"):
         await blobs.complete(bob, room.id, name, manifest(room, blob=name), ID)
     for bad in ("../" + ID, ID + "A", ""):
         with pytest.raises(InvalidInputError):
@@ -155,7 +155,7 @@ async def test_a_stranger_to_the_room_learns_nothing(blobs: Blobs, room: RoomSto
     for who, error in (("eve", NotFoundError), ("nobody", UnknownUserError)):
         with pytest.raises(error) as refused:
             await (READS | WRITES)[act](blobs, room, who)
-        assert refused.value.message in {"there is no such room for you", UnknownUserError.default_message}
+        assert refused.value.message in {"no such room, or you are not a member", UnknownUserError.default_message}
     assert blobs.stored_bytes == (len(DATA) + OVERHEAD if there else 0)
 
 

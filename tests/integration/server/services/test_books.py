@@ -69,7 +69,7 @@ async def test_a_directory_with_a_flipped_byte_does_not_load(path: Path, positio
     parts = value.split(b".")
     parts[part] = parts[part][:9] + (b"A" if parts[part][9:10] != b"A" else b"B") + parts[part][10:]
     alter(path, DIRECTORY, position, b".".join(parts))
-    with pytest.raises(StorageUnavailableError, match="does not hold"):
+    with pytest.raises(StorageUnavailableError, match="is invalid"):
         async with running(path):
             pytest.fail("a daemon must not serve an altered directory")
 

@@ -115,7 +115,7 @@ async def test_connections_carry_the_rooms_that_may_be_written_or_heard(
 
 
 async def test_a_connection_names_a_bounded_number_of_rooms(node: Node, room: RoomStory) -> None:
-    with pytest.raises(LimitReachedError, match="name those it opens"):
+    with pytest.raises(LimitReachedError, match="list the ones it needs"):
         await node.gate.admit(user("bob"), [room.id] * (authorizer.ROOMS_A_CONNECTION + 1))
 
 

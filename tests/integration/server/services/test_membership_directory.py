@@ -228,7 +228,7 @@ async def test_refusals_are_audited_with_who_what_and_why(node: Node, story: Sto
     await node.audit.close()
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("refused", "user.admit", user("bob"), user("zoe"))
-    assert last.facts == {"code": "forbidden", "reason": "only an admin admits users", "log": DIRECTORY}
+    assert last.facts == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
 
 
 async def test_who_renames_themselves_without_end_is_slowed_and_can_be_revoked(node: Node, story: Story) -> None:
@@ -238,7 +238,7 @@ async def test_who_renames_themselves_without_end_is_slowed_and_can_be_revoked(n
             await node.membership.append_directory(user(by), raw)
             story.take(raw)
 
-    with pytest.raises(RateLimitedError, match="too often"):
+    with pytest.raises(RateLimitedError, match="too many changes"):
         await rename("bob", "bob", 10 * OWN_AT_ONCE)
     await rename("ada", "cyd", 2 * OWN_AT_ONCE)  # an admin is not
     await node.membership.append_directory(user("ada"), story.revocation("bob"))

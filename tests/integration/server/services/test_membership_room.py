@@ -130,7 +130,7 @@ async def test_a_key_goes_to_nobody_but_the_members_also_if_signed_for(
     body = RoomRotate(epoch=room.epoch(), sealed=b64u(sealed_digest(sealed)))
     log, head, directory = room_log(room.id), room.state.head, room.story.directory.head
     raw = write_record(identity("bob").signing, room.story.bus, log, head, body, at=AT, directory=directory)
-    with pytest.raises(ConstraintError, match="do not fit the members"):
+    with pytest.raises(ConstraintError, match="missing or unexpected"):
         await node.bring("bob", room, Change(raw, sealed))
     assert (await node.books.room(room.id)).head == head
 
@@ -241,7 +241,7 @@ async def test_who_rotates_without_end_is_slowed_and_can_be_removed(node: Node, 
         for _ in range(times):
             await node.take(by, room, room.rotation(by=by))
 
-    with pytest.raises(RateLimitedError, match="too often"):
+    with pytest.raises(RateLimitedError, match="too many changes"):
         await rotate("bob", 10 * OWN_AT_ONCE)
     await rotate("ada", 2 * OWN_AT_ONCE)  # an owner is not
     await node.take("ada", room, room.removal("bob"))

@@ -106,9 +106,9 @@ async def test_nobody_is_served_between_the_beginning_and_the_end(here: Place, s
         lambda: here.node.gate.admin(user("ada")),
         here.node.reading.bus_id,
     ):
-        with pytest.raises(StorageUnavailableError, match="is being moved in here"):
+        with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
             ask()
-    with pytest.raises(StorageUnavailableError, match="is being moved in here"):
+    with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         await here.node.membership.found(TOKEN, Story("eve").records[0])
     await here.take(sent)
     assert here.node.gate.admin(user("ada"))
@@ -116,7 +116,7 @@ async def test_nobody_is_served_between_the_beginning_and_the_end(here: Place, s
 
 async def test_a_node_that_only_hears_of_it_serves_nobody_before_it_has_read_on(here: Place, sent: Sent) -> None:
     here.node.books.heard("moves", 1)
-    with pytest.raises(StorageUnavailableError, match="is being moved in here"):
+    with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         here.node.books.check_current()
     await here.take(sent)
     here.node.books.heard("moves", 2)
@@ -124,20 +124,20 @@ async def test_a_node_that_only_hears_of_it_serves_nobody_before_it_has_read_on(
 
 
 TAMPERED: dict[str, tuple[str, Callable[[Sent], object]]] = {
-    "a record": ("does not hold", lambda sent: sent.alter("UPDATE entries SET value = CAST(value || 'A' AS BLOB)")),
-    "a sealed key": ("does not hold", lambda sent: sent.alter("UPDATE attachments SET value = zeroblob(1216)")),
+    "a record": ("is invalid", lambda sent: sent.alter("UPDATE entries SET value = CAST(value || 'A' AS BLOB)")),
+    "a sealed key": ("is invalid", lambda sent: sent.alter("UPDATE attachments SET value = zeroblob(1216)")),
     "a key for somebody else": (
-        "does not hold",
+        "is invalid",
         lambda sent: sent.alter(
             "UPDATE attachments SET name = ? WHERE name = ?", user("eve").encode(), user("bob").encode()
         ),
     ),
-    "who is in which room": (
-        "who is in which room",
+    "membership index": (
+        "membership index",
         lambda sent: sent.alter("INSERT INTO marks VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"),
     ),
     "a log of no bus": (
-        "which no bus has",
+        "unexpected log",
         lambda sent: sent.alter(
             "UPDATE logs SET name = CAST('secrets' AS BLOB) WHERE name = CAST('audit/test' AS BLOB)"
         ),
@@ -157,11 +157,11 @@ async def test_what_arrives_otherwise_than_the_manifest_says_is_refused(here: Pl
     await here.moving.take_manifest(TOKEN, blocks(sent.manifest()))
     records = sent.records.read_bytes()
     for altered in (flipped(records, len(records) - 1), records[:-4096], b""):
-        with pytest.raises(ConstraintError, match="not what the manifest names"):
+        with pytest.raises(ConstraintError, match="does not match the manifest"):
             await here.moving.take_records(TOKEN, blocks(altered))
     assert await here.node.written() == {}
     await here.begin(sent)
-    with pytest.raises(ConstraintError, match="not what the manifest names"):
+    with pytest.raises(ConstraintError, match="does not match the manifest"):
         await here.moving.take_messages(TOKEN, blocks(FRAMES[:-1]))
     assert here.messages.state.last == 0
 
@@ -169,7 +169,7 @@ async def test_what_arrives_otherwise_than_the_manifest_says_is_refused(here: Pl
 async def test_what_is_no_manifest_is_refused(here: Place, sent: Sent) -> None:
     lines = sent.manifest().splitlines(keepends=True)
     for altered in (b"", b"{}\n", lines[0], b"".join(lines[:2]), b"".join(lines[1:]), b"".join([*lines, b"\xff\n"])):
-        with pytest.raises(ConstraintError, match="does not hold"):
+        with pytest.raises(ConstraintError, match="is invalid"):
             await here.moving.take_manifest(TOKEN, blocks(altered))
 
 
@@ -181,7 +181,7 @@ async def test_another_bus_than_the_manifest_names_is_refused(here: Place, sent:
 async def test_a_time_that_cannot_be_is_refused(here: Place, sent: Sent) -> None:
     """An early one would let requests in again that were used."""
     sent.header = sent.header.model_copy(update={"at": AT - WINDOW - 1})
-    assert "was in use after" in await refusal(here, sent)
+    assert "later than the manifest" in await refusal(here, sent)
     sent.header = sent.header.model_copy(update={"at": AT + 10_000})
     with pytest.raises(InvalidInputError, match="clock"):
         await here.begin(sent)
@@ -191,7 +191,7 @@ async def test_of_a_founder_and_a_move_one_wins(here: Place, sent: Sent) -> None
     eves = Story("eve").records[0]
     await here.moving.take_manifest(TOKEN, blocks(sent.manifest()))
     await here.node.store.append(Append("directory", 1, eves))  # by another node, which has not heard of the move
-    with pytest.raises(ConstraintError, match="has a bus already"):
+    with pytest.raises(ConstraintError, match="already has a bus"):
         await here.moving.take_records(TOKEN, blocks(sent.records.read_bytes()))
     assert await stage(here) == "dropped"
     written = await here.node.written()
@@ -207,7 +207,7 @@ async def test_another_bus_is_not_mixed_in(here: Place, sent: Sent, tmp_path: Pa
     async with running(tmp_path / "eve.db") as other:
         await other.found(Story("eve"))
         eves = await Sent.of(other, tmp_path / "eves.sqlite3")
-    with pytest.raises(ConstraintError, match=f"the bus {sent.header.bus} is being moved in here"):
+    with pytest.raises(ConstraintError, match=f"the bus {sent.header.bus} is being migrated to this cluster"):
         await here.begin(eves)
     assert await here.node.written() == before
 
@@ -217,7 +217,7 @@ async def test_a_bus_that_went_on_meanwhile_is_refused(
 ) -> None:
     await here.begin(sent)
     await node.take("ada", room, room.rotation())
-    with pytest.raises(ConstraintError, match="not as it was when its move began"):
+    with pytest.raises(ConstraintError, match="has changed since its migration started"):
         await here.begin(await Sent.of(node, tmp_path / "later.sqlite3"))
 
 
@@ -239,11 +239,11 @@ async def test_what_is_here_otherwise_than_it_was_sent_never_becomes_the_bus(
     await here.begin(sent)
     (first,) = await node.store.entries(room_log(room.id), 0, 1)
     await here.node.store.append(Append(room_log(room.id), 1, first.value))
-    with pytest.raises(StorageUnavailableError, match="not here as it was sent"):
+    with pytest.raises(StorageUnavailableError, match="differs from the source"):
         await here.take(sent)
     assert await stage(here) == "begun"
     await here.node.books.load()
-    with pytest.raises(StorageUnavailableError, match="is being moved in here"):
+    with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         here.node.gate.user(user("ada"))
 
 
@@ -259,7 +259,7 @@ async def test_a_blob_is_here_once_all_of_it_is(here: Place, sent: Sent, room: R
     for altered in (DATA[:-1] + b"!", b"!" + DATA[1:]):
         with pytest.raises(DigestMismatchError):
             await here.moving.receive(TOKEN, room.id, ID, 0, blocks(altered))
-        with pytest.raises(ConstraintError, match="not here yet"):
+        with pytest.raises(ConstraintError, match="not been migrated yet"):
             await here.moving.finish(TOKEN)
     await here.moving.receive(TOKEN, room.id, ID, 0, blocks(DATA[:5]))
     begun = await here.moving.upload(TOKEN, room.id, ID)
@@ -274,9 +274,9 @@ async def test_a_blob_is_here_once_all_of_it_is(here: Place, sent: Sent, room: R
 @pytest.mark.parametrize("by", ["ada", "eve"])
 async def test_a_blob_that_is_not_its_owners_is_refused(here: Place, sent: Sent, room: RoomStory, by: str) -> None:
     sent.blobs = [blob_of(room, manifest(room, by))]
-    assert "belongs to nobody" in await refusal(here, sent)
+    assert "invalid room, epoch or owner" in await refusal(here, sent)
     sent.blobs = [blob_of(room, manifest(room, blob=b64u(bytes(32))))]
-    assert "does not hold" in await refusal(here, sent)
+    assert "is invalid" in await refusal(here, sent)
 
 
 async def test_the_records_come_first_and_the_end_last(here: Place, sent: Sent) -> None:
@@ -287,16 +287,16 @@ async def test_the_records_come_first_and_the_end_last(here: Place, sent: Sent) 
         lambda: here.moving.finish(TOKEN),
     )
     for step in steps:
-        with pytest.raises(ConstraintError, match="begin again"):
+        with pytest.raises(ConstraintError, match="run it again"):
             await step()
     await here.moving.take_manifest(TOKEN, blocks(sent.manifest()))
     for step in steps[1:]:
-        with pytest.raises(ConstraintError, match="come before all else"):
+        with pytest.raises(ConstraintError, match="must be uploaded first"):
             await step()
     await here.begin(sent)
     with pytest.raises(NotFoundError):
         await here.moving.upload(TOKEN, "a" * 26, NO_BLOB)
-    with pytest.raises(ConstraintError, match="messages are not here yet"):
+    with pytest.raises(ConstraintError, match="messages have not been migrated yet"):
         await here.moving.finish(TOKEN)
 
 

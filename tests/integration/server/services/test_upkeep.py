@@ -102,7 +102,7 @@ async def test_messages_go_when_they_are_too_old(node: Node, tmp_path: Path) -> 
 async def test_while_a_bus_is_moved_in_nothing_is_dropped(node: Node) -> None:
     await keep(node.store, ROOM, RoomRetention(seconds=60))
     rounds, effects = Rounds(), NotedEffects()
-    rounds.refusal = StorageUnavailableError("a bus is being moved in here")
+    rounds.refusal = StorageUnavailableError("a migration to this cluster is in progress")
     async with going_on(drop_old_messages(node.store, claims(node), effects, time.time, rounds, SOON)):
         await rounds.more()
         assert effects.calls == []

@@ -53,7 +53,7 @@ def test_without_flags_the_limits_are_the_protocols() -> None:
 
 @pytest.mark.parametrize(
     ("values", "said"),
-    [({"blob_max": "lots"}, "--blob-max: a size is a number"), ({"node_name": "no de"}, "--node-name must be")],
+    [({"blob_max": "lots"}, "--blob-max: invalid size"), ({"node_name": "no de"}, "--node-name must be")],
 )
 def test_a_flag_that_is_amiss_names_itself(values: dict[str, str], said: str) -> None:
     with pytest.raises(StartupError, match=said):

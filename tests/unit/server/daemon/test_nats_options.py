@@ -88,7 +88,7 @@ def test_the_place_of_another_server_is_what_is_told() -> None:
     [
         ({"nats_ca": Path("ca")}, "--nats-ca requires --nats-url"),
         ({"nats_ca": Path("ca"), "nats_url": "nats://127.0.0.1"}, "--nats-ca requires tls://"),
-        ({"nats_max_store": "much"}, "--nats-max-store: a size is"),
+        ({"nats_max_store": "much"}, "--nats-max-store: invalid size"),
         ({"nats_max_store": "1M"}, "--nats-max-store must be at least 64M"),
     ],
 )

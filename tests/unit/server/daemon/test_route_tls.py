@@ -46,12 +46,12 @@ def test_a_good_pair_beside_another_authority_is_held_in_memory(routes: Authorit
 def test_what_no_peer_would_take_is_refused_by_its_reason(routes: Authority, clients: Authority) -> None:
     chain, key = routes.route()
     other_key = routes.route("other")[1]
-    assert "do not belong together" in refused(RouteTlsFiles(chain, other_key, routes.ca))
+    assert "do not match" in refused(RouteTlsFiles(chain, other_key, routes.ca))
     late = routes.route("late", lasts=-timedelta(minutes=1))
     assert "has expired" in refused(RouteTlsFiles(*late, routes.ca))
     half = routes.route("half", usages=[ExtendedKeyUsageOID.SERVER_AUTH])
     assert "serverAuth and clientAuth" in refused(RouteTlsFiles(*half, routes.ca))
-    assert "vouches" in refused(RouteTlsFiles(chain, key, clients.ca))
+    assert "not signed by the route CA" in refused(RouteTlsFiles(chain, key, clients.ca))
     key.chmod(0o640)
     assert "chmod 600" in refused(RouteTlsFiles(chain, key, routes.ca))
     assert "cannot read --route-tls-key" in refused(RouteTlsFiles(chain, key.with_name("none"), routes.ca))
@@ -90,7 +90,7 @@ async def test_a_bad_renewal_is_kept_out_and_told(routes: Authority, clients: Au
         before = held.bus.pair.read_bytes()
         chain.write_bytes(clients.route()[0].read_bytes())
         await held.renew(reload)
-        assert "do not belong together" in held.trouble
+        assert "do not match" in held.trouble
         assert (held.bus.pair.read_bytes(), reloads) == (before, [])
         routes.route()
         await held.renew(reload)

@@ -189,7 +189,7 @@ def test_a_second_room_of_one_name_has_to_be_asked_for(ada: Person, room: str) -
     assert ada.refused("room", "create", room) == taken
     other = ada.values("room", "create", f"not-{room}")[0]["room"]
     assert ada.refused("room", "rename", other, room) == taken
-    assert ada.does("room", "rename", room, room) == f"renamed {room} to {room}\n"  # its own
+    assert ada.does("room", "rename", room, room) == f"renamed {room} to {room}\n"
     ada.does("room", "rename", other, room, "--same-name")
     assert ada.values("room", "show", room)[0]["room"] == id_  # the name still resolves to the first room
     assert ada.values("room", "show", other)[0]["name"] == room

@@ -116,7 +116,7 @@ def test_an_authority_that_is_none_is_named(base: Path, content: bytes | None) -
 def test_silence_is_no_answer(base: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        assert not asked(base, port, 0.2).reachable  # it takes the connection and says nothing
+        assert not asked(base, port, 0.2).reachable  # accepts but never responds
     assert "is unreachable" in asked(base, port).reasons[0]
 
 

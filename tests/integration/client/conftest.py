@@ -1,4 +1,4 @@
-"""A world with some history, served by a control plane that can lie about it."""
+"""Fixtures that serve an in-memory bus through fake control planes."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -14,7 +14,6 @@ from unibus import Client, connect
 
 @pytest.fixture
 def world() -> World:
-    """What honest clients made; see `with_history`."""
     return with_history()
 
 
@@ -26,26 +25,26 @@ def plans(world: World) -> str:
 
 @pytest.fixture
 async def server(world: World) -> AsyncIterator[Server]:
-    """Shows the world; as it is, until a test makes it lie."""
+    """A node that is honest until a test tampers with it."""
     async with serving(world.split()) as server:
         yield server
 
 
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
-    """Where a client remembers."""
+    """The path of the client's state file."""
     return tmp_path / "state.json"
 
 
 @pytest.fixture
 async def servers(world: World) -> AsyncIterator[list[Server]]:
-    """Three nodes that all show the world."""
+    """Three nodes, each with its own copy of the bus."""
     async with AsyncExitStack() as stack:
         yield [await stack.enter_async_context(serving(world.split())) for _ in range(3)]
 
 
 @pytest.fixture
 async def bus(servers: list[Server]) -> AsyncIterator[Client]:
-    """Bob's, who knows all three."""
+    """Bob's client, configured with all three nodes."""
     async with connect(urls(*servers), identity("bob"), timeout=DEADLINE) as bus:
         yield bus

@@ -1,6 +1,6 @@
-"""A control plane made for the tests: serves a `World` over real HTTP, as it is or as a liar would.
+"""A fake control plane that serves a `World` over real HTTP.
 
-Checks no signatures and keeps no rules. What it answers is what a test tells it, so that the client has to find out.
+It checks nothing, and tests can override any response, so all verification is up to the client.
 """
 
 import re
@@ -18,12 +18,12 @@ from unibus.model.wire import BusView, KeysPage, RoomsPage, SealedKey
 
 Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
 DEADLINE = 1.5
-"""Seconds for which a client of several servers tries, where a test waits for its end."""
+"""A short client timeout in seconds, for tests that wait for it to expire."""
 _KEY_ID = re.compile(r'keyid="(U[A-Z2-7]{55})"')
 
 
 class Server:
-    """What the server shows. `world` is its truth; `answers` replaces whole answers by path; `seen` lists requests."""
+    """Serves `world`. `handlers` overrides responses by path; `requests` records every request."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -32,12 +32,11 @@ class Server:
         self.nats_tls = False
         self.page = 500
         self.answers: dict[str, Answer] = {}
-        self.upload: Answer | None = None  # of blobs, whose names the client makes up
+        self.upload: Answer | None = None  # upload paths are random, so they cannot be listed in `handlers`
         self.rooms: list[str] | None = None
         self.seen: list[str] = []
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
-        """The answer to any request."""
         self.seen.append(f"{request.method} {request.path}")
         answer = self.upload if request.path.endswith("/upload") else self.answers.get(request.path)
         if answer is not None:
@@ -75,7 +74,7 @@ class Server:
         records, after = self.world.logs[log], int(request.query["after"])
         texts = [raw.decode() for raw in records[after : after + self.page]]
         hashed = digest(records[-1]) if records else bytes(32)
-        # Not by way of the model, which would not let every lie pass.
+        # Bypass the wire model, which would reject some of the invalid data.
         return web.json_response({"records": texts, "head": {"sequence": len(records), "hash": b64u(hashed)}})
 
     def keys(self, log: str, request: web.Request) -> web.Response:
@@ -85,12 +84,11 @@ class Server:
 
 
 def shown(model: BusView | RoomsPage | KeysPage) -> web.Response:
-    """`model` as a JSON answer."""
     return web.json_response(text=model.model_dump_json())
 
 
 def always(status: int, body: bytes = b"", **headers: str) -> Answer:
-    """The same answer to whatever is asked."""
+    """Return a handler with a fixed response."""
 
     async def answer(_request: web.Request) -> web.Response:
         return web.Response(status=status, body=body, headers=headers)
@@ -100,7 +98,7 @@ def always(status: int, body: bytes = b"", **headers: str) -> Answer:
 
 @asynccontextmanager
 async def serving(world: World, tls: ssl.SSLContext | None = None) -> AsyncIterator[Server]:
-    """Serve `world` on a free port, over TLS with `tls`."""
+    """Serve `world` on a free port."""
     server = Server(world)
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", server.handle)
@@ -115,5 +113,5 @@ async def serving(world: World, tls: ssl.SSLContext | None = None) -> AsyncItera
 
 
 def urls(*servers: Server) -> str:
-    """Where they are, as a client is told of several nodes."""
+    """Return the servers' URLs in the form that `connect` takes."""
     return ",".join(server.url for server in servers)

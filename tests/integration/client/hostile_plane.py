@@ -1,7 +1,4 @@
-"""A data plane made for the tests: opens deliveries of rooms, and shows in them what a test tells it.
-
-Lets everybody in and stores nothing. What it answers is what a test wants, so that the client has to find out.
-"""
+"""A fake NATS server that accepts every client and delivers the frames that a test gives it."""
 
 import asyncio
 import json
@@ -19,9 +16,13 @@ Wanted = Mapping[str, object]
 
 
 class Plane:
-    """`frames` are shown in each delivery: number, sender, bytes. `opened` gives the answer to who asks for one.
+    """Implements just enough of the NATS protocol for deliveries.
 
-    Of `late`, one list after another is shown after word that there is no more for now, as by a node that lacked them.
+    Attributes:
+        frames: The sequence, sender and bytes of the frames in each delivery.
+        late_batches: More frames, each batch following an idle heartbeat, as from a lagging node.
+        requests: The delivery requests received.
+        build_reply: Returns the reply to a delivery request.
     """
 
     def __init__(self) -> None:
@@ -32,7 +33,6 @@ class Plane:
         self.opened: Callable[[Wanted], Mapping[str, object]] = lambda wanted: {"after": wanted["after"] or 0}
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Speak with one client to its end."""
         heard: dict[str, str] = {}
         writer.write(f"INFO {json.dumps(INFO)}\r\n".encode())
         try:
@@ -47,7 +47,7 @@ class Plane:
                         if subject.endswith(".deliver"):
                             self._deliver(subject.split(".")[1], reply[0], json.loads(data), heard, writer)
         except (ConnectionError, asyncio.IncompleteReadError):
-            pass  # the client has gone
+            pass  # the client disconnected
         finally:
             writer.close()
 
@@ -77,7 +77,7 @@ class Plane:
 
 @asynccontextmanager
 async def plane() -> AsyncIterator[Plane]:
-    """A `Plane` on a free port."""
+    """Run a `FakeDataPlane` on a free port."""
     made = Plane()
     async with await asyncio.start_server(made.serve, "127.0.0.1", 0) as listening:
         made.port = listening.sockets[0].getsockname()[1]
@@ -85,10 +85,7 @@ async def plane() -> AsyncIterator[Plane]:
 
 
 def said(world: World, room: str, by: str, text: str, counter: int = 0, *, later: int = 0) -> tuple[str, bytes]:
-    """Who sent it, and the frame in which they say `text` now, or so many seconds `later`.
-
-    Each has one session in a room.
-    """
+    """Return a sender's public nkey and a frame with `text`, dated `delay` seconds after the fixed test time."""
     state = world.rooms[room]
     content = Content((AT + later) * 1000 + counter, state.head, world.directory.head, (text.encode(),))
     session, epoch = by.encode().ljust(16, b"."), state.epoch_ref(state.epoch.number)

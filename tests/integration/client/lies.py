@@ -1,6 +1,7 @@
-"""What a server may show in place of the truth about one log, each with the error that must come of it.
+"""Ways in which a server can tamper with a log, each with the error that the client must raise.
 
-A lie changes the server's copy of the world. All that it forges is properly signed by somebody, and in its place.
+An attack modifies the server's copy of the bus. Forged records are correctly signed and chained unless stated
+otherwise.
 """
 
 from collections.abc import Callable
@@ -19,7 +20,7 @@ from unibus.model.wire import HeadView, RecordsPage
 
 @dataclass(frozen=True)
 class Lie:
-    """`tell` makes the server lie about the directory, or about the room; `words` are in what the client says of it."""
+    """`apply` tampers with a server; the client must raise `error` with a message that matches `pattern`."""
 
     name: str
     tell: Callable[[Server, str], None]
@@ -48,7 +49,7 @@ def forked(*, longer: bool) -> Callable[[Server, str], None]:
 
 
 def head(log: str, more: int) -> Callable[[Server, str], None]:
-    """Nothing new, and a head that is `more` records on."""
+    """Return no records, and a false head that is `extra` records ahead."""
 
     def tell(server: Server, plans: str) -> None:
         named = log.format(plans)
@@ -70,7 +71,7 @@ def directory_record(by: str, body: Strict, *, bus: str | None = None) -> Callab
 
 
 def ghost(by: str, *, knows: int | None = None, other_directory: bool = False) -> Callable[[Server, str], None]:
-    """`dan` becomes a member without an epoch, as if an owner had sealed the current key to them."""
+    """Add dan without a new epoch, as if an owner had sealed the current key to him."""
 
     def tell(server: Server, plans: str) -> None:
         world = server.world
@@ -87,7 +88,7 @@ def ghost(by: str, *, knows: int | None = None, other_directory: bool = False) -
 
 
 def spoiled(log: str, change: Callable[[bytes], bytes]) -> Callable[[Server, str], None]:
-    """One more record, good but for `change`."""
+    """Append a valid record, then corrupt it with `change`."""
 
     def tell(server: Server, plans: str) -> None:
         world: World = server.world
@@ -124,22 +125,22 @@ REWRITTEN = {
 MADE_UP = {
     log: [
         Lie("another hash for the head", head(log, 0), LogForkedError, "does not match its records"),
-        Lie("more records named than shown", head(log, 3), LogInvalidError, "but returned"),
+        Lie("head beyond the returned records", head(log, 3), LogInvalidError, "but returned"),
         Lie("a signature with a bit changed", spoiled(log, other_signature), LogInvalidError, "is invalid"),
-        Lie("no record at all", spoiled(log, garbage), LogInvalidError, "is invalid"),
-        Lie("text that is in no record", spoiled(log, lambda raw: raw + b"\n"), LogInvalidError, "is invalid"),
+        Lie("garbage", spoiled(log, garbage), LogInvalidError, "is invalid"),
+        Lie("trailing newline", spoiled(log, lambda raw: raw + b"\n"), LogInvalidError, "is invalid"),
     ]
     for log in (DIRECTORY, ROOM)
 }
 AGAINST_DIRECTORY = [
     Lie(
-        "admitted by who is no admin",
+        "user added by a non-admin",
         directory_record("bob", admission("dan", "dan")),
         LogInvalidError,
         "only an admin",
     ),
     Lie(
-        "admitted by themselves",
+        "user added by themselves",
         directory_record("dan", admission("dan", "dan")),
         LogInvalidError,
         "not an active user",
@@ -163,7 +164,7 @@ AGAINST_DIRECTORY = [
     ),
 ]
 AGAINST_ROOM = [
-    Lie("added by who is no owner", ghost("bob"), LogInvalidError, "only an owner"),
+    Lie("added by a non-owner", ghost("bob"), LogInvalidError, "only an owner"),
     Lie("added by themselves", ghost("dan"), LogInvalidError, "only an owner"),
     Lie("added by a revoked owner", ghost("cyd"), LogInvalidError, "not on the bus"),
     Lie("added by an owner before their revocation", ghost("cyd", knows=4), LogInvalidError, "older directory head"),

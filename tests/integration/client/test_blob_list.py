@@ -1,4 +1,4 @@
-"""What a list of blobs costs whoever asks for it, when another member would like it to cost a lot."""
+"""Listing blobs with hostile manifests or pagination."""
 
 import asyncio
 from contextlib import nullcontext
@@ -26,7 +26,7 @@ TEXT = BlobManifest(name="x", size=1, key=b64u(bytes(32))).model_dump_json(exclu
 
 
 def naming_what_is_nowhere(world: World, room: str, number: int, by: str = "mallory") -> BlobView:
-    """A blob whose manifest names records that there are not."""
+    """Build a blob whose manifest refers to nonexistent records."""
     blob, state = b64u(bytes([number]) * 32), world.rooms[room]
     content = Content(AT * 1000, NOWHERE, NOWHERE, (TEXT,))
     epoch, session = state.epoch_ref(state.epoch.number), bytes([number]) * 16
@@ -64,7 +64,7 @@ async def test_blobs_under_a_key_that_is_hidden_are_not_passed_over(server: Serv
 async def test_an_owners_blob_that_contradicts_the_server_stops_what_would_go_out(
     server: Server, world: World, plans: str, by: str, *, stops: bool
 ) -> None:
-    """As their message does: somebody may have been removed who would read it."""
+    """As with a message, the server may be hiding a removal."""
     page = BlobsPage(blobs=[naming_what_is_nowhere(world, plans, 1, by)], next=None)
     server.answers[f"/v1/rooms/{plans}/blobs"] = always(200, page.model_dump_json().encode())
     async with connect(server.url, identity("bob")) as bus:

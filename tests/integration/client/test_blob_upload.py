@@ -1,4 +1,4 @@
-"""Sending a blob to a server that would have it for ever."""
+"""A server cannot make an upload run forever."""
 
 import asyncio
 import io

@@ -1,4 +1,4 @@
-"""Sealing while the room changes: a key that is on its way must not be used for what has begun meanwhile."""
+"""Sealing frames while the room changes concurrently."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -21,13 +21,12 @@ from unibus.model.wire import AppendRequest, HeadView
 
 @pytest.fixture
 async def bus(server: Server) -> AsyncIterator[Client]:
-    """Bob's."""
     async with connect(server.url, identity("bob")) as bus:
         yield bus
 
 
 def taking(server: Server, plans: str) -> Answer:
-    """The room's records, which can be added to."""
+    """Return a handler that serves and appends the room's records."""
 
     async def answer(request: web.Request) -> web.Response:
         if request.method == "GET":
@@ -41,7 +40,7 @@ def taking(server: Server, plans: str) -> Answer:
 
 
 def during_the_first_key(server: Server, bus: Client, plans: str, change: str) -> Answer:
-    """The keys as they are when they are asked for; before they arrive, once, the client hears of a `change`."""
+    """Return a keys handler that makes the client see `change` before the first response arrives."""
     left = [change]
 
     async def answer(request: web.Request) -> web.Response:
@@ -81,7 +80,7 @@ async def test_what_changes_while_the_key_is_on_its_way_counts(
 async def test_a_new_key_that_the_server_only_claims_to_have_stored_ends_the_sending(
     server: Server, bus: Client, plans: str
 ) -> None:
-    """Else the messages after a revocation would go on under a key that the revoked user has."""
+    """Otherwise messages would continue with a key that the revoked user holds."""
     room = await bus.room("plans")
     server.world.revoke("mallory")
     await context_of(bus).replica.sync_directory()
@@ -120,7 +119,7 @@ async def test_a_room_that_is_gone_after_its_new_key_was_stored_ends_the_sending
 async def test_an_epoch_that_another_member_was_first_to_begin_is_not_begun_again(
     server: Server, bus: Client, plans: str
 ) -> None:
-    """Else all who write when somebody has gone would begin one each, and seal a key to everybody."""
+    """Otherwise every active sender would start an epoch after each departure."""
     room = await bus.room("plans")
     server.world.revoke("mallory")
     await context_of(bus).replica.sync_directory()
@@ -143,8 +142,8 @@ async def test_news_that_could_not_be_had_is_asked_for_before_anything_is_sent(s
     async with connect(server.url, identity("bob"), timeout=DEADLINE) as bus:
         room = await bus.room("plans")
         server.answers[f"/v1/rooms/{plans}/records"] = always(503)
-        context_of(bus).following.announced({"log": room_log(plans)})  # what the link calls; there is no bus here
-        await asyncio.gather(*context_of(bus).following.tasks.values())  # to wait without asking what is tested
+        context_of(bus).following.announced({"log": room_log(plans)})  # normally called by the connection manager
+        await asyncio.gather(*context_of(bus).following.tasks.values())  # wait without triggering a sync
         server.answers.clear()
         server.world.rotate(plans)
         frame = (await session_of(room).sealer.ready(doubt=False))([b"later"])

@@ -1,7 +1,4 @@
-"""A bus as honest clients make it: logs and sealed keys that really open, for tests that then show them dishonestly.
-
-Signed by the client's own `Signer` with counted instead of random bytes, so every run is the same.
-"""
+"""An in-memory bus with valid logs and sealed keys, built with the client's `RecordSigner` and seeded randomness."""
 
 from collections import defaultdict
 from copy import deepcopy
@@ -17,7 +14,7 @@ from unibus.model.room import Room, check_sealed
 
 
 class World:
-    """One bus. `logs` holds every log's records, `sealed` what was sealed to whom: (log, user) to (sequence, bytes)."""
+    """The complete state of one bus. `sealed` maps (log, user) to a list of (sequence, sealed key)."""
 
     def __init__(self, admin: str = "ada", seed: str = "a world") -> None:
         self._seed = seed
@@ -43,9 +40,9 @@ class World:
         return Signer(identity(name), AT, self.random)
 
     def split(self, seed: str = "another world") -> "World":
-        """The same world up to here, which can go on in another way."""
+        """Return an independent copy with a different random seed."""
         other = deepcopy(self)
-        other._seed = seed  # noqa: SLF001 - its own
+        other._seed = seed  # noqa: SLF001 - same class
         return other
 
     def take(self, change: Change) -> Record:
@@ -73,7 +70,7 @@ class World:
             self.take(self.admission(name, identity(name), role))
 
     def admission(self, handle: str, who: Identity, role: Role = "member", *, by: str = "ada") -> Change:
-        """A record that lets somebody in, whether `by` may do that or not."""
+        """Sign a record that adds a user, without checking that `by` is allowed to."""
         return self.signer(by).in_directory(self.directory, UserAdmit(handle=handle, role=role, card=who.card()))
 
     def rename(self, name: str, handle: str) -> None:
@@ -83,40 +80,37 @@ class World:
         self.take(self.signer("ada").in_directory(self.directory, UserRevoke(user=user(name))))
 
     def create(self, name: str = "plans", history: History = "shared", *, by: str = "ada") -> str:
-        """A new room's id."""
+        """Create a room and return its id."""
         room, change = self.signer(by).create_room(self.directory, name, history)
         self.take(change)
         return room
 
     def key(self, room: str) -> bytes:
-        """The room's current key."""
+        """Return the room's current key."""
         return self.keys[room, self.rooms[room].epoch.number]
 
     def add(self, room: str, name: str, role: RoomRole = "member", *, by: str = "ada") -> Change:
-        """`name` is added to the room; the change that did it."""
         change = self.signer(by).add(self.rooms[room], self.directory, self.key(room), user(name), role)
         self.take(change)
         return change
 
     def remove(self, room: str, name: str, *, by: str = "ada") -> Change:
-        """`name` is removed from the room; the change that did it."""
         change = self.signer(by).remove(self.rooms[room], self.directory, self.key(room), user(name))
         self.take(change)
         return change
 
     def leave(self, room: str, name: str) -> None:
-        """`name` leaves the room by themselves, and nobody has changed its key yet."""
+        """Make `name` leave the room, without rotating its key."""
         self.take(self.signer(name).in_room(self.rooms[room], self.directory, RoomLeave(successor=None)))
 
     def rotate(self, room: str, *, by: str = "ada") -> Change:
-        """The room begins a new epoch; the change that did it."""
         change = self.signer(by).rotate(self.rooms[room], self.directory, self.key(room))
         self.take(change)
         return change
 
 
 def begun() -> World:
-    """Ada's bus with bob, mallory and cyd, and the room "plans" that ada and cyd own; bob is in it."""
+    """Build ada's bus with bob, mallory and cyd. Ada and cyd own the room "plans", and bob is a member."""
     world = World()
     world.admit("bob", "mallory", "cyd")
     room = world.create("plans")
@@ -126,7 +120,7 @@ def begun() -> World:
 
 
 def with_history() -> World:
-    """`begun`, and then: cyd is revoked, the room changes its key, mallory joins."""
+    """Extend `base_world`: revoke cyd, rotate the room's key and add mallory."""
     world = begun()
     (room,) = world.rooms
     world.revoke("cyd")
@@ -136,7 +130,7 @@ def with_history() -> World:
 
 
 def otherwise() -> World:
-    """`begun`, and then as many records as `with_history`, but others."""
+    """Extend `base_world` with as many records as `world_with_history`, but different ones."""
     world = begun().split()
     (room,) = world.rooms
     world.revoke("mallory")

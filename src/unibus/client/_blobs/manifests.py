@@ -81,7 +81,7 @@ def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
 
     Raises:
         BlobInvalidError: It was not signed for this blob and room, or not by the reported uploader.
-        OtherKey: The signature is valid, but `key` does not decrypt it.
+        FrameDecryptionError: The signature is valid, but `key` does not decrypt it.
     """
     frame = unb64u(view.manifest)
     envelope = read_envelope(frame)

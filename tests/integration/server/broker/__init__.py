@@ -1,1 +1,1 @@
-"""The bus adapter against the real nats-server."""
+"""Broker tests against a real nats-server."""

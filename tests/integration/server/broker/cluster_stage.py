@@ -1,4 +1,4 @@
-"""Three buses that are one cluster on loopback, each on a directory of its own, over one table of rights."""
+"""A cluster of three brokers on loopback that share one policy."""
 
 import asyncio
 import time
@@ -20,11 +20,11 @@ from unibus.server.daemon.tls.routes import RouteCertificates
 NAMES = ("one", "two", "three")
 SECRET = "0123456789abcdef" * 4
 SETTLED = 30.0
-"""Seconds that an election may take on a busy machine, and more."""
+"""Generous enough for an election on a busy machine."""
 
 
 class ClusterStage:
-    """The nodes, by position; one that was never started has no bus yet."""
+    """Starts and stops the nodes. `nodes` holds the running ones by name."""
 
     def __init__(self, home: Path, stack: AsyncExitStack, *, replicas: int = 3) -> None:
         self._stack = stack
@@ -42,17 +42,17 @@ class ClusterStage:
         return self._stack.enter_context(RouteCertificates(files, None, Logbook().logger, clock=time.time))
 
     def renew(self, name: str) -> None:
-        """Put a certificate that lasts longer into the files of node `name`."""
+        """Issue a longer-lived route certificate for a node."""
         self.authority.route(name, lasts=timedelta(days=180))
 
     def cluster(self, name: str, secret: str = SECRET) -> Cluster:
-        """What node `name` is told."""
+        """Return a node's cluster options."""
         own = NAMES.index(name)
         peers = tuple(("127.0.0.1", port) for number, port in enumerate(self.routes) if number != own)
         return Cluster("trio", "127.0.0.1", self.routes[own], peers, secret, self.replicas, self.certificates[name].bus)
 
     async def start(self, name: str, secret: str = SECRET) -> Stage:
-        """Start node `name`; returns before there need be a quorum."""
+        """Start a node without waiting for a quorum."""
         data = self.home / name
         data.mkdir(exist_ok=True)
         log = Logbook()
@@ -68,17 +68,17 @@ class ClusterStage:
         await self.stages.pop(name).plane.stop()
 
     async def all_ready(self) -> None:
-        """Return once every node that was started serves."""
+        """Wait until every running node is ready."""
         await until(lambda: all(ready(stage) for stage in self.stages.values()))
 
     def pid(self, name: str) -> int:
-        """The process number of the server of node `name`."""
+        """Return the process id of a node's server."""
         (pid,) = nats_servers(self.home / name)
         return pid
 
     @property
     def leader(self) -> str:
-        """Who leads the cluster, as whoever is ready sees it."""
+        """The meta leader, according to any ready node."""
         for stage in self.stages.values():
             view = stage.plane.status().cluster
             if view is not None and view.leader and stage.plane.status().ready:
@@ -87,16 +87,16 @@ class ClusterStage:
 
 
 async def until(holds: Callable[[], bool], within: float = SETTLED) -> None:
-    """Return once `holds` is true; fail if that takes too long."""
+    """Poll until `condition` is true."""
     async with asyncio.timeout(within):
-        while not holds():  # noqa: ASYNC110 - other processes come to agree, and send no event
+        while not holds():  # noqa: ASYNC110 - other processes send no event
             await asyncio.sleep(0.02)
 
 
 async def until_told(holds: Callable[[], Awaitable[bool]]) -> None:
-    """The same for what has to be asked for."""
+    """Poll until an asynchronous `condition` is true."""
     async with asyncio.timeout(SETTLED):
-        while not await holds():  # noqa: ASYNC110 - asking is all that one can do
+        while not await holds():  # noqa: ASYNC110 - other processes send no event
             await asyncio.sleep(0.1)
 
 
@@ -106,7 +106,7 @@ def ready(stage: Stage) -> bool:
 
 @asynccontextmanager
 async def trio(home: Path, *, replicas: int = 3) -> AsyncIterator[ClusterStage]:
-    """All three nodes, ready."""
+    """Start all three nodes and wait until they are ready."""
     async with AsyncExitStack() as stack:
         made = ClusterStage(home, stack, replicas=replicas)
         await asyncio.gather(*(made.start(name) for name in NAMES))

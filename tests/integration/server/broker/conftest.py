@@ -1,4 +1,4 @@
-"""The bus on a free port in a directory of its own, ended with the test."""
+"""Fixtures that run a broker on a free port in a temporary directory."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -16,13 +16,13 @@ StartStage = Callable[[BusAuth], Awaitable[Stage]]
 
 @pytest.fixture
 def clock() -> Clock:
-    """What the bus goes by."""
+    """The broker's wall clock."""
     return Clock()
 
 
 @pytest.fixture
 async def start_stage(tmp_path: Path, clock: Clock) -> AsyncIterator[StartStage]:
-    """Starts a bus in the wanted mode."""
+    """A function that starts a broker in a given auth mode."""
     async with AsyncExitStack() as ending:
 
         async def start(mode: BusAuth) -> Stage:
@@ -38,5 +38,5 @@ async def start_stage(tmp_path: Path, clock: Clock) -> AsyncIterator[StartStage]
 
 @pytest.fixture
 async def stage(start_stage: StartStage) -> Stage:
-    """A bus that enforces."""
+    """A broker in enforce mode."""
     return await start_stage(BusAuth.ENFORCE)

@@ -1,4 +1,4 @@
-"""What the tests of external servers stand on: the printed block, ways to spoil it, and a bus on a server with it."""
+"""Helpers that configure an external nats-server and run a broker on it."""
 
 import json
 import os
@@ -19,17 +19,17 @@ Block = dict[str, Any]
 
 
 def jetstream(home: Path, sync: str = "always") -> str:
-    """The operator's own part."""
+    """Return the part of the configuration that the operator writes."""
     return f'jetstream {{ store_dir: "{home}/js", sync_interval: {sync} }}\n'
 
 
 def printed(home: Path, keys: BusKeys, sync: str = "always") -> str:
-    """A configuration with what is printed for `keys`."""
+    """Return a complete configuration for `keys`."""
     return jetstream(home, sync) + render(keys, MAX_PAYLOAD)
 
 
 def spoilt(home: Path, keys: BusKeys, spoil: Callable[[Block], object]) -> str:
-    """The same with something changed in it."""
+    """Return a complete configuration after `modify` has changed its settings."""
     block: Block = json.loads(json.dumps(members(keys, MAX_PAYLOAD)))
     spoil(block)
     return jetstream(home) + "".join(f"{name}: {json.dumps(value)}\n" for name, value in block.items())
@@ -44,7 +44,7 @@ def make_plane(
     mode: BusAuth = BusAuth.ENFORCE,
     **more: Any,
 ) -> Broker:
-    """A bus on that server, not started."""
+    """Create a broker for `server` without starting it."""
     external = External("127.0.0.1", server.port, keys, **more)
     return Broker(BrokerOptions(tmp_path, mode=mode, external=external), policy, log.logger)
 
@@ -53,7 +53,7 @@ def make_plane(
 async def external_stage(
     tmp_path: Path, keys: BusKeys | None = None, sync: str = "always", **more: Any
 ) -> AsyncIterator[tuple[Stage, NatsServer]]:
-    """A bus that runs on a server that runs."""
+    """Run an external server and a broker on it."""
     keys, policy, log = keys or BusKeys.generate(os.urandom), TablePolicy(), Logbook()
     home = tmp_path / "operator"
     async with nats_server(home, printed(home, keys, sync)) as server:

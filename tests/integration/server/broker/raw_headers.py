@@ -1,4 +1,4 @@
-"""Publishes with headers as no library writes them: a member's connection by hand, and all that JetStream looks at."""
+"""A raw-socket NATS client, and hostile headers that no client library would send."""
 
 import asyncio
 import contextlib
@@ -6,11 +6,16 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from tests.integration.server.broker.stage import OTHER_ROOM, WAIT, Member, signed
+from tests.integration.server.broker.stage import (
+    OTHER_ROOM,
+    WAIT,
+    Member,
+    signed,
+)
 from unibus.model import subjects
 
 STOPS = b"NATS/1.0\r\nNats-Expected-Last-Msg-Id: nobody's\r\n\r\n"
-"""The one that stops a stream with several replicas, with nats-server 2.14 and 2.15."""
+"""Halts a replicated stream on nats-server 2.14 and 2.15."""
 
 
 ODD = {
@@ -30,9 +35,8 @@ ODD = {
     "a blank": b"NATS/1.0 ",
     "another version, with a reason that is no text": b"XXXX/1.0 100 \xff\r\n\r\n",
 }
-"""Header blocks that a client's library may stumble over."""
+"""Header blocks that may break a client library's parser."""
 ODD_REPLIES = [b"\xff\xfe", b"a\x0bb", b"5\x0c7", b"a\x85b", b"a\x00b", b"a..b", b"x" * 30_000]
-"""Reply subjects of the same kind."""
 
 
 def headers(*pairs: tuple[str, str]) -> bytes:
@@ -40,7 +44,7 @@ def headers(*pairs: tuple[str, str]) -> bytes:
 
 
 class RawMember:
-    """A member's connection, written by hand."""
+    """A member's connection that writes the NATS protocol directly."""
 
     def __init__(self, member: Member, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.member, self._reader, self._writer = member, reader, writer
@@ -50,7 +54,7 @@ class RawMember:
         self._writer.write(data)
 
     async def publish(self, block: bytes, body: bytes = b"x", reply: str | bytes = b"", subject: str = "") -> None:
-        """Publish on `subject`, else into ROOM; returns when the server has dealt with it, or ended the connection."""
+        """Publish to `subject` (by default ROOM) and wait until the server has processed it or disconnected."""
         to = (subject or self.member.sender()).encode()
         way = b" ".join(each for each in (to, reply if isinstance(reply, bytes) else reply.encode()) if each)
         head = b"HPUB %b %d %d\r\n" % (way, len(block), len(block) + len(body))
@@ -69,7 +73,7 @@ async def raw_member(port: int, member: Member) -> AsyncIterator[RawMember]:
         login = json.dumps({**told, **signed(member, info["nonce"])}).encode()
         writer.write(b"CONNECT " + login + b"\r\nPING\r\n")
         while not (line := await reader.readline()).startswith(b"PONG"):
-            assert line, "not let in"
+            assert line, "login rejected"
         yield RawMember(member, reader, writer)
     finally:
         writer.close()
@@ -78,7 +82,7 @@ async def raw_member(port: int, member: Member) -> AsyncIterator[RawMember]:
 
 
 def rows(member: Member) -> dict[str, bytes]:
-    """Header blocks by name: none of them may stop anybody."""
+    """Return named header blocks that cover every header JetStream interprets."""
     own = member.sender()
     other = subjects.room_messages(OTHER_ROOM, member.user)
     fast = json.dumps({"acc": "BUS", "reply": f"{subjects.inbox_prefix(member.user)}.id.10.fail.1.0.$FI"})
@@ -111,11 +115,7 @@ def rows(member: Member) -> dict[str, bytes]:
         "KV-Operation": ("PURGE",),
         "Status": ("100", "503"),
     }
-    named = {
-        f"{name}: {value[:20]}": headers((name, value))  # a line for each
-        for name, values in single.items()
-        for value in values
-    }
+    named = {f"{name}: {value[:20]}": headers((name, value)) for name, values in single.items() for value in values}
     return named | {
         "an id twice": headers(("Nats-Msg-Id", "a"), ("Nats-Msg-Id", "b")),
         "a batch": headers(("Nats-Batch-Id", "b"), ("Nats-Batch-Sequence", "1"), ("Nats-Batch-Commit", "1")),
@@ -138,3 +138,20 @@ def rows(member: Member) -> dict[str, bytes]:
         "65 KB": headers(("X", "x" * 66_000)),
         "as much as fits": headers(("X", "x" * 65_500)),
     }
+
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+async def log_in(port: int, member: Member) -> Streams:
+    """Log in over a raw socket and return the open streams."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    info = json.loads((await reader.readline()).removeprefix(b"INFO "))
+    told = {"verbose": False, "protocol": 1, **signed(member, info["nonce"])}
+    writer.write(b"CONNECT " + json.dumps(told).encode() + b"\r\nPING\r\n")
+    while (line := await reader.readline()).startswith(b"INFO"):
+        pass
+    if line != b"PONG\r\n":
+        writer.transport.abort()
+        raise ConnectionRefusedError(line)
+    return reader, writer

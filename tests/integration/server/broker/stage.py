@@ -1,4 +1,4 @@
-"""What the bus tests stand on: a policy that is a plain table, members with real nkeys, raw NATS clients."""
+"""The broker test harness: a table-driven policy, members with real nkeys, and plain NATS clients."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ from unibus.server.broker.broker import Broker
 from unibus.server.services.interfaces import Grants
 
 Login = Callable[[str], Mapping[str, object]]
-"""What a client puts into its CONNECT, given the server's nonce."""
+"""Builds CONNECT options from the server's nonce."""
 ROOM, OTHER_ROOM = "a" * 26, "b" * 26
 BUS = b64u(bytes(32))
 """The bus id of a `TablePolicy`."""
@@ -34,10 +34,15 @@ WAIT = 20.0
 
 
 class TablePolicy:
-    """A `BusPolicy`: `rooms` says who may write where, `readers` who may read besides.
+    """A policy backed by dictionaries.
 
-    While `gate` is closed, every question waits at it with the answer that was right when it was asked. A `failure`
-    is raised instead of any answer. Write checks for a room in `loading` wait for its event.
+    Attributes:
+        rooms: The rooms that each user may read and write.
+        readers: Additional rooms that each user may only read.
+        loading: Write checks for these rooms wait for the event.
+        calls: The user of each successful login or read check.
+        gate: While clear, those checks block after computing their result.
+        failure: If set, it is raised instead of returning a result.
     """
 
     def __init__(self) -> None:
@@ -84,7 +89,7 @@ class TablePolicy:
 
 @dataclass
 class Clock:
-    """The time that a bus goes by: the right one until a test sets `now`."""
+    """The real time, until a test sets `now`."""
 
     now: float | None = None
 
@@ -94,7 +99,7 @@ class Clock:
 
 @dataclass(frozen=True)
 class Member:
-    """An identity key on one bus. For a real daemon, pass its id as `bus`: `Place.found` returns it."""
+    """An identity key on one bus. With a real daemon, pass its bus id as `bus`."""
 
     key: SigningKey = field(default_factory=lambda: SigningKey.from_seed(os.urandom(32)))
     bus: str = BUS
@@ -116,7 +121,7 @@ class Member:
 
 
 class Logbook:
-    """Keeps what was logged and can wait for it."""
+    """Captures log entries."""
 
     def __init__(self) -> None:
         self.entries: list[Mapping[str, object]] = []
@@ -131,7 +136,7 @@ class Logbook:
         raise structlog.DropEvent
 
     async def heard(self, event: str, *, within: float = WAIT, **expected: object) -> Mapping[str, object]:
-        """The first entry called `event` with the values of `expected`, now or `within` seconds."""
+        """Wait for the first entry, past or future, with this `event` and the `expected` fields."""
         async with asyncio.timeout(within):
             while True:
                 self._more.clear()
@@ -142,14 +147,14 @@ class Logbook:
 
 
 async def eventually(holds: Callable[[], bool]) -> None:
-    """Return once `holds` is true; fail if that takes too long."""
+    """Poll until `condition` is true."""
     async with asyncio.timeout(WAIT):
-        while not holds():  # noqa: ASYNC110 - what is waited for is another process's doing and sends no event
+        while not holds():  # noqa: ASYNC110 - other processes send no event
             await asyncio.sleep(0.005)
 
 
 class Connection:
-    """A member's NATS connection that keeps the server's complaints; it never reconnects."""
+    """A member's NATS connection that records the server's errors and never reconnects."""
 
     def __init__(self, member: Member) -> None:
         self.member = member
@@ -177,7 +182,7 @@ class Connection:
         )
 
     async def refused(self) -> str:
-        """The next complaint of the server."""
+        """Wait for the server's next error."""
         async with asyncio.timeout(WAIT):
             return await self.complaints.get()
 
@@ -189,7 +194,7 @@ class Connection:
         return dict(json.loads(reply.data))
 
     async def ask(self, request: object) -> dict[str, object]:
-        """Ask the daemon for a delivery with the JSON `request`, or with bytes as they are."""
+        """Send a delivery request. Anything but bytes is encoded as JSON."""
         body = request if isinstance(request, bytes) else json.dumps(request).encode()
         reply = await self.client.request(subjects.control(self.member.user, "deliver"), body, timeout=WAIT)
         return dict(json.loads(reply.data))
@@ -209,7 +214,7 @@ class Connection:
 
 
 class Reading:
-    """One delivery as its reader sees it; answers flow control as the protocol wants it."""
+    """Collects the frames of one delivery and responds to flow control."""
 
     def __init__(self, token: str, client: Client) -> None:
         self.token = token
@@ -240,7 +245,7 @@ class Reading:
 
 @dataclass
 class Stage:
-    """A running bus, its policy table and its log. `tls` is what its members trust, None where there is none."""
+    """A running broker with its policy and log. `tls` is the context with which members connect."""
 
     plane: Broker
     policy: TablePolicy
@@ -248,7 +253,7 @@ class Stage:
     tls: ssl.SSLContext | None = None
 
     def member(self, *rooms: str) -> Member:
-        """A new user who may write into `rooms`."""
+        """Add a user who may write to `rooms`."""
         member = Member()
         self.policy.rooms[member.user] = set(rooms)
         return member
@@ -265,7 +270,7 @@ class Stage:
 
 
 async def shake_hands(port: int, options: Login) -> str:
-    """Connect by hand with what `options` makes of the server's nonce; the server's first word: PONG or -ERR …"""
+    """Log in over a raw socket and return the server's verdict: PONG or an -ERR line."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         async with asyncio.timeout(WAIT):
@@ -282,18 +287,18 @@ async def shake_hands(port: int, options: Login) -> str:
 
 
 def signed(member: Member, nonce: str) -> dict[str, str]:
-    """The login of `member` as clients other than nats-py write it."""
+    """Return a member's CONNECT options, encoded as clients other than nats-py do."""
     key = member.login.key
     return {"nkey": key.public, "sig": b64u(key.sign(nonce.encode())), "auth_token": member.token()}
 
 
 def login_of(member: Member, **changed: object) -> Login:
-    """A client that logs in as `member`, except for what is `changed`."""
+    """Return a member's login with some options overridden."""
     return lambda nonce: {**signed(member, nonce), **changed}
 
 
 async def can_connect(stage: Stage, member: Member) -> bool:
-    """Whether `member` is let in now."""
+    """Return whether the member can log in now."""
     connection = Connection(member)
     try:
         await connection.open(stage.plane.client_port, None, stage.tls)
@@ -302,3 +307,12 @@ async def can_connect(stage: Stage, member: Member) -> bool:
     finally:
         await connection.client.close()
     return True
+
+
+async def answered(connection: Connection) -> dict[str, object]:
+    """Request a delivery, retrying until the daemon is subscribed."""
+    async with asyncio.timeout(2 * WAIT):
+        while True:
+            with contextlib.suppress(nats.errors.NoRespondersError):
+                return await connection.ask({"room": ROOM, "token": secrets.token_urlsafe(16)})
+            await asyncio.sleep(0.01)

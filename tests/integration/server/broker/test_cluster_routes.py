@@ -1,4 +1,4 @@
-"""The port between servers: who gets through it, and that its secret is nowhere but in the one private file."""
+"""Route authentication, and the confidentiality of the route password."""
 
 import asyncio
 import json
@@ -16,16 +16,14 @@ from tests.integration.server.broker.stage import WAIT
 from tests.support.directories import contents
 from tests.support.pki import Authority
 from unibus.server.broker.cluster_settings import ROUTE_USER, Cluster
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.process import config
 
 CLOSED = "closed"
+SPECIAL_CHARACTERS = 'a"b:c@d/e?f#g%h&i\\j $k{l}'
 
 
 @pytest.fixture
 async def lone(tmp_path: Path) -> AsyncIterator[ClusterStage]:
-    """One node of three, whose peers are not there."""
+    """A three-node cluster of which only one node runs."""
     async with AsyncExitStack() as stack:
         cluster = ClusterStage(tmp_path, stack)
         await cluster.start("one")
@@ -33,7 +31,7 @@ async def lone(tmp_path: Path) -> AsyncIterator[ClusterStage]:
 
 
 async def knock(port: int, context: ssl.SSLContext | None, secret: str) -> str:
-    """The first word that a route's port has for a peer with this certificate and secret, INFO and PING aside."""
+    """Log in to a route port and return the server's verdict."""
     async with AsyncExitStack() as stack:
         try:
             reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
@@ -49,7 +47,7 @@ async def knock(port: int, context: ssl.SSLContext | None, secret: str) -> str:
 
 
 def showing(authority: Authority, certificate: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
-    """A peer that trusts `authority`, and shows `certificate`, which holds its key too if `key` does not."""
+    """Build a peer's TLS context. Without `key`, the certificate file contains it."""
     context = ssl.create_default_context(cafile=authority.ca)
     if certificate is not None:
         context.load_cert_chain(certificate, key)
@@ -100,16 +98,21 @@ async def test_a_node_without_its_peers_waits_and_hinders_nobody(lone: ClusterSt
     assert stage.plane.status().restarts == 0
 
 
-def test_a_secret_of_any_characters_stays_in_its_place() -> None:
-    secret = 'a"b:c@d/e?f#g%h&i\\j $k{l}'  # noqa: S105 - it opens nothing
-    cluster = Cluster("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), secret)
-    options = BrokerOptions(Path("/data"), node="one", cluster=cluster)
-    block = json.loads(config.render(options, BusKeys.generate(os.urandom), 4250, 0, 1 << 30))["cluster"]
-    assert block["authorization"]["password"] == secret
+async def test_password_with_special_characters(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        cluster = ClusterStage(tmp_path, stack)
+        await cluster.start("one", SPECIAL_CHARACTERS)
+        peer = showing(cluster.authority, *cluster.authority.route("peer"))
+        assert await knock(cluster.routes[0], peer, SPECIAL_CHARACTERS) == "PONG"
+        assert "Authorization" in await knock(cluster.routes[0], peer, SPECIAL_CHARACTERS[:-1])
+
+
+def test_password_is_percent_encoded_in_route_urls() -> None:
+    block = Cluster("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), SPECIAL_CHARACTERS).settings()
     assert block["no_advertise"] is True
     assert block["routes"] == [
-        f"nats-route://unibus:a%22b%3Ac%40d%2Fe%3Ff%23g%25h%26i%5Cj%20%24k%7Bl%7D@{place}"
-        for place in ("[::1]:6251", "host:6252")
+        f"nats-route://unibus:a%22b%3Ac%40d%2Fe%3Ff%23g%25h%26i%5Cj%20%24k%7Bl%7D@{address}"
+        for address in ("[::1]:6251", "host:6252")
     ]
 
 

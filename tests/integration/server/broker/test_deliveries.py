@@ -1,4 +1,4 @@
-"""Deliveries: who gets one, from where it begins, and that a slow reader loses nothing."""
+"""Deliveries: authorization, start position, limits and flow control."""
 
 import asyncio
 import secrets
@@ -38,7 +38,7 @@ async def test_a_delivery_from_now_says_where_now_is(stage: Stage) -> None:
 
 
 async def test_a_sequence_beyond_the_end_becomes_the_end(stage: Stage) -> None:
-    """A server that was set back must not make its readers wait in silence for a number they saw before."""
+    """After a rollback, readers must not wait silently for a sequence that they saw before."""
     async with stage.connect(stage.member(ROOM)) as a:
         await a.publish(data=b"before")
         reading = await a.read(after=1_000_000)
@@ -128,7 +128,7 @@ async def test_a_delivery_takes_the_place_of_the_one_before(stage: Stage) -> Non
         first = await a.read()
         second = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": first.token}
         assert await b.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}
-        assert stage.plane.status().consumers == 2  # nobody ends another's
+        assert stage.plane.status().consumers == 2  # users cannot replace each other's deliveries
         assert await a.ask(second) == {"after": 0}
         assert stage.plane.status().consumers == 2
         assert await a.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}  # it is gone already
@@ -136,10 +136,7 @@ async def test_a_delivery_takes_the_place_of_the_one_before(stage: Stage) -> Non
 
 
 async def test_who_asks_when_too_many_do_is_told_to_ask_again(stage: Stage) -> None:
-    """After an outage all readers ask at once; those who come too late must not take it for the end.
-
-    One member alone can have nobody refused but itself.
-    """
+    """After an outage all readers send requests at once. One user alone cannot exhaust the limit."""
     members = [stage.member(ROOM) for _ in range(3)]
     async with stage.connect(members[0]) as a, stage.connect(members[1]) as b, stage.connect(members[2]) as c:
         while not stage.policy.asked.empty():
@@ -158,7 +155,6 @@ async def test_who_asks_when_too_many_do_is_told_to_ask_again(stage: Stage) -> N
 
 
 async def test_who_asks_without_a_pause_is_told_to_ask_again(stage: Stage) -> None:
-    """Nothing is stored while one is opened, and in a cluster all nodes have to agree on each."""
     async with stage.connect(stage.member(ROOM)) as mallory, stage.connect(stage.member(ROOM)) as b:
         answered = 0
         while True:
@@ -175,12 +171,12 @@ async def _open(connection: Connection) -> dict[str, object]:
 
 
 async def test_a_slow_reader_gets_everything_in_order(stage: Stage) -> None:
-    """More than a server keeps for a slow connection: flow control over the account border holds it back."""
+    """The backlog exceeds `MAX_PENDING`, so flow control has to work across accounts."""
     count, at_once = 360, 20
     filling = b"x" * 200_000
     assert count * len(filling) > MAX_PENDING
     async with stage.connect(stage.member(ROOM)) as a, stage.connect(stage.member(ROOM)) as b:
-        # Acknowledged before it is read: nats-server delivers nothing from a stream while it has frames to store.
+        # Publish first: nats-server delivers nothing from a stream while it has frames to store.
         for first in range(0, count, at_once):
             bodies = [b"%06d" % number + filling for number in range(first, first + at_once)]
             await asyncio.gather(*(b.publish(data=body) for body in bodies))
@@ -202,7 +198,7 @@ async def test_an_ended_delivery_is_forgotten(stage: Stage) -> None:
 
 
 async def test_a_delivery_that_is_falsely_said_to_have_ended_does_end(stage: Stage) -> None:
-    """Late news of one before it, under the same token: no delivery may go on that a revocation would not find."""
+    """A late advisory about an earlier consumer with the same token must not leave an untracked one."""
     async with stage.connect(stage.member(ROOM)) as a:
         reading = await a.read()
         daemon = await stage.plane.core_dial()
@@ -217,7 +213,6 @@ async def test_a_delivery_that_is_falsely_said_to_have_ended_does_end(stage: Sta
 
 
 async def test_nothing_is_remembered_of_deliveries_that_were_ended(stage: Stage) -> None:
-    """Or whoever asks for some, and leaves the room, again and again, fills the daemon's memory."""
     reader = stage.member()
     stage.policy.readers[reader.user] = {ROOM}
     session = stage.plane.supervisor.running()

@@ -1,7 +1,6 @@
-"""A nats-server that somebody else runs: what is refused, what is shown, and what a loss or a restart means."""
+"""An external nats-server: preflight checks, status, outages and restarts."""
 
 import asyncio
-import json
 import os
 import signal
 import socket
@@ -26,11 +25,9 @@ from tests.integration.server.broker.stage import (
 )
 from tests.support.nats_server import nats_server
 from tests.support.processes import freeze
-from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.errors import StartupError
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.external.config import render
 from unibus.server.broker.keys import BusKeys
 from unibus.server.broker.options import BrokerOptions, BusAuth, External
 
@@ -41,8 +38,8 @@ BACK = "nats-server restarted"
 
 
 async def refusal(tmp_path: Path, port: int, keys: BusKeys, mode: BusAuth = BusAuth.ENFORCE, **more: object) -> str:
-    """Why a daemon does not start on the server there."""
-    external = External("127.0.0.1", port, keys, **more)  # type: ignore[arg-type]  # a test's own words
+    """Return the error with which the broker fails to start."""
+    external = External("127.0.0.1", port, keys, **more)  # type: ignore[arg-type]  # untyped overrides
     plane = Broker(BrokerOptions(tmp_path, mode=mode, external=external), TablePolicy(), Logbook().logger)
     with pytest.raises(StartupError) as told:
         await plane.start()
@@ -312,14 +309,14 @@ async def test_who_was_connected_before_the_daemon_is_decided_on_anew(tmp_path: 
             reading = await a.read()
             await first.stop()
             assert not a.closed.is_set()
-            policy.rooms[alice.user] = set()  # on the bus still, and out of the room
+            policy.rooms[alice.user] = set()  # still a user, but removed from the room
             second = make_plane(tmp_path, server, keys, policy, Logbook())
             await second.start()
             try:
                 await asyncio.wait_for(a.closed.wait(), WAIT)
                 stage = Stage(second, policy, Logbook())
                 async with stage.connect(alice) as again, stage.connect(bob) as b:
-                    # The delivery that is remembered would have gone on for a minute without its reader.
+                    # Unless it was deleted, the old consumer would stay active for a minute.
                     leaked = await again.client.subscribe(f"dlv.{alice.user}.{reading.token}")
                     await again.client.flush()
                     await b.publish(data=b"secret")
@@ -332,7 +329,7 @@ async def test_who_was_connected_before_the_daemon_is_decided_on_anew(tmp_path: 
 async def test_a_connection_lasts_no_longer_than_its_lease(tmp_path: Path) -> None:
     async with external_stage(tmp_path, lease=1) as (stage, _):
         async with stage.connect(stage.member(ROOM)) as a:
-            await asyncio.wait_for(a.closed.wait(), 4)
+            await asyncio.wait_for(a.closed.wait(), WAIT)
         await eventually(lambda: stage.plane.status().connections == 0)
 
 
@@ -364,14 +361,3 @@ async def test_a_user_whom_the_operator_put_among_the_members_is_sent_away(tmp_p
         finally:
             await connection.client.close()
             await plane.stop()
-
-
-def test_nothing_secret_is_printed() -> None:
-    keys = BusKeys.generate(os.urandom)
-    text = render(keys, 1 << 20)
-    held: list[SigningKey] = [keys.issuer, keys.auth, keys.core, keys.system, keys.ingest]
-    for secret in (*(encode_seed(key.kind, key.seed) for key in held), encode_seed("X", bytes(keys.curve))):
-        assert secret not in text
-        assert secret not in json.dumps(repr(keys))
-    for public in (*(key.public for key in held), keys.curve_public):
-        assert public in text

@@ -12,11 +12,9 @@ import pytest
 from tests.integration.server.broker.cluster_stage import trio
 from tests.integration.server.broker.conftest import StartStage
 from tests.integration.server.broker.external_stage import external_stage
-from tests.integration.server.broker.raw_headers import ODD, STOPS, raw_member, rows
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, WAIT, Connection, Stage, can_connect
-from tests.integration.server.broker.test_floods import answered, kick
-from tests.integration.server.broker.test_limits import log_in
-from tests.integration.server.broker.watched import watched
+from tests.integration.server.broker.raw_headers import ODD, STOPS, log_in, raw_member, rows
+from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, WAIT, Connection, Stage, answered, can_connect
+from tests.integration.server.broker.watched import kick, watched
 from unibus.errors import StorageUnavailableError
 from unibus.model import subjects
 from unibus.server.broker.ingest.admission import FLOOD_BURST, HEADER_BYTES
@@ -28,7 +26,7 @@ from unibus.server.broker.process.config import MAX_PENDING
 NO_HEADERS = b"NATS/1.0\r\n\r\n"
 
 
-@pytest.fixture(params=["embedded", "external", "cluster"])
+@pytest.fixture(params=["embedded", "external", pytest.param("cluster", marks=pytest.mark.system)])
 async def nodes(request: pytest.FixtureRequest, tmp_path: Path, start_stage: StartStage) -> AsyncIterator[list[Stage]]:
     if request.param == "embedded":
         yield [await start_stage(BusAuth.ENFORCE)]
@@ -74,12 +72,12 @@ async def check_foreign_room_probe(stage: Stage) -> None:
 
 
 async def check_headers_are_dropped(stage: Stage, other: Stage) -> None:
-    """`STOPS` would halt a replicated stream permanently."""
+    """`STREAM_HALTING_HEADER` would halt a replicated stream permanently."""
     mallory = stage.member(ROOM)
     async with other.connect(other.member(ROOM)) as reader, raw_member(stage.plane.client_port, mallory) as raw:
         reading = await reader.read(after=None)
         for name, block in {"halts the stream": STOPS, "empty": b"", **ODD, **rows(mallory)}.items():
-            if b"Nats-Trace" not in block:  # nats-server handles these itself; see test_attacks.py
+            if b"Nats-Trace" not in block:  # nats-server handles these itself; see the attack tests
                 await raw.publish(block, name.encode())
                 frame = await reading.next()
                 assert (frame.data, list(frame.headers or {})) == (name.encode(), ["Nats-Msg-Id"])
@@ -103,6 +101,7 @@ async def test_reply_subjects_and_headers_have_no_effect(nodes: list[Stage]) -> 
     assert not [entry for node in nodes for entry in node.log.entries if entry["level"] == "error"]
 
 
+@pytest.mark.system
 async def test_breaking_the_members_route_does_not_affect_stored_messages(tmp_path: Path) -> None:
     """Nothing here retries, so one frame, acknowledgement or delivery lost with the route fails the test."""
     async with trio(tmp_path) as cluster:

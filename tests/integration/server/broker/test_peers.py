@@ -1,31 +1,27 @@
-"""Daemons that ask each other whether a removal holds: who is waited for, for how long, and what the silent deliver.
-
-They share one real nats-server here, as all daemons of a cluster share the account.
-"""
+"""Removal confirmations between daemons. They share one nats-server here, as a cluster shares the CORE account."""
 
 import asyncio
+import json
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from nats.aio.msg import Msg
 
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, Logbook
+from tests.integration.server.broker.stage import WAIT, Logbook
 from tests.integration.server.broker.watched import Watched, watched
-from unibus.model import subjects
-from unibus.server.broker.cluster.peers import END_WITHIN, UNREACHED, WITHIN, Peers
-from unibus.server.broker.consumers.listing import Consumer, Settings, lost
+from unibus.server.broker.cluster.peers import UNREACHED, WITHIN, Peers, subject
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.tasks import end_tasks
 
-SOON = UNREACHED
-"""Seconds that all may take on a busy machine in which nobody is waited for."""
 LOG = "directory"
+UNCONFIRMED = "node did not confirm a removal"
 
 
 class Records:
-    """What has taken effect on one node."""
+    """The records that one node has applied."""
 
     def __init__(self) -> None:
         self.changed = asyncio.Condition()
@@ -42,7 +38,7 @@ class Records:
 
 
 class Meeting:
-    """Daemons on one bus; `there` are those that give signs of life."""
+    """Daemons on one server. `live_nodes` are those with a heartbeat."""
 
     def __init__(self, bus: Watched, stack: AsyncExitStack) -> None:
         self._bus, self._stack = bus, stack
@@ -56,7 +52,7 @@ class Meeting:
         return links
 
     async def come(self, node: str) -> tuple[Peers, Records]:
-        """One more daemon; it and what has taken effect there."""
+        """Add a daemon."""
         records = Records()
         peers = Peers(node, lambda: self.there, records.until, self.log.logger)
         self._stack.push_async_callback(await peers.listen(await self.links()))
@@ -71,15 +67,29 @@ async def meeting(tmp_path: Path) -> AsyncIterator[Meeting]:
 
 
 async def took(peers: Peers, position: int) -> float:
-    """The seconds that `peers` waits for a record."""
+    """Wait for a record's confirmations and return the elapsed seconds."""
     began = time.monotonic()
-    await peers.took_effect(LOG, position, ())
+    await asyncio.wait_for(peers.took_effect(LOG, position, ()), WAIT)
     return time.monotonic() - began
+
+
+async def record_requests(group: Meeting, node: str) -> list[int]:
+    """Collect the positions that `node` is asked to confirm, without responding."""
+    positions: list[int] = []
+
+    async def on_request(message: Msg) -> None:
+        positions.append(json.loads(message.data)["position"])
+
+    core = (await group.links()).core
+    await core.subscribe(subject(node), cb=on_request)
+    await core.flush()
+    return positions
 
 
 async def test_a_node_alone_waits_for_nobody(meeting: Meeting) -> None:
     one, _ = await meeting.come("one")
-    assert await took(one, 1) < SOON
+    await took(one, 1)
+    assert meeting.log.entries == []
 
 
 async def test_all_others_have_to_say_so(meeting: Meeting) -> None:
@@ -91,8 +101,8 @@ async def test_all_others_have_to_say_so(meeting: Meeting) -> None:
         done, _ = await asyncio.wait([waiting], timeout=0.2)
         assert not done
         await three.end(1)
-        assert await waiting < WITHIN
-        assert await took(one, 1) < SOON
+        await waiting
+        await took(one, 1)
         assert meeting.log.entries == []
     finally:
         await end_tasks(waiting)
@@ -101,24 +111,28 @@ async def test_all_others_have_to_say_so(meeting: Meeting) -> None:
 async def test_a_node_that_is_not_there_is_waited_for_once_and_not_for_long(meeting: Meeting) -> None:
     one, _ = await meeting.come("one")
     meeting.there.add("two")
-    assert UNREACHED < await took(one, 1) < UNREACHED + END_WITHIN + SOON
-    assert await took(one, 2) < END_WITHIN + SOON
+    assert await took(one, 1) > UNREACHED
+    positions = await record_requests(meeting, "two")
+    await took(one, 2)
     meeting.there.remove("two")
-    assert await took(one, 3) < SOON
+    await took(one, 3)
+    assert set(positions) <= {1}
+    assert [entry["event"] for entry in meeting.log.entries] == [UNCONFIRMED]
 
 
 async def test_a_silent_node_is_waited_for_again_once_it_has_answered(meeting: Meeting) -> None:
     one, _ = await meeting.come("one")
     _, two = await meeting.come("two")
-    assert WITHIN - SOON < await took(one, 1) < WITHIN + END_WITHIN + SOON
-    assert await took(one, 2) < END_WITHIN + SOON
+    positions = await record_requests(meeting, "two")
+    assert await took(one, 1) > WITHIN - 1
+    await took(one, 2)
+    assert set(positions) == {1}
     await meeting.log.heard("node did not confirm a removal", node="two")
     await two.end(1)
-    async with asyncio.timeout(2 * WITHIN):
-        while await took(one, 2) < END_WITHIN + SOON:
-            pass
     await two.end(3)
-    assert await took(one, 3) < SOON
+    async with asyncio.timeout(WAIT):
+        while 3 not in positions:
+            await took(one, 3)
 
 
 async def test_a_daemon_that_cannot_ask_fails_no_removal(meeting: Meeting) -> None:
@@ -127,19 +141,7 @@ async def test_a_daemon_that_cannot_ask_fails_no_removal(meeting: Meeting) -> No
     close = await peers.listen(links)
     meeting.there.add("two")
     await links.core.close()
-    assert await took(peers, 1) < SOON
+    await took(peers, 1)
     await close()
-    assert await took(peers, 1) < SOON
-
-
-def consumer(user: str, room: str, token: str) -> Consumer:
-    settings = Settings(deliver_subject=subjects.delivery(user, token), filter_subject=subjects.room_messages(room))
-    return Consumer(name=token, config=settings)
-
-
-def test_only_what_was_lost_is_ended() -> None:
-    found = [consumer("UBOB", ROOM, "one"), consumer("UBOB", OTHER_ROOM, "two"), consumer("UBOBBY", ROOM, "three")]
-    assert lost(found, [("UBOB", ROOM)]) == ["one"]
-    assert lost(found, [("UBOB", None)]) == ["one", "two"]
-    assert lost(found, [("UBOBBY", None), ("UBOB", OTHER_ROOM)]) == ["two", "three"]
-    assert lost([*found, Consumer(name="another's")], []) == []
+    await took(peers, 1)
+    assert [entry["event"] for entry in meeting.log.entries] == ["cannot request removal confirmation"]

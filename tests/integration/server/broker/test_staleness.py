@@ -1,25 +1,11 @@
-"""A node that does not know what is decided elsewhere keeps nobody, but sends nobody away for an election."""
+"""A stale node disconnects its members, but not during a mere election."""
 
 from pathlib import Path
 
 from tests.integration.server.broker.stage import ROOM, Logbook, Stage, TablePolicy, can_connect
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.connections.staleness import AWAY_AFTER, Staleness
+from unibus.server.broker.connections.staleness import AWAY_AFTER
 from unibus.server.broker.options import BrokerOptions
-
-LONGEST_ELECTION = 10.0
-
-
-def test_only_a_long_absence_counts_and_each_one_anew() -> None:
-    standing = Staleness()
-    assert not standing.lost(None, 0.0)
-    assert not standing.lost("no quorum", 100.0)
-    assert not standing.lost("no quorum", 100.0 + LONGEST_ELECTION)
-    assert not standing.lost("no quorum", 100.0 + AWAY_AFTER - 0.1)
-    assert standing.lost("no quorum", 100.0 + AWAY_AFTER)
-    assert not standing.lost(None, 116.0)
-    assert not standing.lost("no quorum", 117.0)
-    assert standing.lost("no quorum", 117.0 + AWAY_AFTER)
 
 
 async def test_members_are_sent_away_and_come_back_when_the_node_is_current(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
-"""A bus whose own keys the test knows: it can look on where only the daemon is, and speak in the daemon's place."""
+"""A broker whose keys the test knows, so that it can observe the daemon's accounts and impersonate the daemon."""
 
+import json
 import os
 import ssl
 from collections.abc import AsyncIterator
@@ -7,9 +8,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from nats.aio.client import Client
 from nats.aio.msg import Msg
 
-from tests.integration.server.broker.stage import Logbook, Stage, TablePolicy
+from tests.integration.server.broker.stage import (
+    Logbook,
+    Stage,
+    TablePolicy,
+)
 from unibus.crypto.nkeys import SigningKey
 from unibus.nats_compat import Client
 from unibus.server.broker.broker import Broker
@@ -19,7 +25,7 @@ from unibus.server.broker.tls import BusTls
 
 
 class Remembering:
-    """Randomness that remembers what it gave; the first six seeds are the bus's own keys."""
+    """A random source that records its seeds. The first six are the broker's keys."""
 
     def __init__(self) -> None:
         self._seeds: list[bytes] = []
@@ -31,14 +37,14 @@ class Remembering:
         return drawn
 
     def keys(self) -> BusKeys:
-        """The bus's keys, made again."""
+        """Reconstruct the broker's keys."""
         seeds = iter(self._seeds)
         return BusKeys.generate(lambda _size: next(seeds))
 
 
 @dataclass
 class Onlooker:
-    """Sees every message in one account. `seen` are the subjects, in order."""
+    """Records the subject of every message in one account."""
 
     client: Client
     seen: list[str] = field(default_factory=list)
@@ -49,14 +55,14 @@ class Onlooker:
 
 @dataclass
 class Watched:
-    """A running bus and its keys."""
+    """A running broker and its keys."""
 
     stage: Stage
     keys: BusKeys
 
     @asynccontextmanager
     async def inside(self, key: SigningKey) -> AsyncIterator[Client]:
-        """A connection with one of the daemon's own logins."""
+        """Connect with one of the daemon's logins."""
         client = Client()
         await client.connect(
             f"nats://127.0.0.1:{self.stage.plane.client_port}",
@@ -72,7 +78,7 @@ class Watched:
 
     @asynccontextmanager
     async def onlooker(self, key: SigningKey) -> AsyncIterator[Onlooker]:
-        """Everything that is sent in the account of one of the daemon's logins, from now on."""
+        """Observe all traffic in the account of one of the daemon's logins."""
         async with self.inside(key) as client:
             looking = Onlooker(client)
             await client.subscribe(">", cb=looking.note)
@@ -84,7 +90,7 @@ class Watched:
 async def watched(
     data_dir: Path, tls: BusTls | None = None, trust: ssl.SSLContext | None = None
 ) -> AsyncIterator[Watched]:
-    """A bus that enforces, and what it holds secret; with `tls`, its members `trust` it."""
+    """Run a broker in enforce mode. With `tls`, clients connect with `client_tls`."""
     random, log, policy = Remembering(), Logbook(), TablePolicy()
     plane = Broker(BrokerOptions(data_dir, port=0, tls=tls), policy, log.logger, random=random)
     await plane.start()
@@ -92,3 +98,13 @@ async def watched(
         yield Watched(Stage(plane, policy, log, trust), random.keys())
     finally:
         await plane.stop()
+
+
+async def kick(system: Client, account: str) -> None:
+    """Close all connections of an account, as the server does with slow consumers."""
+    of = json.dumps({"acc": account}).encode()
+    found = json.loads((await system.request("$SYS.REQ.SERVER.PING.CONNZ", of)).data)
+    connections = found["data"]["connections"]
+    assert connections
+    for one in connections:
+        await system.request(f"$SYS.REQ.SERVER.{found['server']['id']}.KICK", json.dumps({"cid": one["cid"]}).encode())

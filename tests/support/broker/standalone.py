@@ -1,0 +1,21 @@
+"""A process that only runs a broker, for tests to kill. Its argument is the data directory."""
+
+import asyncio
+import sys
+from pathlib import Path
+
+from tests.integration.server.broker.stage import Logbook, TablePolicy
+from unibus.server.broker.broker import Broker
+from unibus.server.broker.options import BrokerOptions
+
+
+async def main() -> None:
+    """Start the broker, report readiness and wait forever."""
+    plane = Broker(BrokerOptions(Path(sys.argv[1]), port=0), TablePolicy(), Logbook().logger)
+    await plane.start()
+    print("ready", flush=True)  # noqa: T201 - the test waits for this word
+    await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

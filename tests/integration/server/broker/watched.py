@@ -8,7 +8,6 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from nats.aio.client import Client
 from nats.aio.msg import Msg
 
 from tests.integration.server.broker.stage import (

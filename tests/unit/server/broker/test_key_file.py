@@ -58,8 +58,8 @@ def _link(path: Path) -> None:
 @pytest.mark.parametrize(
     ("put", "told"),
     [
-        (_link, "cannot keep"),
-        (lambda path: path.mkdir(), "cannot keep"),
+        (_link, "cannot read or create"),
+        (lambda path: path.mkdir(), "cannot read or create"),
         (lambda path: os.mkfifo(path, 0o600), "not a regular file owned by you"),
     ],
 )

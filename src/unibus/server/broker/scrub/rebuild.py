@@ -4,7 +4,6 @@ JetStream removes a peer from a single stream only if a spare server can take ov
 """
 
 import asyncio
-import contextlib
 from collections.abc import Sequence
 
 from unibus.errors import BrokerUnavailableError
@@ -60,8 +59,14 @@ async def rejoin(links: SystemConnections, stream: Stream, cluster: str) -> None
 
 async def _find_intact(links: SystemConnections, stream: Stream, excluded: str) -> str:
     """Find a replica that delivers every message that any other does, including the one about to be discarded."""
-    for candidate in stream.members:
-        with contextlib.suppress(BrokerUnavailableError):
-            if candidate != excluded and await inspect(links, stream, candidate) == Inspection(0, complete=True):
-                return candidate
-    raise BrokerUnavailableError(f"no other replica of {stream.name} is confirmed intact")
+    reasons = []
+    for candidate in (member for member in stream.members if member != excluded):
+        try:
+            result = await inspect(links, stream, candidate)
+        except BrokerUnavailableError as error:
+            reasons.append(error.message)
+            continue
+        if result == Inspection(0, complete=True):
+            return candidate
+        reasons.append(f"{candidate} is damaged" if result.lost else f"{candidate} was not compared with every replica")
+    raise BrokerUnavailableError(f"no other replica of {stream.name} is confirmed intact ({'; '.join(reasons)})")

@@ -250,6 +250,7 @@ class Scrubber:
             await rebuild.evacuate(self._links, streams, self._server)
         except BrokerUnavailableError as error:
             self._rebuild_error = f"the replicas on {self._server} cannot be rebuilt yet: {error.message}"
+            self._log.warning("replica rebuild postponed", reason=error.message)
             return False
         else:
             self._rebuild_error = ""

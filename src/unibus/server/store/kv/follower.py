@@ -10,6 +10,7 @@ import math
 from collections import deque
 from collections.abc import Callable, MutableMapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import NamedTuple
 
 from structlog.typing import FilteringBoundLogger
@@ -35,6 +36,7 @@ from unibus.server.store.sqlite.plan import Place
 
 MOST_WAITING = 64 * 1024 * 1024
 """Messages beyond this limit are dropped from the queue and fetched later."""
+_CONCURRENT_GAP_CHECKS = 64
 _MOST_AT_ONCE = 512
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
@@ -131,18 +133,16 @@ class Follower:
 
     async def _fetch(self) -> list[Message]:
         """Fetch the next messages from any replica. A damaged one omits some, so the leader checks each gap."""
-        previous = confirmed = self._progress.applied
-        messages = await self._bucket.after(previous)
-        record: Message | None = None
-        for index, message in enumerate(messages):
-            if message.sequence > previous + 1 and previous >= confirmed:
-                record = await self._bucket.next_from_leader(previous, "log.>")
-                if record is None:
-                    break
-                confirmed = record.sequence
-            if record is not None and previous < record.sequence < message.sequence:
-                return [*messages[:index], record]
-            previous = message.sequence
+        start = self._progress.applied
+        messages = await self._bucket.after(start)
+        bounds = pairwise([start, *(message.sequence for message in messages)])
+        gaps = [(index, low, high) for index, (low, high) in enumerate(bounds) if high > low + 1]
+        for first in range(0, len(gaps), _CONCURRENT_GAP_CHECKS):
+            group = gaps[first : first + _CONCURRENT_GAP_CHECKS]
+            records = await asyncio.gather(*(self._bucket.next_from_leader(low, "log.>") for _, low, _ in group))
+            for (index, _, high), record in zip(group, records, strict=True):
+                if record is not None and record.sequence < high:
+                    return [*messages[:index], record]
         return messages
 
     def want(self, sequence: int) -> None:

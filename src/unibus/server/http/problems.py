@@ -145,7 +145,7 @@ class _Failures:
         left_out = self._allowed[error.code].note(now)
         if left_out is not None:
             told = {"method": request.method, "path": request.path, "error": error.message}
-            self._log.warning("request failed", **told, left_out=left_out)
+            self._log.warning("request failed", **told, suppressed=left_out)
 
     def broken(self, request: web.Request, now: float) -> web.Response:
         """Log the exception being handled and return a 500 response."""
@@ -155,7 +155,7 @@ class _Failures:
             return problem_response(UnibusError("internal server error; the server log has earlier occurrences"))
         number = self._incident()
         told = {"method": request.method, "path": request.path}
-        self._log.exception("unhandled error", incident=number, **told, left_out=left_out)
+        self._log.exception("unhandled error", incident=number, **told, suppressed=left_out)
         _check_nothing_is_out(request)
         message = f"internal server error; ask the operator to look up incident {number} in the log"
         return problem_response(UnibusError(message, incident=number))

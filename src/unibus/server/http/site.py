@@ -104,7 +104,7 @@ class Listener:
         """Log a rejected handshake or request, at a limited rate because anyone can cause one."""
         suppressed = self._log_limit.note(self.options.clock())
         if suppressed is not None:
-            self._log.info(event, **fields, left_out=suppressed)
+            self._log.info(event, **fields, suppressed=suppressed)
 
 
 @web.middleware

@@ -225,7 +225,7 @@ async def test_what_fails_again_and_again_fills_no_log_and_hides_no_other(error:
         now[0] += 3600
         await ask("/")
         writer.close()
-    told = [(entry["path"], entry["left_out"]) for entry in server.log]
+    told = [(entry["path"], entry["suppressed"]) for entry in server.log]
     assert told == [("/", 0)] * FAILED_AT_ONCE + [("/late", 0), ("/", 40)]
 
 

@@ -52,11 +52,11 @@ async def test_what_is_no_request_fills_no_log() -> None:
             answer = await server.send(b"what\r\n\r\n")
             assert answer is not None
             assert answer.status == 400
-        assert [entry["left_out"] for entry in server.log] == [0] * INVALID_REQUEST_LOG_LIMIT
+        assert [entry["suppressed"] for entry in server.log] == [0] * INVALID_REQUEST_LOG_LIMIT
         now[0] += 3600
         for _ in range(2):
             await server.send(b"what\r\n\r\n")
-    assert [entry["left_out"] for entry in server.log][-2:] == [INVALID_REQUEST_LOG_LIMIT, 0]
+    assert [entry["suppressed"] for entry in server.log][-2:] == [INVALID_REQUEST_LOG_LIMIT, 0]
 
 
 @pytest.mark.parametrize("target", ["/", "/nowhere"])

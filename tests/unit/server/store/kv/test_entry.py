@@ -186,8 +186,8 @@ def test_lines_of_a_batch_share_a_message_and_what_asks_for_a_place_has_one_of_i
     ]
     runs = gather(placed(changes))
     assert sorted((run.adds[0].log, run.first, run.last) for run in runs) == [
-        *((f"room/{n}", 1, 1) for n in range(1, 9)),
         ("audit", 1, 8),
+        *((f"room/{n}", 1, 1) for n in range(1, 9)),
     ]
 
 

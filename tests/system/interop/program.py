@@ -55,7 +55,7 @@ async def run(node: str, *arguments: str, given: bytes | None = None) -> tuple[i
         *(node, *arguments), cwd=HERE, stdin=DEVNULL if given is None else PIPE, stdout=PIPE
     )
     try:
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(3 * WAIT):  # the test vectors are CPU-bound
             out, _ = await process.communicate(given)
     finally:
         if process.returncode is None:

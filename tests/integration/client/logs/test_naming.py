@@ -35,7 +35,7 @@ async def test_a_name_leads_to_no_other_room_because_the_server_leaves_one_out(
         assert (await bus.room("plans")).id == plans
         assert "GET /v1/rooms" not in server.seen  # a pinned name needs no listing
         server.answers[f"/v1/rooms/{plans}/records"] = always(404, b'{"type":"urn:unibus:problem:not-found"}')
-        with pytest.raises(RoomMissingError, match=f"'plans', {plans}"):
+        with pytest.raises(RoomMissingError, match=rf"'plans' \({plans}\)"):
             await bus.room("plans")
         server.answers.clear()
         server.world.remove(plans, "bob")

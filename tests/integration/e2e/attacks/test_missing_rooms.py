@@ -52,7 +52,7 @@ async def test_rooms_that_a_restore_has_lost_are_named_to_who_was_in_them(
         told: list[RoomMissingError] = []
         assert [room.name for room in await bob.rooms(on_missing=told.append)] == ["kept"]
         for name, room in missing.items():
-            assert [error for error in told if f"{name!r}, {room}" in error.message]
+            assert [error for error in told if f"{name!r} ({room})" in error.message]
             with pytest.raises(RoomMissingError):
                 await bob.room(room)
         assert len(told) == len(missing)

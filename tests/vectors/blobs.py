@@ -1,4 +1,4 @@
-"""Vectors for blobs and invites: sealed chunks, a manifest, an invite's token and proof, and what must be refused."""
+"""Vectors for blob encryption, blob manifests and invites."""
 
 from hashlib import sha256
 
@@ -23,13 +23,13 @@ def plain(size: int) -> bytes:
 
 
 def blob_vectors() -> Json:
-    """`blobs.json`."""
+    """Build `blobs.json`."""
     five = seal_chunks(BLOB_KEY, plain(5), 0, ends=True)
     committed, chunk = five[:COMMITMENT], five[COMMITMENT:]
     open_end = seal_chunks(BLOB_KEY, plain(65_536), 0, ends=False)
     bad = {
         "a bit flipped": committed + bytes([chunk[0] ^ 1]) + chunk[1:],
-        "cut inside the tag": five[:-1],
+        "truncated inside the tag": five[:-1],
         "nothing at all": b"",
         "the commitment alone": committed,
         "without the commitment": chunk,

@@ -1,4 +1,4 @@
-"""Vectors for records that change what is there: invites and joining, roles, names, leaving, retention, archiving."""
+"""Vectors for invites, joining, role changes, renames, leaving, retention and archiving."""
 
 from tests.support.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, user
 from tests.vectors.logs import Json, Refusal, bad_cases, good_cases, room_case
@@ -33,7 +33,7 @@ from unibus.model.records import DIRECTORY, room_log, write_record
 
 
 def change_vectors() -> Json:
-    """`changes.json`, of the same form as `records.json`."""
+    """Build `changes.json`, of the same form as `records.json`."""
     story = Story()
     story.admit("bob", "cyd")
     for name in ("open", "used", "withdrawn"):
@@ -65,7 +65,7 @@ def change_vectors() -> Json:
     story.revoke("gus")
     left.take(_plain(left, "zoe", RoomLeave()))
     return {
-        "comment": "As records.json: whole logs, and records that no client takes as the next one, with the error.",
+        "comment": "Same format as records.json: complete logs, and invalid next records with their error codes.",
         "directory": {
             "bus": story.bus,
             "records": good_cases(story.records),
@@ -80,13 +80,13 @@ def change_vectors() -> Json:
 
 
 def _later_changes(story: Story) -> None:
-    """What ends an admin's invites, and what clocks have to do with it."""
-    story.at = AT + 361  # so late that the short invite is over, whatever time a newcomer writes
+    """Add records that exercise invite expiry and automatic withdrawal."""
+    story.at = AT + 361  # late enough to expire the short invite, whatever time the invitee claims
     story.take(story.sign("bob", UserRename(user=user("bob"), handle="robbie")))
     story.take(_joining(story, "less short", "wim"))
-    story.at = AT + 10_000  # a member's clock ends no invite
+    story.at = AT + 10_000  # a member's timestamp expires no invite
     story.take(story.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
-    story.at = AT  # nor does one that is behind begin one again
+    story.at = AT  # an earlier timestamp does not revive one
     story.admit("gus")
     story.admit("dan", "fay", role="admin")
     story.take(story.sign("dan", _invitation("of who goes")))
@@ -134,17 +134,17 @@ def _directory_refusals(story: Story) -> list[Refusal]:
         return (why, story.sign(who, body), error)
 
     return [
-        join("an invite that nobody made", InviteUnknownError, "unheard of"),
+        join("an unknown invite", InviteUnknownError, "unheard of"),
         join("an invite that was used", InviteUsedError, "used"),
         join("an invite that was withdrawn", InviteRevokedError, "withdrawn"),
         join("an invite of somebody who was no admin for a while", InviteRevokedError, "lost"),
         join("an invite of an admin who was revoked", InviteRevokedError, "of who goes"),
         join("an invite of an admin who is a member now", InviteRevokedError, "of who steps down"),
-        join("an invite after its time", InviteExpiredError, "open", at=AT + 3601),
-        join("an invite after its time by an admin's later record", InviteExpiredError, "short"),
+        join("an expired invite", InviteExpiredError, "open", at=AT + 3601),
+        join("an invite expired by an admin's later record", InviteExpiredError, "short"),
         join("a proof for somebody else", ForbiddenError, "open", proof=another),
-        join("a proof of nothing", ForbiddenError, "open", proof=b64u(bytes(64))),
-        join("another's card, who is not asked", ForbiddenError, "open", by="eve"),
+        join("an all-zero proof", ForbiddenError, "open", proof=b64u(bytes(64))),
+        join("a card that belongs to another signer", ForbiddenError, "open", by="eve"),
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
         join("the invite's handle, which somebody took since", ConstraintError, "too late", handle="robert"),
         join("a handle that is taken", ConstraintError, "open", handle="zoe"),
@@ -168,8 +168,8 @@ def _directory_refusals(story: Story) -> list[Refusal]:
             UserRename(user=user("cyd"), handle="bob"),
             ConstraintError,
         ),
-        by("ada", "who is not on the bus is renamed", UserRename(user=user("eve"), handle="eva"), ConstraintError),
-        by("ada", "who is not on the bus is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
+        by("ada", "an unknown user is renamed", UserRename(user=user("eve"), handle="eva"), ConstraintError),
+        by("ada", "an unknown user is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
         by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), ForbiddenError),
         by("ada", "a role that is held already", UserRole(user=user("cyd"), role="member"), ConstraintError),
     ]
@@ -184,17 +184,17 @@ def _plain(room: RoomStory, by: str, body: Strict) -> Change:
 
 def _live_refusals(room: RoomStory) -> list[Refusal]:
     rows: list[tuple[str, str, Strict, type[UnibusError]]] = [
-        ("who has left rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
+        ("a former member rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
         ("a reader makes themselves owner", "zoe", RoomSetRole(user=user("zoe"), role="owner"), ForbiddenError),
         ("the last owner leaves", "bob", RoomLeave(), ConstraintError),
-        ("somebody leaves who is not in the room", "ada", RoomLeave(), ForbiddenError),
+        ("a non-member leaves", "ada", RoomLeave(), ForbiddenError),
         ("a reader names a successor", "zoe", RoomLeave(successor=user("bob")), ForbiddenError),
         ("a successor who is not in the room", "bob", RoomLeave(successor=user("cyd")), ConstraintError),
         ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), ConstraintError),
         ("a reader renames", "zoe", RoomRename(name="mine"), ForbiddenError),
         ("a name with a line break", "bob", RoomRename(name="a\nb"), ConstraintError),
         ("a name that ends with a blank", "bob", RoomRename(name="a "), ConstraintError),
-        ("a reader says what is kept", "zoe", RoomRetention(), ForbiddenError),
+        ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
     return [(why, _plain(room, by, body).raw, error) for why, by, body, error in rows]

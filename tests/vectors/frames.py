@@ -1,4 +1,4 @@
-"""Vectors for frames: exact bytes for a fixed session and counter, and frames that nobody believes."""
+"""Vectors for frames: exact bytes for a fixed session and counter, and invalid frames."""
 
 from dataclasses import asdict, replace
 
@@ -29,7 +29,7 @@ REGIONS = {
 
 
 def frame_vectors() -> Json:
-    """`frames.json`."""
+    """Build `frames.json`."""
     good = [
         _good("one message", 0, (b"hello",)),
         _good("the same as the second frame of the session", 1, (b"hello",)),
@@ -47,8 +47,8 @@ def frame_vectors() -> Json:
         _bad("another room key", frame, key=bytes(32)),
         _bad("another sender's name on it", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]),
         _bad("another sender's signature on it", frame[:-64] + bob[-64:]),
-        _bad("cut", frame[:-1]),
-        _bad("cut to its header", frame[:61]),
+        _bad("truncated", frame[:-1]),
+        _bad("truncated to its header", frame[:61]),
         _bad("one byte more", frame + b"\0"),
         _bad("nothing", b""),
     ]
@@ -60,16 +60,16 @@ def frame_vectors() -> Json:
         ("a number of messages that overflows 32 bits", 2**32 - 1, [5], b"hello"),
     ):
         plain = forging.inner(content, count, lengths, data)
-        bad.append(_bad(f"rightly signed and encrypted: {why}", forging.frame(plain, KEY, EPOCH, SESSION)))
+        bad.append(_bad(f"validly signed and encrypted: {why}", forging.frame(plain, KEY, EPOCH, SESSION)))
     plain = forging.inner(content, 1, [5], b"hello")
     for why, made in (
-        ("a version to come", forging.frame(plain, KEY, EPOCH, SESSION, version=2)),
+        ("a future version", forging.frame(plain, KEY, EPOCH, SESSION, version=2)),
         ("a counter over 32 bits", forging.frame(plain, KEY, EPOCH, SESSION, counter=MAX_COUNTER)),
-        ("a plaintext cut short", forging.frame(plain[:50], KEY, EPOCH, SESSION)),
+        ("a truncated plaintext", forging.frame(plain[:50], KEY, EPOCH, SESSION)),
     ):
-        bad.append(_bad(f"rightly signed and encrypted: {why}", made))
+        bad.append(_bad(f"validly signed and encrypted: {why}", made))
     return {
-        "comment": "Frames: the same inputs give the same bytes. `refused` are frames that no client believes.",
+        "comment": "Frames are deterministic for the same inputs. Clients must reject those in `refused`.",
         "frames": good,
         "refused": bad,
     }

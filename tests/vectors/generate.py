@@ -1,7 +1,7 @@
-"""Writes the test vectors beside it: `python -m tests.vectors.generate`. Run again, it changes nothing.
+"""Regenerates the JSON test vectors: `python -m tests.vectors.generate`.
 
-All secrets are fixed. The one thing that cannot be made twice, a sealed key, is taken from the file that is there.
-Must only be run when the protocol has changed: a vector that changes breaks clients in other languages.
+The output is deterministic: secrets are fixed, and the one randomized value, a sealed key, is reused from the existing
+file. A changed vector means a protocol change, which breaks clients in other languages.
 """
 
 import json

@@ -9,8 +9,8 @@ from unibus.crypto.nats_login import certify
 from unibus.errors import InvalidInputError
 
 Json = dict[str, object]
-# A point of the prime order and one of order 8, added. Whoever knows such a key makes signatures of unibus that hold in
-# every verifier, and others that hold only where the equation has the cofactor.
+# The sum of a prime-order point and a point of order 8. Its owner can create signatures that every verifier accepts,
+# and others that only cofactored verifiers accept.
 MIXED_KEY = bytes.fromhex("9b9ed9b65edc2a68e5e1bedc1dfaeeef5527ce1d54232cf928d3c3f8e40a8ed3")
 HOLDS_EVERYWHERE = bytes.fromhex(
     "62392309c06b44a2cb12cc69d6e5c22581ff7c85a071f0917401495403a2c8f2"
@@ -23,7 +23,7 @@ HOLDS_WITH_COFACTOR = bytes.fromhex(
 
 
 def nkey_vectors() -> Json:
-    """`nkeys.json`."""
+    """Build `nkeys.json`."""
     raw, ada = bytes(range(32)), identity("ada")
     keys = [
         {
@@ -41,7 +41,7 @@ def nkey_vectors() -> Json:
         ("the last character exchanged", ada.user[:-1] + ("A" if last != "A" else "B")),
         ("lower case", ada.user.lower()),
         ("padded", ada.user + "="),
-        ("cut", ada.user[:-1]),
+        ("truncated", ada.user[:-1]),
         ("with a character that makes no byte", ada.user + "A"),
         ("a newline after it", ada.user + "\n"),
         ("an account's key", nkeys.encode_public("A", raw)),
@@ -62,19 +62,19 @@ def nkey_vectors() -> Json:
             False,
         ),
         (
-            "a key of small order, for which this holds for any text in a lenient verifier",
+            "a small-order key, for which a lenient verifier accepts this signature for any text",
             nkeys.encode_public("U", neutral),
             neutral + bytes(32),
             False,
         ),
         (
-            "a key with a part of small order: no reason to refuse it",
+            "a key with a small-order component, which is accepted",
             nkeys.encode_public("U", MIXED_KEY),
             HOLDS_EVERYWHERE,
             True,
         ),
         (
-            "the same key, and a signature that holds in the equation with the cofactor only",
+            "the same key, with a signature that only cofactored verification accepts",
             nkeys.encode_public("U", MIXED_KEY),
             HOLDS_WITH_COFACTOR,
             False,
@@ -92,7 +92,7 @@ def nkey_vectors() -> Json:
 
 
 def card_vectors() -> Json:
-    """`identities.json`."""
+    """Build `identities.json`."""
     ada, bob = identity("ada"), identity("bob")
     good = [
         {
@@ -116,7 +116,7 @@ def card_vectors() -> Json:
         ("an unknown member", card(handle="ada")),
         ("an unknown member beside the key", card(sealing=keyed(ada.sealing.public, more=1))),
         ("another suite", card(sealing=keyed(ada.sealing.public, suite="X25519"))),
-        ("a key cut short", card(sealing=keyed(ada.sealing.public[:-1]))),
+        ("a truncated key", card(sealing=keyed(ada.sealing.public[:-1]))),
         (
             "an ML-KEM key with coefficients out of range",
             card(sealing=keyed(b"\xff" * 1184 + ada.sealing.public[1184:])),
@@ -127,14 +127,14 @@ def card_vectors() -> Json:
         ),
         ("alg none", token(header(CARD_TYP, alg="none"), payload).decode()),
         ("crit", token(header(CARD_TYP, crit=["exp"]), payload).decode()),
-        ("a member twice in the header", token(twice, payload).decode()),
+        ("a duplicate key in the header", token(twice, payload).decode()),
         ("a payload in UTF-16", token(header(CARD_TYP), dump_json(payload).decode().encode("utf-16")).decode()),
         ("the signature's last character exchanged for one that decodes alike", _alike(ada.card())),
         ("padded", ada.card() + "=="),
-        ("cut", ada.card()[:-1]),
+        ("truncated", ada.card()[:-1]),
     ]
     return {
-        "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. No client takes the `refused`.",
+        "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. Cards in `refused` are invalid.",
         "identities": good,
         "refused": [{"comment": why, "card": text, "error": InvalidInputError.code} for why, text in bad],
     }
@@ -146,7 +146,7 @@ def _alike(text: str) -> str:
 
 
 def login_vectors() -> Json:
-    """`nats-logins.json`."""
+    """Build `nats-logins.json`."""
     ada, bob = identity("ada"), identity("bob")
     bus, other_bus = b64u(bytes([1]) * 32), b64u(bytes([2]) * 32)
     login, elsewhere = ada.nats_login(bus), ada.nats_login(other_bus)

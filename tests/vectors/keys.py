@@ -18,7 +18,7 @@ def fresh_sealed() -> bytes:
 
 
 def opens(sealed: bytes) -> bool:
-    """Whether these bytes are still what the vectors say they are."""
+    """Return whether `sealed` still decrypts to the expected key."""
     try:
         return open_sealed(identity("ada"), sealed, EPOCH, commitment(KEY, EPOCH)) == KEY
     except SealedKeyInvalidError:
@@ -26,7 +26,7 @@ def opens(sealed: bytes) -> bool:
 
 
 def key_vectors(sealed: bytes) -> Json:
-    """`room-keys.json`, around one sealed key."""
+    """Build `room-keys.json`, around one sealed key."""
     good = _case("sealed to ada for this epoch", sealed)
     flipped = [
         (f"a bit flipped in the {part}", bytes([*sealed[:at], sealed[at] ^ 1, *sealed[at + 1 :]]))
@@ -43,7 +43,7 @@ def key_vectors(sealed: bytes) -> Json:
     ]
     bad = [
         *(_case(why, other) for why, other in flipped),
-        _case("cut", sealed[:-1]),
+        _case("truncated", sealed[:-1]),
         _case("one byte more", sealed + b"\0"),
         _case("nothing", b""),
         _case("handed to another member", sealed, seed=identity("bob").seed),
@@ -55,8 +55,8 @@ def key_vectors(sealed: bytes) -> Json:
     linked, first = link(KEY, EPOCH, BEFORE), replace(EPOCH, number=1)
     return {
         "comment": (
-            "Room keys. A sealed key opens with the seed's sealing key, and counts only if it is the one committed to. "
-            "HPKE is randomized: these are for opening."
+            "Room keys. A sealed key is decrypted with the seed's sealing key and must match the commitment. "
+            "HPKE is randomized, so these only test decryption."
         ),
         "sealed": [{**good, "room_key_hex": KEY.hex()}],
         "sealed_refused": [{**case, "error": SealedKeyInvalidError.code} for case in bad],
@@ -87,7 +87,7 @@ def key_vectors(sealed: bytes) -> Json:
         ],
         "pairs": [
             {
-                "comment": "what takes the place of the room key between two members; the same from both sides",
+                "comment": "the pairwise key of two members, which both derive identically",
                 "room_key_hex": KEY.hex(),
                 "seed": identity(one).seed,
                 "other_seed": identity(other).seed,

@@ -1,4 +1,4 @@
-"""Vectors for records and the logs' rules: two rooms' and a directory's whole logs, and what may not follow them."""
+"""Vectors for records and log rules: complete logs, and invalid next records."""
 
 from collections.abc import Sequence
 
@@ -24,7 +24,7 @@ Refusal = tuple[str, bytes, type[UnibusError]]
 
 
 def log_vectors() -> Json:
-    """`records.json`."""
+    """Build `records.json`."""
     story = Story()
     story.admit("bob", "cyd", "eve", "rex")
     before = story.directory.head
@@ -39,8 +39,8 @@ def log_vectors() -> Json:
     refused_shared = _shared_refusals(shared, before)
     return {
         "comment": (
-            "Whole logs, and records that no client takes as the next one, with the code of the error. Records of a "
-            "room are judged against the whole directory. `holders` are whom the current epoch's key went to."
+            "Complete logs, and invalid next records with their error codes. Room records are checked "
+            "against the complete directory. `holders` are the recipients of the current epoch's key."
         ),
         "directory": {
             "bus": story.bus,
@@ -52,7 +52,6 @@ def log_vectors() -> Json:
 
 
 def good_cases(records: Sequence[bytes]) -> list[Json]:
-    """A whole log."""
     read = map(read_record, records)
     return [
         {"comment": r.type, "record": r.raw.decode(), "head": {"sequence": r.sequence, "hash": r.head.hash}}
@@ -61,12 +60,11 @@ def good_cases(records: Sequence[bytes]) -> list[Json]:
 
 
 def bad_cases(refusals: Sequence[Refusal]) -> list[Json]:
-    """Records that may not follow."""
     return [{"comment": why, "record": raw.decode(), "error": error.code} for why, raw, error in refusals]
 
 
 def room_case(room: RoomStory, refused: Sequence[Refusal]) -> Json:
-    """A room's whole log, what it comes to, and what may not follow."""
+    """Describe a room's log, its resulting state, and invalid next records."""
     return {
         "room": room.id,
         "history": room.state.history,
@@ -79,7 +77,7 @@ def room_case(room: RoomStory, refused: Sequence[Refusal]) -> Json:
 
 
 def _form(raw: bytes) -> list[Refusal]:
-    """Deviations in form of a record of Ada's that may follow."""
+    """Derive malformed variants of a valid record signed by Ada."""
     payload = payload_of(raw)
     json = dump_json(payload)
     head, body, signature = raw.split(b".")
@@ -93,14 +91,14 @@ def _form(raw: bytes) -> list[Refusal]:
         ("an extra header member", token(header(jwk={}), payload)),
         ("no kid", token({"alg": "EdDSA", "typ": "unibus-record+jws"}, payload)),
         ("another's kid", token(header(kid=user("bob")), payload)),
-        ("a member twice in the header", token(dump_json(header())[:-1] + b',"alg":"EdDSA"}', payload)),
-        ("a member twice in the payload", token(header(), json[:-1] + b',"v":1}')),
+        ("a duplicate key in the header", token(dump_json(header())[:-1] + b',"alg":"EdDSA"}', payload)),
+        ("a duplicate key in the payload", token(header(), json[:-1] + b',"v":1}')),
         ("a payload in UTF-16", token(header(), json.decode().encode("utf-16"))),
         ("a payload with a byte order mark", token(header(), b"\xef\xbb\xbf" + json)),
         ("padded base64url", b".".join((head, body, signature + b"=="))),
         ("a changed payload", b".".join((head, body[:-4] + b"AAAA", signature))),
         ("two parts", b".".join((head, body))),
-        ("a version to come", altered(raw, "v", 2)),
+        ("a future version", altered(raw, "v", 2)),
         ("a version that is true", altered(raw, "v", True)),
         ("a number as text", altered(raw, "seq", str(payload["seq"]))),
         ("an extra member", altered(raw, "more", 1)),
@@ -130,9 +128,9 @@ def _directory_refusals(story: Story) -> list[Refusal]:
         ("no bus", place(None, head), WrongBusError),
         ("another predecessor", place(story.bus, Head(head.sequence, bytes(32))), HeadConflictError),
         ("a gap", place(story.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
-        ("the start of the log anew", place(story.bus, EMPTY), HeadConflictError),
+        ("a second first record", place(story.bus, EMPTY), HeadConflictError),
         ("a member admits", story.admission("zoe", by="bob"), ForbiddenError),
-        ("a stranger admits", story.admission("zoe", by="zoe"), UnknownUserError),
+        ("an unknown user admits", story.admission("zoe", by="zoe"), UnknownUserError),
         ("a revoked user revokes", story.revocation("ada", by="eve"), UnknownUserError),
         ("a revoked identity comes back", story.admission("eve", handle="eva"), ConstraintError),
         ("an identity under a second handle", story.admission("bob", handle="bobby"), ConstraintError),
@@ -172,20 +170,20 @@ def _shared_refusals(room: RoomStory, before: Head) -> list[Refusal]:
         ("a directory head that is in no log", place(rotate(), directory=unknown), LogForkedError),
         ("an older directory head than the room's last record", place(rotate(), directory=before), ConstraintError),
         ("another bus", place(rotate(), bus=ANY_DIGEST), WrongBusError),
-        ("an epoch left out", place(rotate(number=room.state.epoch.number + 2)), ConstraintError),
+        ("a skipped epoch", place(rotate(number=room.state.epoch.number + 2)), ConstraintError),
         ("an epoch again", place(rotate(number=room.state.epoch.number)), ConstraintError),
-        ("no link to the key before, where history is shared", place(rotate(previous=None)), ConstraintError),
+        ("no link to the previous key, where history is shared", place(rotate(previous=None)), ConstraintError),
         signed(room.rotation(by="rex"), ForbiddenError, "a reader starts an epoch"),
-        signed(room.rotation(by="cyd"), ForbiddenError, "somebody starts an epoch who is not in the room"),
+        signed(room.rotation(by="cyd"), ForbiddenError, "a non-member starts an epoch"),
         signed(room.rotation(by="eve"), UnknownUserError, "a revoked user starts an epoch"),
         signed(
             room.rotation(by="eve", knows=before), ConstraintError, "a revoked user signs as if before the revocation"
         ),
         signed(room.addition("cyd", by="bob"), ForbiddenError, "a member adds"),
         signed(room.addition("bob"), ConstraintError, "a member twice"),
-        signed(room.addition("zoe"), ConstraintError, "somebody is added who is not on the bus"),
+        signed(room.addition("zoe"), ConstraintError, "an unknown user is added"),
         signed(room.removal("rex", by="bob"), ForbiddenError, "a member removes"),
-        signed(room.removal("cyd"), ConstraintError, "somebody is removed who is not in the room"),
+        signed(room.removal("cyd"), ConstraintError, "a non-member is removed"),
         signed(room.removal("ada"), ConstraintError, "an owner removes themselves"),
         signed(room.created, HeadConflictError, "the creation again"),
     ]
@@ -197,7 +195,7 @@ def _since_refusals(room: RoomStory) -> list[Refusal]:
     return [
         ("an addition without an epoch", room.sign("ada", bare).raw, ConstraintError),
         (
-            "a link to the key before",
+            "a link to the previous key",
             room.sign("ada", RoomRotate(epoch=linked, sealed=ANY_DIGEST)).raw,
             ConstraintError,
         ),

@@ -1,4 +1,4 @@
-"""The vectors hold, as a client in another language would try them, and making them again changes nothing."""
+"""Checks the JSON vectors as another implementation would, and that they match the generator."""
 
 import json
 from hashlib import sha256

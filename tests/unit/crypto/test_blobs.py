@@ -1,4 +1,4 @@
-"""Blob chunks: what was sealed opens to the same bytes, and everything that was done to it on the way is named."""
+"""Chunked blob encryption and tamper detection."""
 
 import hmac
 from collections.abc import Callable, Sequence
@@ -124,7 +124,7 @@ HEAD, A, B, C = WHOLE[:COMMITMENT], *(WHOLE[COMMITMENT + n * SEALED_CHUNK :][:SE
         *("first bit", "the commitment's last bit", "the first chunk's first bit", "a tag", "last bit"),
         *("without the last chunk", "only the first", "without the last byte"),
         *("nothing", "a part of the commitment", "only the commitment", "no commitment", "the last twice"),
-        *("a byte more", "a chunk more, by who has the key", "swapped", "one left out", "one twice", "another key"),
+        *("a byte more", "extra valid chunk", "swapped", "one left out", "one twice", "another key"),
         "another key behind the commitment",
     ],
 )

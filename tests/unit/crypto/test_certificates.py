@@ -1,4 +1,4 @@
-"""Certificates whose keys no server can use: made by openssl, because our library knows nothing of them."""
+"""Certificates with unsupported key types."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -10,7 +10,7 @@ from unibus.crypto.certificates import check_route, read_pair, share_trust
 from unibus.errors import InvalidInputError
 
 ODD = Path(__file__).with_name("secp224k1.pem").read_bytes()
-"""A key on a curve that is in no TLS, and its certificate."""
+"""A key and certificate from openssl, on a curve that `cryptography` does not support."""
 
 Use = Callable[[bytes, bytes], object]
 

@@ -1,4 +1,4 @@
-"""One text for one value: base64url, JSON and transcripts take nothing that another reader might read otherwise."""
+"""Canonical base64url, JSON and transcript encodings."""
 
 import base64
 import json

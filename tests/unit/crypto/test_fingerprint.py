@@ -1,4 +1,4 @@
-"""Fingerprints: their vectors, and that every bit of both keys counts."""
+"""Identity fingerprints."""
 
 import json
 
@@ -20,7 +20,7 @@ def test_the_vectors_hold(case: dict[str, str]) -> None:
 def test_every_group_has_five_digits() -> None:
     groups = [group for number in range(50) for group in fingerprint("U", bytes([number]))]
     assert all(len(group) == 5 and group.isascii() and group.isdigit() for group in groups)
-    assert any(group.startswith("0") for group in groups)  # such a one is padded, not shortened
+    assert any(group.startswith("0") for group in groups)  # leading zeros are kept
     assert len(groups) == 600
 
 

@@ -1,4 +1,4 @@
-"""Frames: read by members of the one room under the one key, as sent, by who sent it; else one named error."""
+"""Frame encryption, signatures and parsing."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -98,7 +98,7 @@ def test_arbitrary_bytes_are_no_frame(data: bytes) -> None:
     ids=["bus", "room", "epoch"],
 )
 def test_a_frame_that_was_moved_does_not_verify(elsewhere: EpochRef) -> None:
-    # Whoever moves it may hold the keys of both places: the signature must notice, not the key.
+    # An attacker may have both room keys, so the signature must catch this.
     with pytest.raises(FrameInvalidError, match="signature"):
         read(FRAME, KEY, elsewhere)
 
@@ -106,7 +106,7 @@ def test_a_frame_that_was_moved_does_not_verify(elsewhere: EpochRef) -> None:
 def test_a_room_key_alone_does_not_read_under_another_epoch_or_forge_a_sender() -> None:
     with pytest.raises(FrameInvalidError, match="room key"):
         read(FRAME, bytes(32))
-    # Bob has the room key. He puts Ada's name on his own frame, and his own name on hers.
+    # Bob has the room key, and swaps the sender between his frame and Ada's.
     bob = seal(by=BOB)
     for head, tail in ((FRAME, bob), (bob, FRAME)):
         with pytest.raises(FrameInvalidError, match="signature"):
@@ -147,7 +147,7 @@ def test_a_frame_re_signed_by_another_does_not_open() -> None:
         "missing",
         "huge count",
         "overflow",
-        "cut",
+        "truncated",
         "empty",
         "v2",
         "v0",
@@ -161,7 +161,7 @@ def test_a_member_who_makes_frames_by_hand_gets_nothing_past(made: bytes) -> Non
 
 
 def test_a_small_order_sender_is_refused() -> None:
-    # Under the neutral point the all-zero signature holds for anything, in a verifier that does not look.
+    # A lenient verifier accepts this signature for any message under the identity point.
     header = forging.FRAME_HEADER.pack(1, 3, b"\1" + bytes(31), SESSION, 0)
     with pytest.raises(FrameInvalidError, match="signature"):
         read(header + FRAME[61:-64] + b"\1" + bytes(63))

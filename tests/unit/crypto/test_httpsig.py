@@ -1,4 +1,4 @@
-"""The signature profile: fixed vectors, every one-character change, and an independent library on both sides."""
+"""The HTTP signature profile: vectors, tampering, and interoperability with another library."""
 
 import datetime
 import json
@@ -29,7 +29,7 @@ NONCE = "AAAAAAAAAAAAAAAAAAAAAA"
 
 
 def check(case: dict[str, Any]) -> httpsig.Signed:
-    """All that can be said of a request without a store or a directory."""
+    """Run every check that needs neither a store nor a directory."""
     headers = case["headers"]
     signed = httpsig.parse(headers["Signature-Input"], headers["Signature"], headers.get("Content-Digest"))
     if signed.bus != BUS:

@@ -1,4 +1,4 @@
-"""Identities and cards: nobody can pair another's signing key with a sealing key of their own."""
+"""Identities and cards."""
 
 import pytest
 from hypothesis import given
@@ -73,7 +73,7 @@ def test_a_card_that_leaves_doubt_is_refused(text: str) -> None:
 
 @pytest.mark.parametrize("point", SMALL_ORDER)
 def test_a_card_that_cannot_be_sealed_to_is_refused(point: str) -> None:
-    # Else its owner, once in a room, could make every later key, and so their own removal, impossible to seal.
+    # Otherwise its owner could block every key rotation in their rooms.
     with pytest.raises(InvalidInputError, match="not a sealing key"):
         read_card(card(sealing=keyed(ADA.sealing.public[:1184] + bytes.fromhex(point))))
 

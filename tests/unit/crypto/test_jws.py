@@ -1,4 +1,4 @@
-"""Compact JWS, narrowed: any JOSE tool reads ours, and ours reads nothing that leaves a choice to the reader."""
+"""The strict compact JWS profile, and interoperability with a JOSE library."""
 
 import tracemalloc
 
@@ -19,7 +19,7 @@ ADA = identity("ada")
 TOKEN = jws.sign(ADA.signing, TYP, b'{"a":1}')
 
 
-# RFC 9864 prefers the name Ed25519 to EdDSA; the library says so, and reads both.
+# RFC 9864 prefers the name Ed25519 to EdDSA; joserfc warns but accepts both.
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated:joserfc.errors.SecurityWarning")
 def test_another_jose_library_reads_ours_and_we_read_theirs() -> None:
     raw = nkeys.decode_public(ADA.user)

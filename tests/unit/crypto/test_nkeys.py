@@ -1,4 +1,4 @@
-"""NATS nkeys: the reference's own text, RFC 8032's own keys, and everything that only looks like one."""
+"""NATS nkey encoding and Ed25519 signatures."""
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -30,7 +30,7 @@ RFC8032 = [
         "92a009a9f0d4cab8720e820b5f642540a2b27b5416503f8fb3762223ebdb69da085ac1e43e15996e458f3613d0f11d8c387b2eaeb4302aeeb00d291612bb0c00",
     ),
 ]
-# The order of the group (RFC 8032 section 5.1), for a second S of one signature.
+# The group order (RFC 8032 section 5.1), for testing signature malleability.
 ORDER = 2**252 + 27742317777372353535851937790883648493
 
 
@@ -90,9 +90,9 @@ def test_one_changed_character_is_noticed(place: int, character: str) -> None:
         lambda t: t + "=",
         lambda t: t + "\n",
         lambda t: t[:-1],
-        lambda t: t + "A",  # five more bits, which make no byte
+        lambda t: t + "A",  # five extra bits, less than a byte
         lambda t: t * 2,
-        # Texts of the same number, were it read as Python reads one.
+        # `int(text, 32)` would accept these.
         lambda t: " " + t,
         lambda t: "+" + t,
         lambda t: t[:9] + "_" + t[9:],
@@ -144,7 +144,7 @@ def test_errors_and_reprs_never_show_a_secret() -> None:
 
 
 def test_a_signature_has_one_form_only() -> None:
-    # S + order verifies under the bare equation (RFC 8032 section 5.1.7): it would be a second text of one record.
+    # S + order satisfies the bare equation (RFC 8032 section 5.1.7), which would give one record two encodings.
     key = identity("ada").signing
     signature = key.sign(b"message")
     second = int.from_bytes(signature[32:], "little") + ORDER
@@ -153,7 +153,7 @@ def test_a_signature_has_one_form_only() -> None:
     assert not nkeys.verify(key.public, b"message", signature + b"\0")
     assert not nkeys.verify(key.public, b"message", signature[:-1])
     assert not nkeys.verify(key.public, b"message", b"")
-    # Nor does it hold where it ends elsewhere.
+    # Moving the boundary between signature and message must fail too.
     assert not nkeys.verify(key.public, b"essage", signature + b"m")
     assert not nkeys.verify(key.public, signature[-1:] + b"message", signature[:-1])
 
@@ -169,7 +169,7 @@ def test_a_signature_has_one_form_only() -> None:
     ],
 )
 def test_a_key_of_small_order_signs_nothing(point: str) -> None:
-    # Under such a key one signature holds for any message: its owner could deny, or exchange, what was signed.
+    # With such a key one signature is valid for any message, so its owner could repudiate or swap what was signed.
     public = nkeys.encode_public("U", bytes.fromhex(point))
     identity_point = b"\1" + bytes(31)
     for signature in (identity_point + bytes(32), bytes.fromhex(point) + bytes(32)):

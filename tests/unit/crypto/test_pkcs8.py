@@ -1,4 +1,4 @@
-"""Seeds under a passphrase: what is written, what opens it, and what is refused."""
+"""Passphrase-encrypted PKCS#8 export and import."""
 
 from pathlib import Path
 
@@ -31,7 +31,7 @@ def other(key: Ed25519PrivateKey | X25519PrivateKey, encryption: KeySerializatio
 
 @pytest.fixture(scope="module")
 def pem() -> bytes:
-    """Made once: a passphrase takes long to try, which is the point of it."""
+    """Shared between tests, because scrypt is slow by design."""
     return seal_seed(SEED, PHRASE, SALT, IV)
 
 

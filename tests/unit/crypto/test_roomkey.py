@@ -1,4 +1,4 @@
-"""Room keys: one key an epoch, the same for all, and nothing made for one place opens in another."""
+"""Room key sealing, commitments and epoch links."""
 
 import hashlib
 import hmac
@@ -38,7 +38,7 @@ def test_a_sealed_key_opens_in_no_other_place(other: EpochRef) -> None:
 
 
 def test_a_key_sealed_to_another_does_not_open_even_if_handed_over() -> None:
-    # Sealed to Ada's key but for Bob: a server cannot swap entries, nor a member pass one off as somebody else's.
+    # Encrypted to Ada's key but bound to Bob, so entries cannot be swapped between recipients.
     with pytest.raises(SealedKeyInvalidError):
         open_sealed(ADA, seal_to(KEY, EPOCH, BOB.user, ADA.sealing.public), EPOCH, commitment(KEY, EPOCH))
     with pytest.raises(SealedKeyInvalidError):
@@ -52,7 +52,7 @@ def test_a_member_cannot_give_one_person_another_key() -> None:
 
 
 def test_a_key_of_another_length_does_not_open() -> None:
-    # HMAC pads keys with zeros: a key and the same with a zero after it would have one commitment.
+    # HMAC pads keys with zeros, so appending a zero byte would not change the commitment.
     info = EPOCH.bind("unibus sealed key v1", ADA.user)
     for key in (KEY[:31], KEY + b"\0", b""):
         with pytest.raises(SealedKeyInvalidError):

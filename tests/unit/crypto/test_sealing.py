@@ -1,4 +1,4 @@
-"""HPKE sealing: opens for the one recipient in the one place, and anything else is one named error."""
+"""HPKE sealing and public key validation."""
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey

@@ -1,12 +1,12 @@
-"""A chunk that two keys open, to two contents: AES-GCM (RFC 5116) authenticates for one key, and does not fix which.
+"""Builds an AES-GCM (RFC 5116) ciphertext that is valid under two keys, since GCM is not key-committing.
 
-For whoever has both keys the tag is one linear equation in GCM's field for each, and one free block solves it.
+For each key the tag is a linear equation over GF(2^128), and one free ciphertext block solves both.
 """
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 NONCE = bytes(11) + b"\x01"
-"""Of a blob that is one chunk."""
+"""The nonce of a single-chunk blob."""
 _ONE, _REDUCED = 1 << 127, 0xE1 << 120
 
 
@@ -32,7 +32,7 @@ def _block(key: bytes, block: bytes) -> int:
 
 
 def chunk_of_two_keys(one: bytes, other: bytes) -> bytes:
-    """A blob's only chunk, of 16 plaintext bytes, that opens under `one` and under `other`."""
+    """Build a final chunk of 16 plaintext bytes that decrypts under both keys."""
     length = 128  # bits of the one block of ciphertext
     (h, mask), (h2, mask2) = ((_block(key, bytes(16)), _block(key, NONCE + b"\0\0\0\1")) for key in (one, other))
     # tag = block * h^2 + length * h + mask, under either key

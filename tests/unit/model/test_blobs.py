@@ -1,4 +1,4 @@
-"""Names and ids of blobs: whatever another member or a server chooses, it stays a plain name."""
+"""Validation of blob names, IDs and manifests."""
 
 import pytest
 from pydantic import ValidationError

@@ -1,4 +1,4 @@
-"""The directory's rules, each with whoever would like to break it."""
+"""The directory reducer and its rules."""
 
 from collections.abc import Callable
 
@@ -67,27 +67,27 @@ def test_heads_are_known_from_the_first_record_to_the_last(story: Story) -> None
 
 REFUSED: list[tuple[str, Callable[[Story], bytes], type[UnibusError]]] = [
     ("a member admits", lambda s: s.admission("eve", by="bob"), ForbiddenError),
-    ("a stranger admits themselves", lambda s: s.admission("eve", by="eve"), UnknownUserError),
+    ("an unknown user admits themselves", lambda s: s.admission("eve", by="eve"), UnknownUserError),
     ("a revoked user admits", lambda s: s.admission("eve", by="dan"), UnknownUserError),
     ("a revoked identity comes back", lambda s: s.admission("dan"), ConstraintError),
     ("a revoked identity comes back under another name", lambda s: s.admission("dan", handle="new"), ConstraintError),
     ("an identity under two handles", lambda s: s.admission("bob", handle="bobby"), ConstraintError),
     ("a member promotes themselves", lambda s: s.admission("bob", by="bob", role="admin"), ForbiddenError),
     ("a handle that is taken", lambda s: s.admission("eve", handle="bob"), ConstraintError),
-    ("a member takes the handle of who was revoked", lambda s: s.renaming("bob", "dan", by="bob"), ConstraintError),
+    ("a member takes the handle of a revoked user", lambda s: s.renaming("bob", "dan", by="bob"), ConstraintError),
     ("a member revokes another", lambda s: s.revocation("cyd", by="bob"), ForbiddenError),
     ("a member revokes the admin", lambda s: s.revocation("ada", by="bob"), ForbiddenError),
-    ("a stranger revokes", lambda s: s.revocation("bob", by="eve"), UnknownUserError),
+    ("an unknown user revokes", lambda s: s.revocation("bob", by="eve"), UnknownUserError),
     ("a revoked user takes revenge", lambda s: s.revocation("ada", by="dan"), UnknownUserError),
-    ("who is not on the bus is revoked", lambda s: s.revocation("eve"), ConstraintError),
-    ("who was revoked is revoked again", lambda s: s.revocation("dan"), ConstraintError),
+    ("an unknown user is revoked", lambda s: s.revocation("eve"), ConstraintError),
+    ("a revoked user is revoked again", lambda s: s.revocation("dan"), ConstraintError),
     ("the last admin leaves", lambda s: s.revocation("ada"), ConstraintError),
     (
-        "a second founding",
+        "a second genesis record",
         lambda s: s.sign("ada", BusCreate(handle="x", card=identity("ada").card(), salt=salt("x"))),
         ConstraintError,
     ),
-    ("the founding again", lambda s: s.records[0], WrongBusError),
+    ("the genesis record again", lambda s: s.records[0], WrongBusError),
     ("the last record again", lambda s: s.records[-1], HeadConflictError),
     ("a record of another bus", lambda _: Story("eve").admission("bob", by="eve"), WrongBusError),
     (
@@ -181,7 +181,7 @@ def test_two_branches_cannot_both_be_taken(story: Story) -> None:
 @pytest.mark.parametrize("lost", range(5))
 def test_a_log_with_a_record_left_out_does_not_reduce(story: Story, lost: int) -> None:
     kept = [raw for place, raw in enumerate(story.records) if place != lost]
-    if lost == 4:  # the tail cut off is a shorter log that holds: only a remembered head notices
+    if lost == 4:  # a truncated log is still valid; only a pinned head detects that
         assert reduce_directory(map(read_record, kept)).head.sequence == 4
         return
     with pytest.raises((HeadConflictError, WrongBusError)):

@@ -1,4 +1,4 @@
-"""All heads of a log, in little memory: the same as a list of them."""
+"""The compact head history."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Names: what becomes a subject, a path or a word on somebody's screen is right as it stands, or refused."""
+"""Validation of handles, room IDs, tokens and room names."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Errors to problems and back: nothing is lost on the way, and nothing that a server writes can do harm."""
+"""Conversion between errors and problem details, including hostile input."""
 
 import json
 

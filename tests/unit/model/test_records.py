@@ -1,4 +1,4 @@
-"""Records: exactly the documented form, signed, in its place in one chain; every deviation is one named error."""
+"""Record parsing, validation and chaining."""
 
 from typing import Any
 

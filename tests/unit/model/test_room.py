@@ -1,4 +1,4 @@
-"""A room's rules, each with whoever would like to break it: a member, a removed one, a revoked one with the server."""
+"""The room reducer and its rules."""
 
 from collections.abc import Callable
 
@@ -56,7 +56,7 @@ def named(*names: str) -> set[str]:
 
 
 def forged(room: RoomStory, by: str, body: Strict, **changes: Head | str | None) -> Change:
-    """`body` signed with any part of its place exchanged."""
+    """Sign `body`, optionally overriding its bus, log, predecessor or directory head."""
     directory, after, bus, log = (
         changes.get("directory", room.story.directory.head),
         changes.get("after", room.state.head),
@@ -131,7 +131,7 @@ def test_it_is_known_when_who_had_left_still_had_the_key(room: RoomStory) -> Non
         room.take(room.rotation())
     room.add("cyd")
     room.take(room.sign("cyd", RoomLeave()))
-    room.add("cyd")  # who is back with the same key
+    room.add("cyd")  # rejoins within the same epoch
     assert not room.state.rotation_due(room.story.directory)
     assert [n for n in range(18) if room.state.left_with_key(n)] == [9, 12, 15]
 
@@ -166,7 +166,7 @@ REFUSED: list[tuple[str, Forge, type[UnibusError]]] = [
     ("a member removes the owner", lambda r: r.removal("ada", by="bob"), ForbiddenError),
     ("a reader starts an epoch", lambda r: r.rotation(by="rex"), ForbiddenError),
     ("a removed member starts an epoch", lambda r: r.rotation(by="dan"), ForbiddenError),
-    ("a stranger starts an epoch", lambda r: r.rotation(by="zoe"), UnknownUserError),
+    ("an unknown user starts an epoch", lambda r: r.rotation(by="zoe"), UnknownUserError),
     ("a revoked member starts an epoch", lambda r: r.rotation(by="eve"), UnknownUserError),
     (
         "a revoked member goes back before the revocation",
@@ -174,9 +174,9 @@ REFUSED: list[tuple[str, Forge, type[UnibusError]]] = [
         ConstraintError,
     ),
     ("a member twice", lambda r: r.addition("bob"), ConstraintError),
-    ("a stranger is added", lambda r: r.addition("zoe"), ConstraintError),
-    ("who is not in is removed", lambda r: r.removal("cyd"), ConstraintError),
-    ("who was removed is removed again", lambda r: r.removal("dan"), ConstraintError),
+    ("an unknown user is added", lambda r: r.addition("zoe"), ConstraintError),
+    ("a non-member is removed", lambda r: r.removal("cyd"), ConstraintError),
+    ("a removed member is removed again", lambda r: r.removal("dan"), ConstraintError),
     ("an owner removes themselves", lambda r: r.removal("ada"), ConstraintError),
     ("the creation again", lambda r: r.created, HeadConflictError),
     (
@@ -188,24 +188,24 @@ REFUSED: list[tuple[str, Forge, type[UnibusError]]] = [
     ),
     ("no directory head", lambda r: forged(r, "bob", rotate(r), directory=None), MalformedRecordError),
     ("a made-up directory head", lambda r: forged(r, "bob", rotate(r), directory=Head(7, bytes(32))), LogForkedError),
-    ("a directory head to come", lambda r: forged(r, "bob", rotate(r), directory=Head(8, bytes(32))), LogForkedError),
+    ("a future directory head", lambda r: forged(r, "bob", rotate(r), directory=Head(8, bytes(32))), LogForkedError),
     ("an older directory head", lambda r: r.rotation(by="bob", knows=r.story.directory.head_at(6)), ConstraintError),
     ("another bus", lambda r: forged(r, "bob", rotate(r), bus=ANY_DIGEST), WrongBusError),
     ("another room", lambda r: forged(r, "bob", rotate(r), log=room_log("a" * 26)), MalformedRecordError),
     ("another predecessor", lambda r: forged(r, "bob", rotate(r), after=Head(7, bytes(32))), HeadConflictError),
     ("a gap", lambda r: forged(r, "bob", rotate(r), after=Head(8, bytes(32))), HeadConflictError),
-    ("the start of the log anew", lambda r: forged(r, "bob", rotate(r), after=EMPTY), HeadConflictError),
+    ("a second first record", lambda r: forged(r, "bob", rotate(r), after=EMPTY), HeadConflictError),
     ("the same epoch again", lambda r: forged(r, "bob", rotate_with(r, number=3)), ConstraintError),
-    ("an epoch left out", lambda r: forged(r, "bob", rotate_with(r, number=5)), ConstraintError),
+    ("a skipped epoch", lambda r: forged(r, "bob", rotate_with(r, number=5)), ConstraintError),
     (
-        "an epoch left out for a newcomer",
+        "a skipped epoch for a newcomer",
         lambda r: forged(
             r, "ada", RoomAdd(user=user("cyd"), role="member", epoch=epoch_with(r, number=5), sealed=ANY_DIGEST)
         ),
         ConstraintError,
     ),
     (
-        "an epoch left out at a removal",
+        "a skipped epoch at a removal",
         lambda r: forged(r, "ada", RoomRemove(user=user("bob"), epoch=epoch_with(r, number=5), sealed=ANY_DIGEST)),
         ConstraintError,
     ),
@@ -215,7 +215,7 @@ REFUSED: list[tuple[str, Forge, type[UnibusError]]] = [
         ConstraintError,
     ),
     (
-        "a role for who is not in",
+        "a role for a non-member",
         lambda r: r.sign("ada", RoomSetRole(user=user("cyd"), role="member")),
         ConstraintError,
     ),
@@ -314,7 +314,7 @@ def test_a_revocation_makes_a_rotation_due_until_it_is_done(room: RoomStory) -> 
 
 
 def test_a_revoked_owner_is_shut_out_by_the_first_record_that_knows() -> None:
-    # Eve owned the room, was revoked, and has the server on her side: she signs as if she had not heard of it.
+    # Eve owned the room and was revoked. With the server's help, she signs against the earlier directory head.
     story = Story()
     story.admit("bob", "eve", "mal")
     room = RoomStory(story, "eve")

@@ -1,4 +1,4 @@
-"""Whatever anybody tries, in any order: the invariants of directory and room, against a plain model of who is where."""
+"""Stateful property test of the directory and room reducers against a simple reference model."""
 
 import copy
 from collections.abc import Callable
@@ -24,12 +24,11 @@ INVITES = st.sampled_from(["first invite", "second invite"])
 
 
 def seen(state: Directory | Room) -> dict[str, Any]:
-    """All that a state holds, to compare with."""
     return copy.deepcopy(vars(state))
 
 
 class Attempts(RuleBasedStateMachine):
-    """Everybody tries everything. The model: who was ever admitted, who was revoked, who gave which role to whom."""
+    """Random users attempt random changes, and the model tracks the accepted ones."""
 
     @initialize(history=st.sampled_from(["shared", "since-join"]))
     def begin(self, history: History) -> None:
@@ -38,11 +37,11 @@ class Attempts(RuleBasedStateMachine):
         self.admins = {"ada"}
         self.admitted = {"ada"}
         self.revoked: set[str] = set()
-        self.invites: dict[str, tuple[str, str]] = {}  # those that are open: their makers and roles
+        self.invites: dict[str, tuple[str, str]] = {}  # open invites: (inviter, role)
         self.roles = {"ada": "owner"}
 
     def _try(self, state: Directory | Room, take: Callable[[], Record]) -> Record | None:
-        """The record if it was taken; a refused one must have changed nothing."""
+        """Return the record if it is accepted. Otherwise assert that the state is unchanged."""
         before = seen(state)
         try:
             return take()
@@ -208,7 +207,7 @@ class Attempts(RuleBasedStateMachine):
         assert {number: self.room.state.holders(number) for number in self.room.state.epochs} == sealed
 
     def who_holds_a_key_and_is_gone_is_known(self) -> None:
-        """At each record of the room, against who had the current key then."""
+        """Compare the departure and revocation history with a replay of the log."""
         directory, state = self.story.directory, self.room.state
         then, revocations = Room(self.story.bus, self.room.id), state.revocations(directory)
         for record in map(read_record, self.room.records):

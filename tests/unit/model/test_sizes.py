@@ -1,4 +1,4 @@
-"""Sizes are read and shown in the same units."""
+"""Parsing and formatting of sizes."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One founded node with people and a room, as most tests of the services need it."""
+"""Fixtures: the services of one node, with five users and a room."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

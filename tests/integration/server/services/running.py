@@ -1,4 +1,4 @@
-"""The services over a real store in a file, with a bus that only notes what it is asked to do."""
+"""Runs the services on a real SQLite store, with a broker that only records calls."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping, Set
@@ -17,12 +17,12 @@ from unibus.server.services.queries import Reading
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.sqlite.engine import SqliteStore
 
-TOKEN = "bootstrap-token"  # noqa: S105 - a test's own
+TOKEN = "bootstrap-token"  # noqa: S105 - test value
 
 
 @dataclass
 class NotedEffects:
-    """Implements `BusEffects`: keeps the calls in order. After `hold` each call sets `reached` and waits for `held`."""
+    """Records `BrokerEffects` calls. After `pause`, each call sets `reached` and waits for `resume`."""
 
     calls: list[tuple[object, ...]] = field(default_factory=list)
     waited: list[tuple[str, int, tuple[Taken, ...]]] = field(default_factory=list)
@@ -44,7 +44,7 @@ class NotedEffects:
         await self._note("withdraw", user, room)
 
     async def cut(self, user: str) -> None:
-        await self._note("cut", user)
+        await self._note("truncated", user)
 
     async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
         await self._note("retain", room, seconds, size)
@@ -60,7 +60,7 @@ class NotedEffects:
 
 @dataclass
 class Node:
-    """One daemon's services, and the store under them."""
+    """One node's services and store."""
 
     store: SqliteStore
     books: StateCache
@@ -71,7 +71,7 @@ class Node:
     audit: Audit
 
     async def found(self, story: Story) -> None:
-        """Bring all of the story's directory."""
+        """Append all directory records of `story`."""
         await self.membership.found(TOKEN, story.records[0])
         for raw in story.records[1:]:
             await self.membership.append_directory(user("ada"), raw)
@@ -80,12 +80,12 @@ class Node:
         return await self.membership.append_room(user(by), room.id, change.raw, change.sealed)
 
     async def take(self, by: str, room: RoomStory, change: Change) -> None:
-        """Bring a change of a room, and let the story take it too."""
+        """Submit a room change and also apply it to the test's copy of the room."""
         await self.bring(by, room, change)
         room.take(change)
 
     async def written(self) -> dict[str, list[bytes]]:
-        """All that stands in the store's logs, but for the audit trail."""
+        """Return the contents of every log except the audit logs."""
         logs = [log for log in await self.store.logs("", "", 1000) if not log.startswith("audit/")]
         return {log: [entry.value for entry in await self.store.entries(log, 0, 1000)] for log in logs}
 
@@ -94,7 +94,7 @@ class Node:
 async def running(
     path: Path, *, now: float = AT, bootstrap: str | None = TOKEN, engine: type[SqliteStore] = SqliteStore
 ) -> AsyncIterator[Node]:
-    """A node on the file at `path`, at the Unix time `now`."""
+    """Open the services on the database at `path`, with the clock fixed at `now`."""
     store = await engine.open(path)
     try:
         books = StateCache(store)

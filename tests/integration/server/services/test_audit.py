@@ -1,4 +1,4 @@
-"""The audit trail's bounds: nobody fills it by being refused, and nobody hides what somebody else was refused."""
+"""The audit log and its rate limits."""
 
 import asyncio
 from itertools import accumulate
@@ -26,7 +26,7 @@ from unibus.server.store.interface import Append
 
 
 class Trail:
-    """An audit trail over the node's store, with a clock that a test sets."""
+    """An audit log with a settable clock."""
 
     def __init__(self, node: Node) -> None:
         self.now = 1000.0
@@ -132,7 +132,7 @@ async def test_who_waits_hears_of_the_next_entry_also_of_one_written_with_a_reco
     await waiting
     (found,) = await trail.audit.read(0, 9)
     assert (found.number, found.action, found.facts) == (1, "room.create", {"log": "room/x"})
-    await trail.audit.wait(1, 0.01)  # nothing more comes: it returns all the same
+    await trail.audit.wait(1, 0.01)  # a timeout is not an error
 
 
 async def test_a_trail_of_an_earlier_version_reads_as_ever(node: Node) -> None:

@@ -1,4 +1,4 @@
-"""Who may store, fetch and delete blobs, what counts against whom, and what the sweep takes."""
+"""Blob permissions, quota accounting and cleanup."""
 
 import asyncio
 import os
@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.server.services.running import Node, running
-from tests.support.builders import RoomStory, Story, identity, user
+from tests.integration.server.services.sample_blob import DATA, ID, manifest
+from tests.support.builders import RoomStory, Story, user
 from tests.support.parts import Stuck, blocks
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import MESSAGES, Content, Purpose, seal_frame
+from unibus.crypto.frames import MESSAGES
 from unibus.errors import (
     DigestMismatchError,
     ForbiddenError,
@@ -26,20 +27,17 @@ from unibus.errors import (
     UnknownUserError,
     UploadConflictError,
 )
-from unibus.model.blobs import manifest_purpose
 from unibus.server.services.blob_quota import OVERHEAD, BlobLimits
 from unibus.server.services.blobs import GRACE, Blobs
 from unibus.server.store.blobs.files import FileBlobs
 from unibus.server.store.blobs.interface import Held, Upload
 
-DATA = b"sealed bytes" * 10
-ID = b64u(sha256(DATA).digest())
 OTHER = b64u(sha256(b"other").digest())
 LIMITS = BlobLimits(blob=1000, user=3 * OVERHEAD, total=5 * OVERHEAD)
 
 
 class Clock:
-    """A clock that stands until it is set; it begins at the files' own time."""
+    """A settable clock that starts at the file system's current time."""
 
     def __init__(self, path: Path) -> None:
         self.now = path.stat().st_mtime
@@ -64,16 +62,6 @@ async def _opened(node: Node, clock: Clock, path: Path) -> AsyncIterator[Blobs]:
 async def blobs(node: Node, clock: Clock, tmp_path: Path) -> AsyncIterator[Blobs]:
     async with _opened(node, clock, tmp_path) as blobs:
         yield blobs
-
-
-def manifest(
-    room: RoomStory, by: str = "bob", *, blob: str = ID, epoch: int | None = None, purpose: Purpose | None = None
-) -> bytes:
-    """A manifest as an honest client seals it, unless told otherwise."""
-    number = epoch or room.state.epoch.number
-    content = Content(1, room.state.head, room.story.directory.head, (b"{}",))
-    key, ref = room.key(number), room.state.epoch_ref(number)
-    return seal_frame(identity(by).signing, key, ref, bytes(16), 0, content, purpose or manifest_purpose(blob))
 
 
 async def send(blobs: Blobs, room: RoomStory, by: str = "bob", data: bytes = DATA) -> None:
@@ -109,7 +97,7 @@ async def test_an_upload_by_another_name_counts_once_and_is_sealed_for_the_blob(
     for bad in ("../" + ID, ID + "A", ""):
         with pytest.raises(InvalidInputError):
             await blobs.complete(bob, room.id, name, manifest(room), bad)
-    for _ in range(2):  # repeated it is answered as the first time
+    for _ in range(2):  # idempotent
         held = await blobs.complete(bob, room.id, name, manifest(room), ID)
         assert (held.place.blob, held.place.owner) == (ID, bob)
     assert blobs.stored_bytes == counted
@@ -120,7 +108,7 @@ async def test_an_upload_by_another_name_counts_once_and_is_sealed_for_the_blob(
 async def test_an_upload_by_the_id_of_a_blob_that_came_by_another_name_is_dropped(
     blobs: Blobs, room: RoomStory
 ) -> None:
-    """It would count as that blob, which may be smaller by any number of bytes."""
+    """Otherwise the upload would be charged at the size of the much smaller blob."""
     bob, name = user("bob"), b64u(bytes(32))
     await blobs.begin(bob, room.id, ID, 1000)
     await blobs.begin(bob, room.id, name, len(DATA))
@@ -148,7 +136,7 @@ WRITES: dict[str, Act] = {
 
 
 @pytest.mark.parametrize("act", [*READS, *WRITES])
-@pytest.mark.parametrize("there", [True, False], ids=["there", "unknown"])
+@pytest.mark.parametrize("there", [True, False], ids=["exists", "unknown"])
 async def test_a_stranger_to_the_room_learns_nothing(blobs: Blobs, room: RoomStory, act: str, there: bool) -> None:
     if there:
         await store(blobs, room)
@@ -255,7 +243,7 @@ async def test_who_stored_it_and_an_owner_delete_it(blobs: Blobs, room: RoomStor
         (lambda room: manifest(room) + bytes(5000), TooLargeError),
         (lambda room: manifest(RoomStory(room.story, "bob", name="other")), InvalidInputError),
     ],
-    ids=["by another", "of another blob", "a message", "cut", "altered", "none", "huge", "of another room"],
+    ids=["wrong signer", "wrong blob", "wrong purpose", "truncated", "altered", "empty", "oversized", "wrong room"],
 )
 async def test_a_manifest_is_signed_by_who_brings_it_for_this_blob(
     blobs: Blobs, room: RoomStory, made: Callable[[RoomStory], bytes], error: type[UnibusError]
@@ -374,7 +362,7 @@ async def test_the_sweep_takes_blobs_of_rooms_that_no_log_knows(
 
 
 async def test_the_sweep_reads_no_room(blobs: Blobs, room: RoomStory, clock: Clock, tmp_path: Path) -> None:
-    """There may be thousands, and those that are in use would make room for them."""
+    """Loading thousands of rooms would evict the ones in use from the cache."""
     await store(blobs, room)
     async with running(tmp_path / "unibus.db") as again, _opened(again, clock, tmp_path) as later:
         clock.now += GRACE + 60
@@ -404,11 +392,11 @@ async def test_what_is_empty_counts_for_what_it_takes_of_a_file_system(
 
 
 async def test_no_upload_is_there_uncounted_whatever_else_is_asked_at_once(blobs: Blobs, room: RoomStory) -> None:
-    """Else any number of them could be begun, each within the quota, and all be completed."""
+    """Uncounted uploads could each fit the quota and together exceed it."""
     bob = user("bob")
 
     async def refused(name: str) -> None:
-        with suppress(NotFoundError):  # it is asked whether it is there, and may be begun before that is known
+        with suppress(NotFoundError):  # the part races with the start of the upload
             await blobs.receive(bob, room.id, name, 0, blocks())
 
     for number in range(200):

@@ -1,4 +1,4 @@
-"""Founding, and the directory's only writer: what is refused changes nothing, what is taken has consequences."""
+"""Creating the bus and appending to the directory."""
 
 import asyncio
 from collections.abc import Callable
@@ -54,7 +54,7 @@ async def test_the_token_works_once(tmp_path: Path) -> None:
                 await node.membership.found(TOKEN, story.records[0])
         assert await node.written() == {DIRECTORY: Story().records}
     async with running(tmp_path / "db") as node:
-        # Nor does one that was started again with it.
+        # A restart does not make the token valid again.
         with pytest.raises(BootstrapTokenError):
             await node.membership.found(TOKEN, Story("eve").records[0])
 
@@ -98,12 +98,12 @@ async def test_only_a_founding_record_founds(tmp_path: Path) -> None:
 
 REFUSED: list[tuple[str, str, Callable[[Story], bytes], type[UnibusError]]] = [
     ("a member admits", "bob", lambda s: s.admission("zoe", by="bob"), ForbiddenError),
-    ("a member brings the admin's record", "bob", lambda s: s.admission("zoe"), ForbiddenError),
-    ("an admin brings a member's record", "ada", lambda s: s.admission("zoe", by="bob"), ForbiddenError),
-    ("a stranger", "zoe", lambda s: s.admission("zoe", by="zoe"), UnknownUserError),
+    ("a member submits the admin's record", "bob", lambda s: s.admission("zoe"), ForbiddenError),
+    ("an admin submits a member's record", "ada", lambda s: s.admission("zoe", by="bob"), ForbiddenError),
+    ("an unknown user", "zoe", lambda s: s.admission("zoe", by="zoe"), UnknownUserError),
     ("a handle that is taken", "ada", lambda s: s.admission("zoe", handle="bob"), ConstraintError),
     ("the last admin", "ada", lambda s: s.revocation("ada"), ConstraintError),
-    ("a founding", "eve", lambda _: Story("eve").records[0], ConstraintError),
+    ("a genesis record", "eve", lambda _: Story("eve").records[0], ConstraintError),
     ("another bus", "eve", lambda _: Story("eve").admission("zoe", by="eve"), WrongBusError),
     ("a room's record", "ada", lambda s: RoomStory(s).records[0], MalformedRecordError),
     ("no record", "ada", lambda _: b"a.b.c", MalformedRecordError),
@@ -152,7 +152,7 @@ async def test_an_admission_is_announced_to_all(node: Node, story: Story) -> Non
 async def test_a_revocation_cuts_before_it_is_announced(node: Node, story: Story) -> None:
     head = await node.membership.append_directory(user("ada"), story.revocation("eve"))
     rest = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
-    assert node.effects.calls == [("cut", user("eve")), ("announce", rest, DIRECTORY, 6, head.hash)]
+    assert node.effects.calls == [("truncated", user("eve")), ("announce", rest, DIRECTORY, 6, head.hash)]
     with pytest.raises(UnknownUserError):
         node.gate.user(user("eve"))
 
@@ -194,7 +194,7 @@ async def test_a_repeated_record_is_answered_as_the_first_time(node: Node, story
     assert await node.membership.append_directory(user("ada"), raw) == head
     assert node.books.directory.head.sequence == 7
     assert node.effects.calls == []
-    assert await node.audit.read(0, 100) == trail  # or whoever repeats it without end would fill the disk
+    assert await node.audit.read(0, 100) == trail  # or repeats could fill the disk
 
 
 async def test_a_request_that_is_gone_is_carried_out_whole_and_audited(node: Node, story: Story) -> None:
@@ -206,7 +206,7 @@ async def test_a_request_that_is_gone_is_carried_out_whole_and_audited(node: Nod
         await request
     node.effects.held.set()
     await node.membership.close()
-    assert [call[0] for call in node.effects.calls] == ["cut", "announce"]
+    assert [call[0] for call in node.effects.calls] == ["truncated", "announce"]
     assert not node.books.directory.active(user("eve"))
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("ok", "user.revoke", user("ada"), user("eve"))
@@ -240,7 +240,7 @@ async def test_who_renames_themselves_without_end_is_slowed_and_can_be_revoked(n
 
     with pytest.raises(RateLimitedError, match="too many changes"):
         await rename("bob", "bob", 10 * OWN_AT_ONCE)
-    await rename("ada", "cyd", 2 * OWN_AT_ONCE)  # an admin is not
+    await rename("ada", "cyd", 2 * OWN_AT_ONCE)  # admins are not limited
     await node.membership.append_directory(user("ada"), story.revocation("bob"))
 
 

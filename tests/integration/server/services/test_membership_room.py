@@ -1,4 +1,4 @@
-"""Rooms' only writer: records and sealed keys in one step, judged by the state at that moment, or nothing at all."""
+"""Appending room records together with their sealed keys."""
 
 import asyncio
 from collections.abc import Callable
@@ -66,15 +66,15 @@ def rotation(
 REFUSED: list[tuple[str, str, Forge, type[UnibusError]]] = [
     ("a member adds", "bob", lambda r: r.addition("cyd", by="bob"), ForbiddenError),
     ("a reader rekeys", "rex", lambda r: r.rotation(by="rex"), ForbiddenError),
-    ("a member brings the owner's record", "bob", lambda r: r.addition("cyd"), ForbiddenError),
+    ("a member submits the owner's record", "bob", lambda r: r.addition("cyd"), ForbiddenError),
     ("an outsider rekeys", "cyd", lambda r: r.rotation(by="cyd"), NotFoundError),
     ("an outsider adds themselves", "cyd", lambda r: r.addition("cyd", by="cyd"), NotFoundError),
-    ("a stranger adds themselves", "zoe", lambda r: r.addition("cyd", by="zoe"), UnknownUserError),
-    ("a stranger is added", "ada", lambda r: r.addition("zoe"), ConstraintError),
+    ("an unknown user adds themselves", "zoe", lambda r: r.addition("cyd", by="zoe"), UnknownUserError),
+    ("an unknown user is added", "ada", lambda r: r.addition("zoe"), ConstraintError),
     ("the last owner leaves", "ada", lambda r: r.removal("ada"), ConstraintError),
     ("another bus", "bob", lambda r: rotation(r, "bob", bus=ANY_DIGEST), WrongBusError),
-    ("a directory nobody has", "bob", lambda r: rotation(r, "bob", directory=Head(3, bytes(32))), HeadConflictError),
-    ("a directory to come", "bob", lambda r: rotation(r, "bob", directory=Head(99, bytes(32))), HeadConflictError),
+    ("an unknown directory head", "bob", lambda r: rotation(r, "bob", directory=Head(3, bytes(32))), HeadConflictError),
+    ("a future directory", "bob", lambda r: rotation(r, "bob", directory=Head(99, bytes(32))), HeadConflictError),
     ("a clock that is slow", "bob", lambda r: rotation(r, "bob", at=AT - 301), InvalidInputError),
     ("a clock that is fast", "bob", lambda r: rotation(r, "bob", at=AT + 301), InvalidInputError),
     ("a directory record", "ada", lambda r: Change(r.story.revocation("bob")), MalformedRecordError),
@@ -125,7 +125,7 @@ async def test_sealed_keys_other_than_those_signed_for_are_refused(
 async def test_a_key_goes_to_nobody_but_the_members_also_if_signed_for(
     node: Node, room: RoomStory, whom: tuple[str, ...]
 ) -> None:
-    # Bob leaves somebody out, or lets somebody in, and signs for exactly those keys.
+    # Bob signs for a set of keys that omits a member or includes an outsider.
     sealed = stand_in_keys(map(user, whom))
     body = RoomRotate(epoch=room.epoch(), sealed=b64u(sealed_digest(sealed)))
     log, head, directory = room_log(room.id), room.state.head, room.story.directory.head
@@ -173,7 +173,7 @@ async def test_a_removed_member_learns_nothing_more_of_the_room(node: Node, room
         with pytest.raises(NotFoundError) as caught:
             await node.bring("bob", room, attempt)
         assert not caught.value.extra
-    # What he was told once he may be told again.
+    # Repeating his own earlier record reveals nothing new.
     assert (await node.bring("bob", room, own)).sequence == 4
 
 
@@ -209,7 +209,7 @@ async def test_a_repeated_record_is_answered_as_the_first_time(node: Node, room:
     head = await node.bring("ada", room, change)
     node.effects.calls.clear()
     assert await node.bring("ada", room, change) == head
-    # Also the creation, by which a room would come into being again.
+    # Repeating the creation must not reset the room.
     assert (await node.bring("ada", room, room.created)).sequence == 1
     assert node.effects.calls == []
     assert len((await node.written())[room_log(room.id)]) == 4
@@ -243,5 +243,5 @@ async def test_who_rotates_without_end_is_slowed_and_can_be_removed(node: Node, 
 
     with pytest.raises(RateLimitedError, match="too many changes"):
         await rotate("bob", 10 * OWN_AT_ONCE)
-    await rotate("ada", 2 * OWN_AT_ONCE)  # an owner is not
+    await rotate("ada", 2 * OWN_AT_ONCE)  # owners are not limited
     await node.take("ada", room, room.removal("bob"))

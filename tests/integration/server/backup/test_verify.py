@@ -1,4 +1,4 @@
-"""What a backup's records tell of the clock that they were made by."""
+"""The latest audit time that backup verification reports."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Restarts and tampering: the state comes back from the store as it was, and a store that was altered does not load."""
+"""Loading state from the store, including after restarts and tampering."""
 
 import asyncio
 import sqlite3
@@ -22,9 +22,9 @@ WRITE = "UPDATE entries SET value = ? WHERE log = (SELECT id FROM logs WHERE nam
 
 
 def alter(path: Path, log: str, position: int, value: bytes) -> None:
-    """Change one stored entry, as whoever holds the disk can."""
+    """Overwrite a stored entry, as an attacker with disk access could."""
     with closing(sqlite3.connect(path)) as db, db:
-        # The schema's triggers keep mistakes out, not somebody who may write the file.
+        # The triggers only guard against bugs; an attacker can drop them.
         triggers = db.execute("SELECT name, sql FROM sqlite_master WHERE type = 'trigger'").fetchall()
         for name, _ in triggers:
             db.execute(f"DROP TRIGGER {name}")
@@ -43,7 +43,7 @@ def stored(path: Path, log: str, position: int) -> bytes:
 
 @pytest.fixture
 async def path(tmp_path: Path, story: Story) -> Path:
-    """A store that a node left behind: five users, one room with two records."""
+    """A closed store with five users and one room with two records."""
     path = tmp_path / "left.db"
     async with running(path) as node:
         await node.found(story)
@@ -75,7 +75,7 @@ async def test_a_directory_with_a_flipped_byte_does_not_load(path: Path, positio
 
 
 async def test_a_directory_with_a_record_left_out_or_forged_does_not_load(path: Path, story: Story) -> None:
-    # A forger's own revocation of Bob, in the place of the record that admitted Eve.
+    # Replace the record that added Eve with a forged revocation of Bob.
     forged = Story("eve").revocation("bob", by="eve")
     alter(path, DIRECTORY, 4, forged)
     with pytest.raises(StorageUnavailableError):
@@ -113,14 +113,14 @@ async def test_a_node_without_a_bus_has_no_rooms(tmp_path: Path, story: Story) -
             await node.books.room("a" * 26)
         assert await node.reading.genesis() is None
         assert node.reading.bus_id() is None
-        await node.found(story)  # and that there was none is not remembered
+        await node.found(story)  # the earlier miss must not be cached
         for _ in range(2):
             assert await node.reading.genesis() == story.records[0]
 
 
 @pytest.fixture
 async def long(tmp_path: Path, story: Story) -> tuple[Path, RoomStory]:
-    """A store with a room of three pages, and that room."""
+    """A store whose room log spans three pages, and that room."""
     path, room = tmp_path / "long.db", RoomStory(story)
     async with running(path) as node:
         await node.found(story)
@@ -129,7 +129,7 @@ async def long(tmp_path: Path, story: Story) -> tuple[Path, RoomStory]:
             change = room.rotation()
             room.take(change)
             changes.append(Append(room_log(room.id), position, change.raw, change.sealed))
-        await asyncio.gather(*map(node.store.append, changes))  # as if it had been brought, but in one step
+        await asyncio.gather(*map(node.store.append, changes))  # faster than going through the service
     return path, room
 
 
@@ -143,7 +143,7 @@ async def test_a_log_longer_than_a_page_is_read_whole(long: tuple[Path, RoomStor
 async def test_whoever_has_no_time_for_a_large_room_leaves_what_they_read_to_the_next(
     long: tuple[Path, RoomStory],
 ) -> None:
-    """After a restart all members connect at once, each for a moment only: none would ever get in."""
+    """After a restart all members connect at once, each with a timeout that may be too short to load the room."""
     path, room = long
     async with running(path) as node:
         began = time.monotonic()
@@ -159,7 +159,7 @@ async def test_whoever_has_no_time_for_a_large_room_leaves_what_they_read_to_the
 
 
 class Shared(SqliteStore):
-    """A store in which somebody else is quick: `then` runs after an append is done, and before its writer knows."""
+    """A store that runs `after_append` once, between committing an append and returning from it."""
 
     then: Callable[[], Awaitable[None]] | None = None
 

@@ -1,4 +1,4 @@
-"""What a node does now and then, on real stores and a real bus: it goes on by itself, and one of several does it."""
+"""Periodic maintenance loops, on real stores and a real broker."""
 
 import asyncio
 import time
@@ -28,12 +28,12 @@ from unibus.server.store.blobs.interface import Place
 from unibus.server.store.interface import Append, Store
 from unibus.tasks import end_tasks
 
-SOON = 0.01  # seconds between two rounds here
+SOON = 0.01  # seconds
 
 
 @asynccontextmanager
 async def going_on(*loops: Coroutine[None, None, None]) -> AsyncIterator[None]:
-    """Loops without end, while this is entered; one that ends after all fails the test."""
+    """Run loops in the background during the block, and fail if one exits."""
     tasks = [asyncio.create_task(loop) for loop in loops]
     try:
         yield
@@ -44,7 +44,7 @@ async def going_on(*loops: Coroutine[None, None, None]) -> AsyncIterator[None]:
 
 
 class Rounds:
-    """A `ready` that counts how often it was asked, and can refuse; `of` gives what waits for more rounds."""
+    """A readiness check that counts its calls and raises `error` if it is set."""
 
     def __init__(self) -> None:
         self.number = 0
@@ -61,12 +61,11 @@ class Rounds:
 
 
 def claims(node: Node, *, alone: bool = False) -> Claims:
-    """The node's claims; where it is not `alone`, what was done in a span of time is done in it."""
     return Claims(node.store, node.books, alone=alone)
 
 
 async def keep(store: Store, room: str, limits: RoomRetention) -> None:
-    """Note what `room` keeps, as its record does."""
+    """Write a room's retention index entry."""
     log = f"test/{room}"
     await store.append(Append(log, 1, b"x", {}, {retention_mark(room): limits.model_dump_json().encode()}))
 
@@ -84,7 +83,7 @@ async def test_messages_go_when_they_are_too_old(node: Node, tmp_path: Path) -> 
             await connection.publish(ROOM, b"old")
             await connection.publish(OTHER_ROOM, b"kept")
             rounds = Rounds()
-            clock: Callable[[], float] = lambda: time.time() * 1e6  # noqa: E731 - each round is in a span of its own
+            clock: Callable[[], float] = lambda: time.time() * 1e6  # noqa: E731 - each round gets its own period
             async with going_on(drop_old_messages(node.store, claims(node), plane, clock, rounds, SOON)):
                 await rounds.more()
                 reading = await connection.read(ROOM)
@@ -130,7 +129,7 @@ async def test_one_room_that_goes_wrong_keeps_no_other_from_its_turn(node: Node)
         async with going_on(upkeep):
             await rounds.more()
     assert set(effects.calls) == {("retain", OTHER_ROOM, 60, None)}
-    assert [entry["room"] for entry in told] == [ROOM], "it is told, and not each time"
+    assert [entry["room"] for entry in told] == [ROOM], "logged only once"
 
 
 @pytest.fixture
@@ -170,7 +169,7 @@ async def test_what_another_node_stored_comes_to_count(node: Node, files: FileBl
     await blobs.recount()
     async with going_on(repeat(blobs.recount, "not counted", SOON)):
         place = Place(ROOM, b64u(sha256(b"x").digest()), "U")
-        await files.begin(place, 100)  # past this node's own count
+        await files.begin(place, 100)  # bypasses this node's ledger
         await eventually(lambda: blobs.stored_bytes > 100)
         await files.abandon(place)
         await eventually(lambda: blobs.stored_bytes == 0)

@@ -1,4 +1,4 @@
-"""What counts against the quotas, and when it stops counting."""
+"""Blob quota accounting."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def test_a_user_has_so_much_and_no_more() -> None:
     ledger = Ledger(BlobLimits(blob=1000, user=2 * ONE, total=100 * ONE))
     assert ledger.reserve(place("ada", "1"), 1000)
     assert ledger.reserve(place("ada", "2"), 1000)
-    with pytest.raises(QuotaExceededError, match="[(]0 bytes left"):
+    with pytest.raises(QuotaExceededError, match=r"\(0 bytes left"):
         ledger.reserve(place("ada", "3"), 1)
     assert ledger.reserve(place("bob", "3"), 1)
     ledger.release(place("ada", "1"))
@@ -52,7 +52,7 @@ def test_what_is_there_counts_beyond_any_limit() -> None:
     ledger = Ledger(BlobLimits(blob=1, user=1, total=1))
     ledger.note(place("ada"), 1000)
     assert ledger.total == ONE
-    with pytest.raises(QuotaExceededError, match="[(]0 bytes left"):
+    with pytest.raises(QuotaExceededError, match=r"\(0 bytes left"):
         ledger.reserve(place("ada", "2"), 1)
     ledger.release(place("ada"))
     assert ledger.total == 0

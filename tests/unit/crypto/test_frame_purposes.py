@@ -1,4 +1,4 @@
-"""A frame made for one purpose is nothing for another: a manifest cannot pass as a message, nor for another blob."""
+"""Domain separation between frame purposes."""
 
 import pytest
 
@@ -35,7 +35,7 @@ def test_a_frame_opens_for_its_own_purpose_only(made: Purpose, read: Purpose) ->
 
 
 def test_purposes_do_not_share_a_key() -> None:
-    # The same session and counter under both: with one key this would be one nonce used twice.
+    # Both use the same session and counter, so a shared key would reuse a nonce.
     message, manifest = sealed(MESSAGES), sealed(MANIFEST)
     start, stop = 61, -64 - 16
     assert message[start:stop] != manifest[start:stop]

@@ -1,4 +1,4 @@
-"""Which servers a TLS client of unibus takes."""
+"""CA handling in TLS client contexts."""
 
 import asyncio
 import ssl

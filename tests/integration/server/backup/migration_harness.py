@@ -1,4 +1,4 @@
-"""A bus that is sent, and a place without one that takes it in: real stores, and messages that are only noted."""
+"""Migration source and target for tests, with real stores and a fake message stream."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -18,15 +18,15 @@ from unibus.server.services.interfaces import StreamState
 from unibus.server.store.blobs.files import FileBlobs
 
 ENDED = AT + 10
-"""When the bus that is sent stood still, Unix seconds."""
+"""When the source stopped, in Unix seconds."""
 NOW = AT + 20
-FRAMES = b"what JetStream makes of all frames"
+FRAMES = b"stream snapshot"
 HELD = StreamState(3, 99, 1, 3)
 
 
 @dataclass
 class NotedMessages:
-    """Implements `MessagesPlace`: knows what it was told to take in."""
+    """An in-memory `MessageImporter`."""
 
     state: StreamState = field(default_factory=lambda: StreamState(0, 0, 1, 0))
 
@@ -41,7 +41,7 @@ class NotedMessages:
 
 
 class Sent:
-    """What is sent of a bus whose store was copied to the file `records`."""
+    """The data to migrate, based on the store snapshot `records`."""
 
     def __init__(self, records: Path, bus: str) -> None:
         self.records = records
@@ -51,12 +51,10 @@ class Sent:
 
     @classmethod
     async def of(cls, node: Node, records: Path) -> "Sent":
-        """What is sent of the bus of `node`."""
         await node.store.snapshot(records)
         return cls(records, str(node.books.directory.bus))
 
     def manifest(self) -> bytes:
-        """The manifest of what is there now."""
         held = self.records.with_suffix(".messages")
         held.write_bytes(FRAMES)
         size, digest = measure(held)
@@ -72,27 +70,27 @@ class Sent:
         return path.read_bytes()
 
     def alter(self, statement: str, *values: object) -> None:
-        """Run SQL on the copy, which has to change something."""
+        """Run SQL on the snapshot, and assert that it changes a row."""
         with without_triggers(self.records) as db:
             assert db.execute(statement, values).rowcount > 0
 
 
 @dataclass
 class Place:
-    """Where a bus is taken in."""
+    """The target node of a migration."""
 
     node: Node
     moving: Moving
     messages: NotedMessages
 
     async def begin(self, sent: Sent) -> None:
-        """The steps up to the one after which no node serves."""
+        """Send the manifest and the records, which starts the migration."""
         await self.moving.take_manifest(TOKEN, blocks(sent.manifest()))
         await self.moving.take_records(TOKEN, blocks(sent.records.read_bytes()))
         await self.node.books.load()
 
     async def take(self, sent: Sent) -> None:
-        """All steps."""
+        """Run a complete migration."""
         await self.begin(sent)
         await self.moving.take_messages(TOKEN, blocks(sent.frames))
         await self.moving.finish(TOKEN)
@@ -100,14 +98,12 @@ class Place:
 
 
 async def blocks(data: bytes) -> AsyncIterator[bytes]:
-    """`data` as it comes over the wire."""
     for start in range(0, len(data), 1000):
         yield data[start : start + 1000]
 
 
 @asynccontextmanager
 async def place(path: Path, *, token: str | None = TOKEN, shared: bool = True) -> AsyncIterator[Place]:
-    """A place with its store in the directory `path`."""
     await asyncio.to_thread(path.mkdir)
     async with running(path / "unibus.db", now=NOW, bootstrap=token) as node:
         messages = NotedMessages()

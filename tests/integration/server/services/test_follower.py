@@ -1,4 +1,4 @@
-"""Which records of other nodes are looked at here: each that takes something away, and what is not understood."""
+"""Detection and enforcement of revoking records from other nodes."""
 
 import asyncio
 
@@ -56,7 +56,7 @@ def test_nor_is_what_is_no_record(raw: bytes) -> None:
 async def test_a_removal_heard_of_before_the_records_are_read_takes_effect_once_they_are(
     node: Node, room: RoomStory
 ) -> None:
-    """A node that starts while somebody is removed elsewhere hears of it before it can judge anything."""
+    """A starting node can be notified of a removal before it has loaded the directory."""
     removal = room.removal("bob")
     await node.take("ada", room, removal)
     node.effects.calls.clear()

@@ -1,4 +1,4 @@
-"""What each record does on the bus: whoever may less than before loses it before anybody hears of the change."""
+"""The broker actions for each record type. Access is always revoked before the announcement."""
 
 from collections.abc import Callable
 
@@ -37,7 +37,7 @@ def role(name: str, new: RoomRole) -> Callable[[RoomStory], Change]:
         (lambda r: r.rotation(), [], ["ada", "bob", "rex"]),
         (lambda r: r.sign("ada", RoomRename(name="new")), [], ["ada", "bob", "rex"]),
     ],
-    ids=["removal", "leaving", "no more writing", "more rights", "archiving", "addition", "new key", "new name"],
+    ids=["remove", "leave", "demote", "promote", "archive", "add", "rotate", "rename"],
 )
 def test_after_a_record_of_a_room(
     room: RoomStory, change: Callable[[RoomStory], Change], poorer: list[str], told: list[str]

@@ -1,4 +1,4 @@
-"""A bus is taken in from another node: verified before anything counts, whole or not at all, and only where none is."""
+"""The target side of a migration: verification, resumption and conflicts."""
 
 import asyncio
 import json
@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.services.moving_stage import ENDED, FRAMES, HELD, NO_BLOB, Place, Sent, blocks, place
+from tests.integration.server.backup.migration_harness import ENDED, FRAMES, HELD, NO_BLOB, Place, Sent, blocks, place
 from tests.integration.server.services.running import TOKEN, Node, running
-from tests.integration.server.services.test_blobs import DATA, ID, manifest
+from tests.integration.server.services.sample_blob import DATA, ID, manifest
 from tests.support.builders import AT, RoomStory, Story, flipped, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import WINDOW
@@ -31,26 +31,24 @@ from unibus.server.store.interface import Append
 
 @pytest.fixture
 async def sent(node: Node, room: RoomStory, tmp_path: Path) -> Sent:
-    """A bus with a room of three, rex as a reader among them."""
+    """An exported bus with one room of three members."""
     assert room.id
     return await Sent.of(node, tmp_path / "sent.sqlite3")
 
 
 @pytest.fixture
 async def here(tmp_path: Path) -> AsyncIterator[Place]:
-    """A place without a bus."""
     async with place(tmp_path / "here") as here:
         yield here
 
 
 async def stage(here: Place) -> str:
-    """How far the store says that a move is."""
     _, move = await last_move(here.node.store)
     return move.stage if move is not None else "none"
 
 
 async def refusal(here: Place, sent: Sent) -> str:
-    """Why it is refused from the beginning, after which nothing of it is in the store."""
+    """Assert that the migration is rejected before anything is stored, and return the error message."""
     with pytest.raises(ConstraintError) as caught:
         await here.begin(sent)
     assert await here.node.written() == {}
@@ -68,11 +66,11 @@ async def test_all_of_it_is_there_and_nothing_else(here: Place, sent: Sent, node
         assert await here.node.gate.rooms(name, "", 9) == [room.id]
     assert await here.node.store.marks("", "", 99) == await node.store.marks("", "", 99)
     assert here.messages.state == HELD
-    assert not (here.node.store._path.parent / "moving").exists()  # noqa: SLF001 - where it is, no port tells
+    assert not (here.node.store._path.parent / "moving").exists()  # noqa: SLF001 - the interface does not expose the path
 
 
 async def test_each_trail_keeps_its_own_entries(here: Place, sent: Sent, node: Node) -> None:
-    """Both nodes are called alike, and both have written."""
+    """The source and target nodes have the same name."""
     with pytest.raises(BootstrapTokenError):
         here.moving.check("wrong")
     await here.take(sent)
@@ -136,7 +134,7 @@ TAMPERED: dict[str, tuple[str, Callable[[Sent], object]]] = {
         "membership index",
         lambda sent: sent.alter("INSERT INTO marks VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"),
     ),
-    "a log of no bus": (
+    "an unknown log": (
         "unexpected log",
         lambda sent: sent.alter(
             "UPDATE logs SET name = CAST('secrets' AS BLOB) WHERE name = CAST('audit/test' AS BLOB)"
@@ -147,7 +145,7 @@ TAMPERED: dict[str, tuple[str, Callable[[Sent], object]]] = {
 
 @pytest.mark.parametrize("what", TAMPERED)
 async def test_what_was_tampered_with_is_refused_before_anything_is_written(here: Place, sent: Sent, what: str) -> None:
-    """By somebody who makes the manifest fit, too."""
+    """The attacker also updates the manifest to match."""
     reason, tamper = TAMPERED[what]
     tamper(sent)
     assert reason in await refusal(here, sent)
@@ -179,7 +177,7 @@ async def test_another_bus_than_the_manifest_names_is_refused(here: Place, sent:
 
 
 async def test_a_time_that_cannot_be_is_refused(here: Place, sent: Sent) -> None:
-    """An early one would let requests in again that were used."""
+    """An early timestamp would allow requests to be replayed."""
     sent.header = sent.header.model_copy(update={"at": AT - WINDOW - 1})
     assert "later than the manifest" in await refusal(here, sent)
     sent.header = sent.header.model_copy(update={"at": AT + 10_000})
@@ -190,7 +188,7 @@ async def test_a_time_that_cannot_be_is_refused(here: Place, sent: Sent) -> None
 async def test_of_a_founder_and_a_move_one_wins(here: Place, sent: Sent) -> None:
     eves = Story("eve").records[0]
     await here.moving.take_manifest(TOKEN, blocks(sent.manifest()))
-    await here.node.store.append(Append("directory", 1, eves))  # by another node, which has not heard of the move
+    await here.node.store.append(Append("directory", 1, eves))  # by a node that has not seen the migration
     with pytest.raises(ConstraintError, match="already has a bus"):
         await here.moving.take_records(TOKEN, blocks(sent.records.read_bytes()))
     assert await stage(here) == "dropped"
@@ -235,7 +233,7 @@ async def test_a_move_that_was_broken_off_goes_on(here: Place, sent: Sent, node:
 async def test_what_is_here_otherwise_than_it_was_sent_never_becomes_the_bus(
     here: Place, sent: Sent, node: Node, room: RoomStory
 ) -> None:
-    """Records without their sealed keys, for one."""
+    """The target already has a record, but without its sealed keys."""
     await here.begin(sent)
     (first,) = await node.store.entries(room_log(room.id), 0, 1)
     await here.node.store.append(Append(room_log(room.id), 1, first.value))
@@ -248,7 +246,6 @@ async def test_what_is_here_otherwise_than_it_was_sent_never_becomes_the_bus(
 
 
 def blob_of(room: RoomStory, note: bytes) -> StoredBlob:
-    """A blob of bob's, as a manifest names it."""
     return StoredBlob(room=room.id, id=ID, size=len(DATA), owner=user("bob"), note=b64u(note), stored_at=AT)
 
 

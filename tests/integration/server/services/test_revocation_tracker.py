@@ -1,4 +1,4 @@
-"""When a record has taken effect on a node, and that whoever appends one waits for the others to say so."""
+"""Tracking of enforced revocations, and waiting for peers to enforce them."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ async def waits(task: "asyncio.Task[None]") -> bool:
 
 @pytest.mark.parametrize("asked_first", [True, False])
 async def test_a_record_that_was_told_of_has_an_effect_once_it_is_through(node: Node, *, asked_first: bool) -> None:
-    """Also one that can be read for long: that it is here does not mean that anybody was cut off."""
+    """Being stored is not enough, because the affected users may still be connected."""
     known = Followed(node.store, untold=SOON / 10)
     if not asked_first:
         known.begin(DIRECTORY, 2)

@@ -1,4 +1,4 @@
-"""Token buckets: never more than burst and rate allow, never a wait that is too short, never unbounded memory."""
+"""Keyed token buckets."""
 
 import pytest
 from hypothesis import example, given
@@ -34,7 +34,7 @@ def test_whoever_waits_as_told_gets_what_they_asked_for(rate: int, burst: int, a
     for pause, tokens in asks:
         now += pause
         wait = rates.wait("a", now, tokens)
-        # Who came up to a thousandth of a token too early was let through, and still owes it.
+        # The rounding tolerance can leave a debt of up to 0.001 tokens.
         assert 0 <= wait <= (min(tokens, burst) + 0.001) / rate + 1e-6
         if wait:
             now += wait

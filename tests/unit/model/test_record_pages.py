@@ -17,13 +17,13 @@ HEAD = STORY.directory.head
 
 
 def made_up(by: str) -> bytes:
-    """The log's next record, said to be signed by somebody who has not."""
+    """Build the log's next record with an invalid signature."""
     signed, _, _ = STORY.renaming("eve", "mallory", by=by).rpartition(b".")
     return signed + b"." + b64u(bytes(64)).encode()
 
 
 def on(record: bytes, by: str, body: Strict) -> bytes:
-    """What `by` signs on a record."""
+    """Sign a record that follows `record`."""
     return write_record(
         identity(by).signing, STORY.bus, DIRECTORY, Head(HEAD.sequence + 1, digest(record)), body, at=AT
     )
@@ -52,11 +52,11 @@ def test_an_honest_log_reads_as_record_by_record() -> None:
     ids=[
         "last",
         "same signer follows",
-        "another's follows",
-        "follows on another",
-        "made up, too",
-        "no record follows",
-        "joined on it",
+        "other signer follows",
+        "sibling follows",
+        "second forgery follows",
+        "garbage follows",
+        "join follows",
     ],
 )
 def test_a_record_that_its_signer_never_saw_ends_the_log(by: str, following: list[bytes]) -> None:

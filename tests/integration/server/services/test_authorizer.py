@@ -1,4 +1,4 @@
-"""Who may read and connect: members now, and to everybody else a room that is not theirs is no room at all."""
+"""Authorization of reads and NATS connections."""
 
 import asyncio
 from pathlib import Path
@@ -120,7 +120,7 @@ async def test_a_connection_names_a_bounded_number_of_rooms(node: Node, room: Ro
 
 
 class SlowStore(SqliteStore):
-    """A real store that keeps one read of one log back: `reached` says that it was read, `let` gives it out."""
+    """A store that pauses one read: it sets `reached`, then waits for `resume` before returning."""
 
     held: tuple[str, int] | None = None
 
@@ -163,7 +163,7 @@ async def test_a_slow_read_never_brings_back_what_a_room_was(tmp_path: Path, nod
     assert node.gate.user(user("bob")) == user("bob")
     async with running(tmp_path / "unibus.db", engine=SlowStore) as again:
         assert isinstance(again.store, SlowStore)
-        # Bob's look finds the end of the log before another node removes him, and is told so after it.
+        # The read sees the end of the log before another node removes Bob, but returns afterwards.
         again.store.hold(room_log(room.id), after=3)
         look = asyncio.create_task(again.gate.may_read(user("bob"), room.id))
         await again.store.reached.wait()

@@ -1,4 +1,4 @@
-"""What rooms without anybody left on the bus hold: freed after a grace or by an admin, and nothing of others."""
+"""Purging of rooms whose members have all been revoked."""
 
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -23,7 +23,7 @@ ID = b64u(sha256(b"sealed").digest())
 
 @dataclass
 class Messages:
-    """Implements `MessageDrop`: `kept` is how many messages each room has; `down` is a bus that does not answer."""
+    """A `MessagePurger` with a message count per room. Set `down` to simulate a broker outage."""
 
     kept: dict[str, int] = field(default_factory=dict)
     down: bool = False
@@ -36,7 +36,7 @@ class Messages:
 
 @dataclass
 class Stage:
-    """A node with eve's room, in which nobody else ever was, and ada's, in which eve and bob are too."""
+    """A node with two rooms: `solo` has only Eve, and `shared` has Ada, Bob and Eve."""
 
     node: Node
     story: Story
@@ -48,7 +48,7 @@ class Stage:
     now: float = AT
 
     def abandoned(self) -> Abandoned:
-        """The service, as a node has it after its start."""
+        """Create a fresh purger, as after a restart."""
         node = self.node
         return Abandoned(
             node.books, node.gate, node.store, self.blobs, self.messages, node.audit, lambda: self.now, GRACE
@@ -60,7 +60,7 @@ class Stage:
         await self.node.membership.append_directory(user("ada"), raw)
 
     async def held(self, room: RoomStory) -> int:
-        """How many blobs and uploads a room has."""
+        """Count a room's blobs and uploads."""
         uploads, held = await self.files.survey()
         return [place.scope for place in (*(u.place for u in uploads), *(h.place for h in held))].count(room.id)
 
@@ -151,7 +151,7 @@ async def test_an_admin_frees_it_at_once_and_nobody_else_does(stage: Stage) -> N
     assert stage.messages.kept == {stage.shared.id: 7}
     entry = (await stage.node.audit.read(0, 1000))[-1]
     assert (entry.actor, entry.action, entry.target) == (user("ada"), "room.purge", stage.alone.id)
-    await abandoned.purge(user("ada"), stage.alone.id)  # as a repeated request would
+    await abandoned.purge(user("ada"), stage.alone.id)  # idempotent
 
 
 async def test_what_the_bus_did_not_drop_comes_round_again(stage: Stage) -> None:
@@ -168,7 +168,7 @@ async def test_what_the_bus_did_not_drop_comes_round_again(stage: Stage) -> None
 
 
 async def test_marks_that_lie_free_nothing(stage: Stage) -> None:
-    """Marks only say where to look: with those of the living gone, the room's own log still speaks for it."""
+    """The room's log is authoritative even if the index lacks the active members."""
     gone = {member_mark(user(name), stage.shared.id): None for name in ("ada", "bob")}
     await stage.node.store.append(Append("x", 1, b"x", {}, gone))
     await stage.revoke("eve")

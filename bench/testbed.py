@@ -13,7 +13,7 @@ from unibus.client.client import Client, connect
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
-from unibus.server.data_dir import TOKEN
+from unibus.server.data_dir import TOKEN_FILE
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ async def start_testbed(directory: Path) -> AsyncIterator[Testbed]:
         enter = stack.enter_async_context
         url, data = await enter(daemon(directory))
         sender, receiver = (Identity.from_secret(secrets.token_bytes(32)) for _ in range(2))
-        await create_bus(url, sender, (data / TOKEN).read_text().strip(), "sender")
+        await create_bus(url, sender, (data / TOKEN_FILE).read_text().strip(), "sender")
         admin = await enter(connect(url, sender))
         await admin.add_user("receiver", receiver.card())
         yield Testbed(

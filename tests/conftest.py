@@ -8,7 +8,7 @@ import signal
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.system.interop.machine import NEEDED, node_is_here
+from tests.system.interop.nodejs import MIN_NODE_VERSION, has_nodejs
 
 # A shell script's background jobs ignore these signals, and processes started by tests would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -29,9 +29,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Report tests that were not collected because Node.js is missing."""
-    if not node_is_here():
-        wanted = ".".join(map(str, NEEDED))
+    if not has_nodejs():
+        version = ".".join(map(str, MIN_NODE_VERSION))
         terminalreporter.section("not run")
         terminalreporter.line(
-            f"tests/system/interop/test_javascript.py: needs npm and Node.js {wanted} or newer on the path"
+            f"tests/system/interop/test_javascript.py: needs npm and Node.js {version} or newer on the path"
         )

@@ -11,11 +11,11 @@ from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
 from bench.support.http_load import encode_request, fetch_nonce, request_rate
 from bench.testbed import Testbed
-from unibus.client._logs.changes import Signer
+from unibus.client._logs.changes import RecordSigner
 from unibus.client.client import Client
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import sign
-from unibus.model.wire import AppendRequest
+from unibus.model.api.schemas import AppendRequest
 
 CONCURRENCY = 32
 RECORD = os.urandom(2_048)  # the size of a room creation record with its sealed key
@@ -78,7 +78,7 @@ async def _append(testbed: Testbed, count: int) -> Sample:
 
 
 def _create_room_request(bus: Client, number: int) -> tuple[str, bytes]:
-    signer = Signer(bus.identity, int(time.time()), os.urandom)
+    signer = RecordSigner(bus.identity, int(time.time()), os.urandom)
     room, change = signer.create_room(bus.directory, f"room {number}", "shared")
     sealed = {user: b64u(key) for user, key in change.sealed.items()}
     return f"v1/rooms/{room}/records", AppendRequest(

@@ -22,9 +22,9 @@ from unibus.cli.cluster.local_nodes import LocalNodes
 from unibus.client.client import Client, connect
 from unibus.client.identities.bootstrap import create_bus
 from unibus.crypto.identity import Identity
-from unibus.deploy.local import LocalNode, authority, data_dir
+from unibus.deploy.local import LocalNode, client_ca_path, data_dir
 from unibus.errors import UnibusError
-from unibus.server.data_dir import TOKEN
+from unibus.server.data_dir import TOKEN_FILE
 
 CLIENT_TIMEOUT = 30.0
 ATTEMPT_TIMEOUT, RETRY_INTERVAL = 0.5, 0.1
@@ -57,9 +57,9 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
 @asynccontextmanager
 async def _connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Client]:
     owner = Identity.from_secret(secrets.token_bytes(32))
-    token = (data_dir(base, nodes.nodes[0]) / TOKEN).read_text().strip()
+    token = (data_dir(base, nodes.nodes[0]) / TOKEN_FILE).read_text().strip()
     await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
-    async with connect(nodes.url, owner, ca=authority(base), timeout=CLIENT_TIMEOUT) as bus:
+    async with connect(nodes.url, owner, ca=client_ca_path(base), timeout=CLIENT_TIMEOUT) as bus:
         yield bus
 
 
@@ -73,7 +73,7 @@ async def _time_until_success(attempt: Attempt) -> Sample:
 
 
 async def _unibus(nodes: LocalNodes, bus: Client, numbers: Iterator[int]) -> Sample:
-    await nodes.well()
+    await nodes.wait_healthy()
     leader = await _leader(nodes)
 
     async def add_user() -> bool:

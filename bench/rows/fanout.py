@@ -18,7 +18,7 @@ from bench.testbed import Testbed
 from unibus.client.client import connect
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 BODY = os.urandom(128)
 SYNAPSE_LOAD_DIVISOR = 20  # with the full message count, one round takes minutes
@@ -109,7 +109,7 @@ async def _subscribed_room(testbed: Testbed, receivers: int) -> AsyncIterator[tu
             await counter.complete.wait()
             yield room, counter
         finally:
-            await end_tasks(*readers)
+            await cancel_tasks(*readers)
 
 
 async def _read(room: Room, counter: DeliveryCounter) -> None:

@@ -11,7 +11,7 @@ from nats.js.api import DeliverPolicy
 from bench.harness import Case, Metric, Sample, Variant, percentile
 from bench.plan import Plan
 from bench.testbed import NatsReference, Testbed
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 Arrivals = asyncio.Queue[float]
 
@@ -56,7 +56,7 @@ async def _unibus(testbed: Testbed, body: bytes, count: int) -> Sample:
             await room.send(b"warm-up")
         sample = await _measure_latency(lambda: room.send(body), arrivals, count)
     finally:
-        await end_tasks(reader)
+        await cancel_tasks(reader)
     return sample
 
 

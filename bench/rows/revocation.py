@@ -16,7 +16,7 @@ from bench.support.raw_nats import RawConnection, connect
 from bench.testbed import Testbed
 from unibus import connect as connect_client
 from unibus.client._context import ClientContext
-from unibus.client._logs.changes import Change
+from unibus.client._logs.changes import SignedChange
 from unibus.client.client import Client
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity
@@ -35,32 +35,38 @@ class DisconnectDelay:
     from_response: float
 
 
-BuildChange = Callable[[Client, Identity, str], Awaitable[Change]]
+BuildChange = Callable[[Client, Identity, str], Awaitable[SignedChange]]
 
 
-async def _revoke(bus: Client, victim: Identity, _room: str) -> Change:
-    return context_of(bus).writer.signer().in_directory(bus.directory, UserRevoke(user=victim.user))
+async def _revoke(bus: Client, victim: Identity, _room: str) -> SignedChange:
+    return context_of(bus).writer.signer().sign_directory_record(bus.directory, UserRevoke(user=victim.user))
 
 
-async def _remove(bus: Client, victim: Identity, room: str) -> Change:
+async def _remove(bus: Client, victim: Identity, room: str) -> SignedChange:
     state = context_of(bus).replica.rooms[room]
     return (
         context_of(bus)
         .writer.signer()
-        .remove(state, bus.directory, await context_of(bus).keyring.current(state), victim.user)
+        .remove(state, bus.directory, await context_of(bus).keyring.get_current_key(state), victim.user)
     )
 
 
-async def _demote(bus: Client, victim: Identity, room: str) -> Change:
+async def _demote(bus: Client, victim: Identity, room: str) -> SignedChange:
     return (
         context_of(bus)
         .writer.signer()
-        .in_room(context_of(bus).replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader"))
+        .sign_room_record(
+            context_of(bus).replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader")
+        )
     )
 
 
-async def _archive(bus: Client, _victim: Identity, room: str) -> Change:
-    return context_of(bus).writer.signer().in_room(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
+async def _archive(bus: Client, _victim: Identity, room: str) -> SignedChange:
+    return (
+        context_of(bus)
+        .writer.signer()
+        .sign_room_record(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
+    )
 
 
 REVOCATIONS: Mapping[str, BuildChange] = {

@@ -19,7 +19,7 @@ async def unibus_cluster(base: Path) -> AsyncIterator[LocalNodes]:
     async with local_nodes(base, nodes) as cluster:
         for node in nodes:
             await cluster.start(node)
-        await cluster.well()
+        await cluster.wait_healthy()
         yield cluster
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
 
-from unibus.client._logs.changes import Change, Signer
+from unibus.client._logs.changes import RecordSigner, SignedChange
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
 from unibus.crypto.identity import Identity
@@ -16,9 +16,9 @@ from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
 from unibus.model.bodies import RoomAdd, RoomRename, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
-from unibus.server.data_dir import BLOBS, STORE
-from unibus.server.services.authorizer import member_mark
-from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.data_dir import BLOBS_DIR, STORE_FILE
+from unibus.server.services.authorizer import member_index_key
+from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
 
@@ -27,22 +27,22 @@ CONCURRENCY = 500
 
 @dataclass(frozen=True, slots=True)
 class BusData:
-    signer: Signer
+    signer: RecordSigner
     directory: Directory
     changes: Sequence[Append]
 
 
 def build_bus(owner: Identity, users: Sequence[tuple[str, Identity]]) -> BusData:
-    signer, directory = Signer(owner, int(time.time()), os.urandom), Directory()
-    changes = [_apply(signer.found("owner"), directory)]
+    signer, directory = RecordSigner(owner, int(time.time()), os.urandom), Directory()
+    changes = [_apply(signer.create_bus("owner"), directory)]
     for handle, user in users:
         admission = UserAdmit(handle=handle, role="member", card=user.card())
-        changes.append(_apply(signer.in_directory(directory, admission), directory))
+        changes.append(_apply(signer.sign_directory_record(directory, admission), directory))
     return BusData(signer, directory, changes)
 
 
 def build_room(
-    bus: BusData, signer: Signer, name: str, records: int = 1, members: Sequence[Identity] = ()
+    bus: BusData, signer: RecordSigner, name: str, records: int = 1, members: Sequence[Identity] = ()
 ) -> "RoomData":
     """Build a room, padding its log with renames up to `records` records."""
     room, change = signer.create_room(bus.directory, name, "shared")
@@ -53,9 +53,9 @@ def build_room(
 @dataclass(frozen=True, slots=True)
 class RoomData:
     bus: BusData
-    signer: Signer
+    signer: RecordSigner
     id: str
-    created: Change
+    created: SignedChange
     key: bytes
     members: Sequence[Identity]
     records: int
@@ -63,7 +63,7 @@ class RoomData:
     def changes(self) -> Iterator[Append]:
         log = room_log(self.id)
         head = Head(1, digest(self.created.record))
-        owned = {member_mark(self.signer.identity.user, self.id): b"owner"}
+        owned = {member_index_key(self.signer.identity.user, self.id): b"owner"}
         yield Append(log, 1, self.created.record, self.created.sealed, owned)
         ref = EpochRef(self.bus.directory.bus or "", self.id, 1)
         for member in self.members:
@@ -71,7 +71,7 @@ class RoomData:
             sealed = {user: seal_to(self.key, ref, user, member.sealing.public)}
             raw = self._record(head, RoomAdd(user=user, role="member", sealed=b64u(sealed_digest(sealed))))
             head = Head(head.sequence + 1, digest(raw))
-            yield Append(log, head.sequence, raw, sealed, {member_mark(user, self.id): b"member"})
+            yield Append(log, head.sequence, raw, sealed, {member_index_key(user, self.id): b"member"})
         while head.sequence < self.records:
             raw = self._record(head, RoomRename(name=f"name {head.sequence}"))
             head = Head(head.sequence + 1, digest(raw))
@@ -80,13 +80,13 @@ class RoomData:
     def _record(self, head: Head, body: RoomAdd | RoomRename) -> bytes:
         directory = self.bus.directory
         key = self.signer.identity.signing
-        log, at = room_log(self.id), self.signer.at
+        log, at = room_log(self.id), self.signer.timestamp
         return write_record(key, directory.bus, log, head, body, at=at, directory=directory.head)
 
 
 async def write_store(data: Path, changes: Iterable[Append]) -> None:
-    await FileBlobs.open(data / BLOBS)
-    store = await SqliteStore.open(data / STORE, synchronous="OFF")
+    await FileBlobStore.open(data / BLOBS_DIR)
+    store = await SqliteStore.open(data / STORE_FILE, synchronous="OFF")
     try:
         pending = iter(changes)
         while batch := list(islice(pending, CONCURRENCY)):
@@ -103,7 +103,7 @@ async def prepare_bus(data: Path, owner: Identity, users: Sequence[tuple[str, Id
     return [room.id for room in room_data]
 
 
-def _apply(change: Change, directory: Directory) -> Append:
+def _apply(change: SignedChange, directory: Directory) -> Append:
     record = read_record(change.record)
     directory.check(record)
     directory.apply(record)

@@ -14,7 +14,7 @@ from nats.errors import Error as NatsError
 
 from bench.support.processes import nats_port
 from unibus import connect
-from unibus.client._nats.connection import Connection, dial
+from unibus.client._nats.connection import BrokerConnection, open_connection
 from unibus.crypto.identity import Identity
 from unibus.model.subjects import room_messages
 
@@ -33,7 +33,9 @@ async def flood(url: str, identity: Identity, attack: str) -> None:
     address, rooms = f"nats://127.0.0.1:{await nats_port(url)}", frozenset({room.id})
     while True:
         with contextlib.suppress(NatsError, OSError):
-            connection = await dial(login, address, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
+            connection = await open_connection(
+                login, address, None, rooms=rooms, writable_rooms=rooms, on_event=lambda _: None
+            )
             try:
                 await _publish(connection, room_messages(room.id, identity.user), attack)
             finally:
@@ -41,7 +43,7 @@ async def flood(url: str, identity: Identity, attack: str) -> None:
         await asyncio.sleep(BURST_INTERVAL)
 
 
-async def _publish(connection: Connection, subject: str, attack: str) -> None:
+async def _publish(connection: BrokerConnection, subject: str, attack: str) -> None:
     await connection.request(subject, os.urandom(FRAME_BYTES), 5)  # proves that the frames reach the server
     print("flooding", flush=True)
     reply = ">" if attack == WILDCARD_REPLIES else connection.inbox

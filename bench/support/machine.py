@@ -19,7 +19,7 @@ async def describe_machine(directory: Path) -> dict[str, object]:
         "system": f"{platform.system()} {platform.release()}",
         "python": platform.python_version(),
         "unibus": version("unibus"),
-        "nats-server": await binary.check(binary.find(None)),
+        "nats-server": await binary.check_version(binary.find(None)),
         "nats-py": version("nats-py"),
         "aiohttp": version("aiohttp"),
         "fsync": f"{_median_fsync_seconds(directory) * 1000:.2f} ms",

@@ -18,8 +18,8 @@ from yarl import URL
 from bench.support.http_load import encode_request
 from bench.support.processes import raise_open_file_limit
 from bench.support.raw_nats import LoginError, RawConnection, connect
-from unibus.client._backoff import delays
-from unibus.client._nats.connection import CONNECT_SECONDS
+from unibus.client._backoff import backoff_delays
+from unibus.client._nats.connection import CONNECT_TIMEOUT
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER, sign
 from unibus.crypto.identity import Identity
@@ -54,10 +54,10 @@ class Swarm:
             self._connected -= 1
 
     async def _reconnect(self, user: Identity) -> RawConnection:
-        for pause in delays():
+        for pause in backoff_delays():
             await asyncio.sleep(pause)
             try:
-                async with asyncio.timeout(CONNECT_SECONDS):
+                async with asyncio.timeout(CONNECT_TIMEOUT):
                     return await self._connect(user)
             except (OSError, TimeoutError):
                 pass

@@ -14,7 +14,7 @@ import aiohttp
 from bench.harness import run_concurrently
 from bench.support.processes import make_directory, run_process, wait_healthy
 from unibus.deploy.ports import free_ports
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 SERVER = "bench"
 CONCURRENCY = 16
@@ -139,4 +139,4 @@ async def subscribed_room(url: str, receivers: int, on_message: Callable[[], Non
             await asyncio.gather(*(event.wait() for event in ready))
             yield sender, room
         finally:
-            await end_tasks(*tasks)
+            await cancel_tasks(*tasks)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
-    from unibus.model.directory_state import User
+    from unibus.model.directory.state import User
 
 __version__ = "0.1.0"
 __all__ = [
@@ -51,7 +51,7 @@ __all__ = [
     "read_token",
 ]
 
-_HOMES = {
+_EXPORT_MODULES = {
     "START": "unibus.client.messages",
     "Blob": "unibus.client._blobs.manifests",
     "Client": "unibus.client.client",
@@ -65,7 +65,7 @@ _HOMES = {
     "PublishFuture": "unibus.client._sending.batching",
     "EphemeralMessage": "unibus.client._signals.rules",
     "UnibusError": "unibus.errors",
-    "User": "unibus.model.directory_state",
+    "User": "unibus.model.directory.state",
     "connect": "unibus.client.client",
     "create_bus": "unibus.client.identities.bootstrap",
     "join_bus": "unibus.client.identities.join",
@@ -79,9 +79,9 @@ _HOMES = {
 def __getattr__(name: str) -> object:
     if name == "errors":
         return import_module("unibus.errors")
-    if name not in _HOMES:
+    if name not in _EXPORT_MODULES:
         raise AttributeError(f"module 'unibus' has no attribute {name!r}")
-    return getattr(import_module(_HOMES[name]), name)
+    return getattr(import_module(_EXPORT_MODULES[name]), name)
 
 
 def __dir__() -> list[str]:

@@ -36,7 +36,7 @@ class UnibusError(Exception):
     def __init__(self, message: str = "", /, **extra: object) -> None:
         super().__init__(message or self.default_message or self.title)
         self.extra: Mapping[str, object] = extra
-        self.noted = False  # already written to the audit log
+        self.audited = False  # already written to the audit log
 
     @property
     def message(self) -> str:
@@ -434,11 +434,11 @@ class StartupError(UnibusError):
     code, status, title = "startup-failed", 500, "Startup Failed"
 
 
-def _all(base: type[UnibusError]) -> list[type[UnibusError]]:
-    return [base, *(found for sub in base.__subclasses__() for found in _all(sub))]
+def _with_subclasses(base: type[UnibusError]) -> list[type[UnibusError]]:
+    return [base, *(descendant for sub in base.__subclasses__() for descendant in _with_subclasses(sub))]
 
 
-BY_CODE: Mapping[str, type[UnibusError]] = {error.code: error for error in _all(UnibusError)}
+BY_CODE: Mapping[str, type[UnibusError]] = {error.code: error for error in _with_subclasses(UnibusError)}
 
 
 def from_code(code: str, message: str, extra: Mapping[str, object]) -> UnibusError:
@@ -446,14 +446,14 @@ def from_code(code: str, message: str, extra: Mapping[str, object]) -> UnibusErr
     return BY_CODE.get(code, UnibusError)(message, **extra)
 
 
-def reason_of(error: OSError) -> str:
+def describe_os_error(error: OSError) -> str:
     """Return the OS error text in lower case, for use inside a message."""
     return (error.strerror or str(error)).lower()
 
 
-def reason_by_number(error: OSError) -> str:
+def describe_errno(error: OSError) -> str:
     """Return the standard text for the errno, which asyncio replaces with its own in socket errors."""
-    return os.strerror(error.errno).lower() if error.errno and error.errno > 0 else reason_of(error)
+    return os.strerror(error.errno).lower() if error.errno and error.errno > 0 else describe_os_error(error)
 
 
 def is_disk_full(error: OSError) -> bool:
@@ -461,13 +461,13 @@ def is_disk_full(error: OSError) -> bool:
     return error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 
 
-def reason_untrusted(error: "SSLCertVerificationError", option: str) -> str:
+def describe_certificate_error(error: "SSLCertVerificationError", option: str) -> str:
     """Explain why a certificate was rejected and how to fix it; `option` is the flag that sets the CA."""
-    remedy = _REMEDIES.get(error.verify_code, f"specify its certificate authority with {option}")
-    return f"{error.verify_message.lower().rstrip('.')}; {remedy}"
+    hint = _CERTIFICATE_HINTS.get(error.verify_code, f"specify its certificate authority with {option}")
+    return f"{error.verify_message.lower().rstrip('.')}; {hint}"
 
 
-_REMEDIES = {  # OpenSSL verify codes that trusting another CA would not fix
+_CERTIFICATE_HINTS = {  # OpenSSL verify codes that trusting another CA would not fix
     9: "correct this machine's clock, or wait",
     10: "ask the operator to renew it, or correct this machine's clock",
     62: "connect with a host name or address listed in the certificate",

@@ -19,7 +19,7 @@ def shell_quote(word: str | Path) -> str:
     return f"$'{escaped}'"
 
 
-def write_new(path: Path, content: bytes, *, mode: int = 0o600, synced: bool = False) -> None:
+def write_new(path: Path, content: bytes, *, mode: int = 0o600, fsync: bool = False) -> None:
     """Create a file, removing it again if the write fails.
 
     Args:
@@ -37,7 +37,7 @@ def write_new(path: Path, content: bytes, *, mode: int = 0o600, synced: bool = F
             os.fchmod(descriptor, mode)
             file.write(content)
             file.flush()
-            if synced:
+            if fsync:
                 os.fsync(descriptor)
     except OSError as error:
         path.unlink()
@@ -51,10 +51,10 @@ def replace(path: Path, content: bytes) -> None:
     partial = path.with_name(f".new-{path.name}")
     partial.unlink(missing_ok=True)
     write_new(partial, content)
-    keep(partial, path)
+    rename_durably(partial, path)
 
 
-def keep(partial: Path, final: Path) -> None:
+def rename_durably(partial: Path, final: Path) -> None:
     """Sync the closed file `partial`, rename it over `final`, and sync the directory."""
     sync(partial)
     partial.replace(final)
@@ -72,6 +72,6 @@ def sync(path: Path) -> None:
 
 def sync_tree(path: Path) -> None:
     """Sync a directory and everything below it to disk."""
-    for below in path.rglob("*"):
-        sync(below)
+    for child in path.rglob("*"):
+        sync(child)
     sync(path)

@@ -20,16 +20,16 @@ from nats.aio.transport import TcpTransport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
-LONGEST_LINE = 2**17
+MAX_LINE_BYTES = 2**17
 """Limit for a protocol line: eight times the limit for members in `server.broker.process.config`."""
-LARGEST_MESSAGE = 64 * 2**20
+MAX_MESSAGE_BYTES = 64 * 2**20
 """Limit for a message including headers: the highest `max_payload` that nats-server supports."""
-CLOSE_WITHIN = 2.0
-_HEADERS, _HEADER_BYTES = 32, 8192
+CLOSE_TIMEOUT = 2.0
+_MAX_HEADERS, _MAX_HEADER_BYTES = 32, 8192
 """Headers beyond these limits are ignored. Neither nats-server nor a legitimate client sends that many."""
 
 
-class Wire(Parser):
+class StrictParser(Parser):
     """NATS protocol parser that splits exactly as nats-server does: at single spaces and CRLF."""
 
     def __init__(self, client: Nats, *, ordered: bool) -> None:
@@ -40,7 +40,7 @@ class Wire(Parser):
     def reset(self) -> None:
         """Reset the parser for a new connection."""
         super().reset()
-        self._coming: tuple[int, bytes, bytes, int, int] | None = None
+        self._pending_message: tuple[int, bytes, bytes, int, int] | None = None
 
     async def parse(self, data: bytes = b"") -> None:
         """Parse received bytes and dispatch complete operations.
@@ -53,38 +53,38 @@ class Wire(Parser):
         if data:
             self.nc._pings_outstanding = 0  # any data proves liveness; on a slow link the PONG is queued behind it
         while buffer:
-            if self._coming is None:
-                end = buffer.find(b"\r\n", 0, LONGEST_LINE)
+            if self._pending_message is None:
+                end = buffer.find(b"\r\n", 0, MAX_LINE_BYTES)
                 if end < 0:
-                    if len(buffer) >= LONGEST_LINE:
+                    if len(buffer) >= MAX_LINE_BYTES:
                         raise ProtocolError
                     return
                 line = bytes(buffer[:end])
                 del buffer[: end + 2]
-                await self._take(line)
+                await self._handle_line(line)
             else:
-                sid, subject, reply, headers, size = self._coming
+                sid, subject, reply, header_size, size = self._pending_message
                 if len(buffer) < size + 2:
                     return
-                with memoryview(buffer) as seen:  # avoids a second copy
-                    shown, payload = bytes(seen[:headers]), bytes(seen[headers:size])
+                with memoryview(buffer) as view:  # avoids a second copy
+                    raw_headers, payload = bytes(view[:header_size]), bytes(view[header_size:size])
                 del buffer[: size + 2]
-                self._coming = None
+                self._pending_message = None
                 if self._keep_order and sid != self._last_sid:
                     self._last_sid = sid
                     await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
-                await self.nc._process_msg(sid, subject, reply, payload, shown or None)
+                await self.nc._process_msg(sid, subject, reply, payload, raw_headers or None)
 
     def partial_bytes(self, sid: int) -> int:
         """Return the buffered size of an incomplete message for subscription `sid`."""
-        return len(self.buf) if self._coming is not None and self._coming[0] == sid else 0
+        return len(self.buf) if self._pending_message is not None and self._pending_message[0] == sid else 0
 
-    async def _take(self, line: bytes) -> None:
+    async def _handle_line(self, line: bytes) -> None:
         client = self.nc
         kind, _, rest = line.partition(b" ")
         match kind:
             case b"MSG" | b"HMSG":
-                self._coming = _announced(rest.split(b" "), with_headers=kind == b"HMSG")
+                self._pending_message = _parse_message_args(rest.split(b" "), with_headers=kind == b"HMSG")
             case b"PING":
                 await client._process_ping()
             case b"PONG":
@@ -102,23 +102,23 @@ class Wire(Parser):
                 raise ProtocolError
 
 
-def _announced(words: list[bytes], *, with_headers: bool) -> tuple[int, bytes, bytes, int, int]:
+def _parse_message_args(words: list[bytes], *, with_headers: bool) -> tuple[int, bytes, bytes, int, int]:
     """Parse MSG or HMSG arguments into (sid, subject, reply, header size, total size)."""
-    numbers = 2 if with_headers else 1
-    if not numbers + 2 <= len(words) <= numbers + 3:
+    size_fields = 2 if with_headers else 1
+    if not size_fields + 2 <= len(words) <= size_fields + 3:
         raise ProtocolError
-    subject, sid, *reply = words[:-numbers]
+    subject, sid, *reply = words[:-size_fields]
     try:
-        found, *sizes = map(int, (sid, *words[-numbers:]))
+        subscription_id, *sizes = map(int, (sid, *words[-size_fields:]))
     except ValueError as error:
         raise ProtocolError from error
-    headers, size = (sizes[0], sizes[1]) if with_headers else (0, sizes[0])
-    if not 0 <= headers <= size <= LARGEST_MESSAGE:
+    header_size, size = (sizes[0], sizes[1]) if with_headers else (0, sizes[0])
+    if not 0 <= header_size <= size <= MAX_MESSAGE_BYTES:
         raise ProtocolError
-    return found, subject, reply[0] if reply else b"", headers, size
+    return subscription_id, subject, reply[0] if reply else b"", header_size, size
 
 
-class Client(Nats):
+class HardenedClient(Nats):
     """A hardened nats-py client. Unreadable messages are reported to `error_cb`.
 
     Args:
@@ -134,12 +134,12 @@ class Client(Nats):
         super().__init__()
         self.server_info: dict[str, Any] = {}
         self._public_nkey = nkey
-        self._wire = Wire(self, ordered=ordered)
-        self._ps = self._wire
+        self._parser = StrictParser(self, ordered=ordered)
+        self._ps = self._parser
 
     def partial_bytes(self, subscription: Subscription) -> int:
         """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
-        return self._wire.partial_bytes(subscription._id)
+        return self._parser.partial_bytes(subscription._id)
 
     def abort(self) -> None:
         """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
@@ -197,9 +197,11 @@ class Client(Nats):
             await self._error_cb(error)
 
     async def _process_headers(self, headers: Any) -> dict[str, str] | None:
-        if headers and (headers.count(b"\r\n") > _HEADERS or len(headers) > _HEADER_BYTES):
+        if headers and (headers.count(b"\r\n") > _MAX_HEADERS or len(headers) > _MAX_HEADER_BYTES):
             # A member can send message-sized headers, which take a second to parse.
-            headers = b"\r\n".join(headers[:_HEADER_BYTES].split(b"\r\n", _HEADERS)[:_HEADERS]) + b"\r\n\r\n"
+            headers = (
+                b"\r\n".join(headers[:_MAX_HEADER_BYTES].split(b"\r\n", _MAX_HEADERS)[:_MAX_HEADERS]) + b"\r\n\r\n"
+            )
         try:
             return await super()._process_headers(headers)
         except Exception as error:  # noqa: BLE001 - bad headers must not drop the message
@@ -210,5 +212,5 @@ class Client(Nats):
 async def close(client: Nats) -> None:
     """Close `client`, ignoring errors. Uses a timeout because nats-py can hang if the connection breaks."""
     with contextlib.suppress(Error, OSError, TimeoutError):
-        async with asyncio.timeout(CLOSE_WITHIN):
+        async with asyncio.timeout(CLOSE_TIMEOUT):
             await client.close()

@@ -10,69 +10,69 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import chain
 from typing import Any, TypeVar
 
-AGAIN = 2.0  # seconds
-SHARE = 32
+CANCEL_RETRY_INTERVAL = 2.0  # seconds
+MIN_ITEMS_PER_THREAD = 32
 """Fewer items are processed faster than a thread can be dispatched."""
-_MOST_THREADS = 4
+_MAX_THREADS = 4
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 
-async def end_tasks(*tasks: "asyncio.Future[Any] | None", again: float = AGAIN) -> None:
+async def cancel_tasks(*tasks: "asyncio.Future[Any] | None", retry_interval: float = CANCEL_RETRY_INTERVAL) -> None:
     """Cancel tasks repeatedly until all have exited, discarding their exceptions.
 
     Args:
         *tasks: The tasks to cancel. None is ignored.
         retry_interval: Seconds between cancellations. Cleanup that takes longer is interrupted.
     """
-    started = [task for task in tasks if task is not None]
-    while pending := [task for task in started if not task.done()]:
+    futures = [task for task in tasks if task is not None]
+    while pending := [task for task in futures if not task.done()]:
         for task in pending:
             task.cancel()
-        await asyncio.wait(pending, timeout=again)
-    await asyncio.gather(*started, return_exceptions=True)
+        await asyncio.wait(pending, timeout=retry_interval)
+    await asyncio.gather(*futures, return_exceptions=True)
 
 
-def settle(waiting: "asyncio.Future[T]", outcome: T | Exception) -> None:
+def resolve_future(future: "asyncio.Future[T]", outcome: T | Exception) -> None:
     """Set a future's result or exception, unless it is already done."""
-    if waiting.done():
+    if future.done():
         return
     if isinstance(outcome, Exception):
-        waiting.set_exception(outcome)
+        future.set_exception(outcome)
     else:
-        waiting.set_result(outcome)
+        future.set_result(outcome)
 
 
-def look_at(task: "asyncio.Future[Any]") -> None:
+def retrieve_exception(task: "asyncio.Future[Any]") -> None:
     """Retrieve a finished task's exception, so that asyncio does not log it if nobody awaits the task."""
     if not task.cancelled():
         task.exception()
 
 
-async def for_each(work: Callable[[T], Awaitable[object]], items: Iterable[T], at_once: int) -> None:
+async def for_each(func: Callable[[T], Awaitable[object]], items: Iterable[T], concurrency: int) -> None:
     """Await `func` for each item with bounded concurrency. The first error cancels the rest and is raised."""
-    left = iter(items)
+    remaining = iter(items)
 
-    async def one_after_another() -> None:
-        for item in left:
-            await work(item)
+    async def worker() -> None:
+        for item in remaining:
+            await func(item)
 
-    workers = [asyncio.create_task(one_after_another()) for _ in range(at_once)]
+    workers = [asyncio.create_task(worker()) for _ in range(concurrency)]
     try:
         await asyncio.gather(*workers)
     finally:
-        await end_tasks(*workers)
+        await cancel_tasks(*workers)
 
 
-async def spread(work: Callable[[Sequence[T]], list[R]], items: Sequence[T]) -> list[R]:
+async def map_in_threads(func: Callable[[Sequence[T]], list[R]], items: Sequence[T]) -> list[R]:
     """Apply `func` to slices of `items` in parallel threads and concatenate the results in order.
 
     Useful for work that releases the GIL, such as signature verification. Small inputs are processed inline.
     """
-    threads = min(os.cpu_count() or 1, _MOST_THREADS, len(items) // SHARE)
+    threads = min(os.cpu_count() or 1, _MAX_THREADS, len(items) // MIN_ITEMS_PER_THREAD)
     if threads == 0:
-        return work(items)
+        return func(items)
     size = -(-len(items) // threads)
-    parts = [items[begin : begin + size] for begin in range(0, len(items), size)]
-    return list(chain.from_iterable(await asyncio.gather(*(asyncio.to_thread(work, part) for part in parts))))
+    parts = [items[start : start + size] for start in range(0, len(items), size)]
+    return list(chain.from_iterable(await asyncio.gather(*(asyncio.to_thread(func, part) for part in parts))))

@@ -3,9 +3,9 @@
 import click
 
 
-def usage_line(error: click.ClickException) -> str:
+def format_usage_error(error: click.ClickException) -> str:
     """Format a click error like other errors: one line, starting in lower case, with a pointer to `--help`."""
     text = " ".join(error.format_message().split()).removesuffix(".")
     context = error.ctx if isinstance(error, click.UsageError) else None
-    see = f"see {context.command_path} --help" if context else ""
-    return text[:1].lower() + text[1:] + (f"{'' if text.endswith('?') else ':'} {see}" if see else "")
+    hint = f"see {context.command_path} --help" if context else ""
+    return text[:1].lower() + text[1:] + (f"{'' if text.endswith('?') else ':'} {hint}" if hint else "")

@@ -16,8 +16,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.integration.server.services.running import running
-from tests.support.node_options import options
+from tests.integration.server.services.harness import open_services
+from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from unibus.client._reading import validator
 from unibus.client._signals import rules
@@ -25,12 +25,13 @@ from unibus.crypto import frames, httpsig, jws, sealing
 from unibus.crypto.encoding import transcript
 from unibus.crypto.nats_login import ROOMS_PREFIX
 from unibus.errors import BY_CODE, UnibusError
-from unibus.model import bodies, subjects, wire
-from unibus.model.bodies import MOST_MEMBERS
-from unibus.model.names import room_name_stands
-from unibus.model.problem import from_problem, to_problem
+from unibus.model import bodies, subjects
+from unibus.model.api import schemas
+from unibus.model.api.problem import from_problem, to_problem
+from unibus.model.bodies import MAX_ROOM_MEMBERS
+from unibus.model.names import is_valid_room_name
 from unibus.server.broker.auth import authorizer
-from unibus.server.broker.auth.permissions import permissions
+from unibus.server.broker.auth.permissions import permissions_for
 from unibus.server.broker.connections import traffic
 from unibus.server.broker.consumers import manager, registry
 from unibus.server.broker.ingest import admission, fair_queue
@@ -38,15 +39,15 @@ from unibus.server.broker.process import config
 from unibus.server.daemon.main import command
 from unibus.server.daemon.node import open_node
 from unibus.server.http.auth import Authenticator
-from unibus.server.http.limits import BURST_SECONDS, Limits
+from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.routes import records as api
 from unibus.server.services import authorizer as gate
 from unibus.server.services import membership
-from unibus.server.services.claims import Claims
+from unibus.server.services.claims import ClaimService
 from unibus.server.services.interfaces import Grants
 
-LIMITS = Limits()
+LIMITS = HttpLimits()
 PROTOCOL = (ROOT / "docs" / "protocol.md").read_text()
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "deploy").rglob("*.md")])
 
@@ -89,7 +90,7 @@ def test_every_error_that_a_client_finds_in_the_server_stands_in_the_trust_rules
 
 async def test_every_metric_stands_in_the_table_of_metrics_and_no_other(tmp_path: Path) -> None:
     async with (
-        open_node(options(tmp_path / "data")) as node,
+        open_node(node_options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{node.http_port}/metrics") as answer,
     ):
@@ -115,7 +116,7 @@ def test_every_option_of_the_daemon_stands_in_the_table_of_options_with_its_defa
     ("section", "types"), [("The directory", bodies.DIRECTORY_TYPES), ("Rooms", bodies.ROOM_TYPES)]
 )
 def test_every_record_type_stands_in_its_table_with_its_members(
-    section: str, types: dict[str, type[bodies.Strict]]
+    section: str, types: dict[str, type[bodies.StrictModel]]
 ) -> None:
     told = {row[0].strip("`"): names(row[1]) - {"{}"} for row in rows(section)}
     assert told == {name: set(body.model_fields) for name, body in types.items()}
@@ -130,12 +131,18 @@ def test_optional_members_of_records_are_called_so() -> None:
 
 
 async def test_every_route_stands_in_the_table_of_routes_and_no_other(tmp_path: Path) -> None:
-    async with running(tmp_path / "unibus.db") as node:
-        claims = Claims(node.store, node.books)
+    async with open_services(tmp_path / "unibus.db") as node:
+        claims = ClaimService(node.store, node.cache)
         nonces = ServerNonces(secrets.token_bytes, time.monotonic)
-        users = Authenticator(claims, nonces, bus_id=node.reading.bus_id, is_user=lambda _: False, clock=time.time)
-        served = api.Api(
-            users, users, node.membership, node.reading, node.gate, lambda: api.NatsPlace(None, 4250), time.time
+        users = Authenticator(claims, nonces, bus_id=node.queries.bus_id, is_user=lambda _: False, clock=time.time)
+        served = api.RecordsApi(
+            users,
+            users,
+            node.membership,
+            node.queries,
+            node.authorizer,
+            lambda: api.NatsEndpoint(None, 4250),
+            time.time,
         )
         routes = [f"{route.method} {route.path}" for route in served.operations()]
     assert [row[0].strip("`") for row in rows("Routes") if row[0].startswith(("`GET", "`POST"))] == routes
@@ -143,7 +150,7 @@ async def test_every_route_stands_in_the_table_of_routes_and_no_other(tmp_path: 
 
 async def test_every_address_that_is_served_is_told(tmp_path: Path) -> None:
     async with (
-        open_node(options(tmp_path / "data")) as node,
+        open_node(node_options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{node.http_port}/openapi.json") as answer,
     ):
@@ -157,7 +164,7 @@ async def test_every_address_that_is_served_is_told(tmp_path: Path) -> None:
 
 def test_every_model_of_the_routes_is_told_with_its_members() -> None:
     told = {row[0]: names(row[1]) for row in rows("Routes") if not row[0].startswith("`")}
-    wanted = {name: getattr(wire, name) for name in told}
+    wanted = {name: getattr(schemas, name) for name in told}
     assert told == {name: set(model.model_fields) for name, model in wanted.items()}
     used = {
         word
@@ -187,7 +194,7 @@ def test_every_subject_is_told() -> None:
 
 
 def test_the_table_of_subjects_is_what_a_connection_may_touch() -> None:
-    granted = permissions(Grants("<user>", ("<room>",), ("<room>",)))
+    granted = permissions_for(Grants("<user>", ("<room>",), ("<room>",)))
     told = [(row[1], (names(row[1]) or names(row[0])).pop()) for row in rows("The bus")]
     assert {subject for right, subject in told if right.startswith("publish")} == set(granted.publish)
     assert {subject for right, subject in told if right.startswith("subscribe")} == set(granted.subscribe)
@@ -197,7 +204,7 @@ def test_every_label_of_what_goes_over_the_wire_is_told() -> None:
     layers = (ROOT / "src" / "unibus" / layer for layer in ("crypto", "model"))
     source = "".join(path.read_text() for layer in layers for path in layer.rglob("*.py"))
     labels = set(re.findall(r'"(unibus [a-z ]+ v1)"', source))
-    for purpose in (frames.MESSAGES, frames.signal_purpose("all")):
+    for purpose in (frames.MESSAGE_PURPOSE, frames.signal_purpose("all")):
         labels |= {f"unibus {purpose.name}{part} v1" for part in ("", " key", " signature")}
     assert len(labels) > 5
     told = PROTOCOL + (ROOT / "docs" / "protocol-blobs.md").read_text()
@@ -244,9 +251,9 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         ("record", f"{jws.MAX_BYTES:,} bytes"),
         ("card in a record", "4,096 characters"),
         ("body with a record", f"{LIMITS.record_body:,} bytes"),
-        ("body with a record and sealed keys", f"{LIMITS.sealed_body:,} bytes, {MOST_MEMBERS:,} sealed keys"),
-        ("members of a room", f"{MOST_MEMBERS:,}, revoked ones included until they are removed"),
-        ("records, ids or keys in one page", f"{wire.PAGE}"),
+        ("body with a record and sealed keys", f"{LIMITS.sealed_body:,} bytes, {MAX_ROOM_MEMBERS:,} sealed keys"),
+        ("members of a room", f"{MAX_ROOM_MEMBERS:,}, revoked ones included until they are removed"),
+        ("records, ids or keys in one page", f"{schemas.MAX_PAGE_SIZE}"),
         ("address without scheme and host", f"{LIMITS.target:,} bytes"),
         ("each header", f"{LIMITS.header:,} bytes"),
         ("headers", f"{LIMITS.headers}"),
@@ -263,8 +270,8 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
             "requests of one address",
             f"{LIMITS.rate_per_address} a second, {LIMITS.rate_per_address * BURST_SECONDS:,} at once",
         ),
-        ("signature's window", f"{httpsig.WINDOW} s either way"),
-        ("frame", f"{frames.MAX_FRAME:,} bytes"),
+        ("signature's window", f"{httpsig.MAX_CLOCK_SKEW} s either way"),
+        ("frame", f"{frames.MAX_FRAME_BYTES:,} bytes"),
         ("frames in a session", f"{frames.MAX_COUNTER:,}"),
         (
             "frames of one user, per node",
@@ -274,31 +281,31 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
         (
             "rejected frames and control requests of one user",
             f"{admission.FLOOD_RATE:,} per second, bursts of {admission.FLOOD_BURST:,}; "
-            f"beyond that the user is banned for {traffic.KEPT_OUT:g} s",
+            f"beyond that the user is banned for {traffic.BAN_SECONDS:g} s",
         ),
-        ("rooms a connection carries", f"{gate.ROOMS_A_CONNECTION}"),
-        ("data of a signal, a question or an answer", f"{rules.MAX_SIGNAL:,} bytes"),
+        ("rooms a connection carries", f"{gate.MAX_ROOMS_PER_CONNECTION}"),
+        ("data of a signal, a question or an answer", f"{rules.MAX_SIGNAL_BYTES:,} bytes"),
         ("CONNECT line", f"{config.MAX_CONTROL_LINE:,} bytes"),
         (
             "deliveries of one user",
-            f"{registry.MOST_PER_USER:,}; requests for one: {manager.OPENED} a second, "
-            f"{manager.OPENED_AT_ONCE:,} at once",
+            f"{registry.MAX_DELIVERIES_PER_USER:,}; requests for one: {manager.OPEN_RATE} a second, "
+            f"{manager.OPEN_BURST:,} at once",
         ),
         ("NATS connections of one user", f"{authorizer.MAX_CONNECTIONS_PER_USER:,}"),
         ("subscriptions of one NATS connection", f"{config.MAX_SUBSCRIPTIONS:,}"),
-        ("parts of a subject that is subscribed to", f"{config.MAX_PARTS}"),
+        ("parts of a subject that is subscribed to", f"{config.MAX_SUBJECT_TOKENS}"),
         (
             "signals and other unstored messages of one user",
-            f"{traffic.MESSAGES:,} a second, {traffic.MESSAGES_AT_ONCE:,} at once; {traffic.BYTES >> 20} MiB a second; "
-            f"whoever sends more is cut off for {traffic.KEPT_OUT:g} s",
+            f"{traffic.MESSAGE_RATE:,} a second, {traffic.MESSAGE_BURST:,} at once; {traffic.BYTE_RATE >> 20} MiB a second; "
+            f"whoever sends more is cut off for {traffic.BAN_SECONDS:g} s",
         ),
         (
             "what nats-server keeps for one user",
-            f"{traffic.HELD >> 20} MiB: what waits for its connections, {traffic.OF_SUBSCRIPTION >> 10} KiB for each "
-            f"subscription, and {traffic.OF_ROOM >> 10} KiB for each room that one carries; "
-            f"once nats-server takes {traffic.GROWN >> 30} GiB, also {traffic.OF_SUBSCRIPTION >> 10} KiB for each of the "
-            f"first {traffic.SUBJECTS} messages of a connection; "
-            f"whoever has more is cut off for {traffic.KEPT_OUT:g} s",
+            f"{traffic.MAX_USER_MEMORY >> 20} MiB: what waits for its connections, {traffic.BYTES_PER_SUBSCRIPTION >> 10} KiB for each "
+            f"subscription, and {traffic.BYTES_PER_ROOM >> 10} KiB for each room that one carries; "
+            f"once nats-server takes {traffic.HIGH_MEMORY_BYTES >> 30} GiB, also {traffic.BYTES_PER_SUBSCRIPTION >> 10} KiB for each of the "
+            f"first {traffic.MAX_CACHED_SUBJECTS} messages of a connection; "
+            f"whoever has more is cut off for {traffic.BAN_SECONDS:g} s",
         ),
         ("NATS logins from one address", f"{authorizer.LOGIN_RATE} a second, {authorizer.LOGIN_BURST} at once"),
         ("time to answer a callout, and so to connect", f"{config.AUTH_TIMEOUT} s"),
@@ -312,15 +319,15 @@ def test_limits_are_those_of_the_code(what: str, value: str) -> None:
     "said",
     [
         f"within {membership.CLOCK_TOLERANCE} s of its own clock",
-        f"of {frames.OVERHEAD} to {frames.MAX_FRAME:,} bytes",
-        f"less than {validator.REORDER} below the newest",
-        f"{validator.SESSIONS_KEPT:,} of each reading",
-        f"more than {rules.FRESH_SECONDS} s from its hearer's clock",
+        f"of {frames.FRAME_OVERHEAD} to {frames.MAX_FRAME_BYTES:,} bytes",
+        f"less than {validator.REORDER_WINDOW} below the newest",
+        f"{validator.MAX_SESSIONS:,} of each reading",
+        f"more than {rules.MAX_SIGNAL_AGE} s from its hearer's clock",
         f"a random id of {rules.ID_BYTES} bytes",
-        *(f"`{word.decode()}`" for word in (rules.QUESTION, rules.ANSWER, rules.DECLINED)),
+        *(f"`{word.decode()}`" for word in (rules.REQUEST, rules.REPLY, rules.DECLINED)),
         f";{ROOMS_PREFIX}<id>,<id>,…`",
-        f"every {registry.HEARTBEAT} s without frames",
-        f"ends within {registry.ABANDONED_AFTER} s",
+        f"every {registry.HEARTBEAT_INTERVAL} s without frames",
+        f"ends within {registry.INACTIVE_TIMEOUT} s",
         f"A sealed key is {sealing.SEALED_BYTES} bytes",
         sealing.SUITE,
     ],
@@ -334,7 +341,7 @@ def test_the_characters_that_no_room_name_holds_are_those_listed() -> None:
     assert listed is not None
     ends = (text.split("–") for text in listed[1].split(", "))
     told = {code for first, *last in ends for code in range(int(first, 16), int(last[0] if last else first, 16) + 1)}
-    assert told == {code for code in range(0x110000) if not room_name_stands(f"a{chr(code)}a")}
+    assert told == {code for code in range(0x110000) if not is_valid_room_name(f"a{chr(code)}a")}
 
 
 def links() -> Iterator[tuple[Path, str]]:

@@ -21,11 +21,11 @@ from nats.aio.transport import TcpTransport
 from nats.errors import ConnectionClosedError, Error
 
 from tests.support.nats_server import nats_server
-from tests.support.pki import Authority
-from tests.support.proxies import Proxy, State
+from tests.support.pki import LocalCA
+from tests.support.proxies import Proxy, ProxyState
 from unibus import nats_compat
 from unibus.crypto.nkeys import encode_seed
-from unibus.nats_compat import LARGEST_MESSAGE, LONGEST_LINE, Client
+from unibus.nats_compat import MAX_LINE_BYTES, MAX_MESSAGE_BYTES, HardenedClient
 
 INFO = b'INFO {"server_id":"N","version":"2.15.1","headers":true,"max_payload":1048576}\r\n'
 SEED = encode_seed("U", bytes(32))
@@ -33,12 +33,12 @@ LAST = b"MSG a 1 4\r\nlast\r\n"
 MIB = bytes(2**20)
 
 
-class Peer:
+class ScriptedServer:
     """Sends `parts` once a client has subscribed, counting the bytes sent."""
 
     def __init__(self, parts: Iterable[bytes]) -> None:
         self._parts = parts
-        self.said = 0
+        self.bytes_sent = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -51,7 +51,7 @@ class Peer:
             for part in self._parts:
                 writer.write(part)
                 await writer.drain()
-                self.said += len(part)
+                self.bytes_sent += len(part)
             while await reader.read(4096):
                 pass
         except ConnectionError:
@@ -61,51 +61,55 @@ class Peer:
 
 
 @asynccontextmanager
-async def listening(parts: Iterable[bytes]) -> AsyncIterator[tuple[asyncio.Queue[Msg | None], Peer, list[Exception]]]:
+async def subscribe(
+    parts: Iterable[bytes],
+) -> AsyncIterator[tuple[asyncio.Queue[Msg | None], ScriptedServer, list[Exception]]]:
     """Subscribe to a scripted server. Yield the message queue (None on close), the server and reported errors."""
-    peer, client = Peer(parts), Client()
-    heard: asyncio.Queue[Msg | None] = asyncio.Queue()
-    complaints: list[Exception] = []
+    peer, client = ScriptedServer(parts), HardenedClient()
+    messages: asyncio.Queue[Msg | None] = asyncio.Queue()
+    errors: list[Exception] = []
 
-    async def hear(msg: Msg) -> None:
-        heard.put_nowait(msg)
+    async def on_message(msg: Msg) -> None:
+        messages.put_nowait(msg)
 
-    async def ended() -> None:
-        heard.put_nowait(None)
+    async def on_closed() -> None:
+        messages.put_nowait(None)
 
-    async def complain(error: Exception) -> None:
-        complaints.append(error)
+    async def on_error(error: Exception) -> None:
+        errors.append(error)
 
     async with asyncio.timeout(20), await asyncio.start_server(peer.serve, "127.0.0.1", 0) as server:
         url = f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        await client.connect(url, allow_reconnect=False, closed_cb=ended, error_cb=complain, max_reconnect_attempts=1)
+        await client.connect(
+            url, allow_reconnect=False, closed_cb=on_closed, error_cb=on_error, max_reconnect_attempts=1
+        )
         try:
-            await client.subscribe("a", cb=hear)
-            yield heard, peer, complaints
+            await client.subscribe("a", cb=on_message)
+            yield messages, peer, errors
         finally:
             await client.close()
 
 
-def cut(whole: bytes, size: int) -> Iterator[bytes]:
-    return (whole[at : at + size] for at in range(0, len(whole), size))
+def split(original: bytes, size: int) -> Iterator[bytes]:
+    return (original[offset : offset + size] for offset in range(0, len(original), size))
 
 
 @pytest.mark.parametrize("size", [1, 2, 7, 10_000])
-async def test_what_comes_in_pieces_is_put_together(size: int) -> None:
-    said = [
+async def test_fragmented_input(size: int) -> None:
+    data = [
         *(b"PING\r\n", b"+OK\r\n", b"PONG\r\n", INFO, b"-ERR 'Permissions Violation'\r\n"),
         *(b"MSG other 2 2\r\n\r\n\r\n", b"MSG a 1 0\r\n\r\n", b"MSG a 1 back 9\r\nMSG a 1\r\n\r\n"),
         *(b"HMSG a 1 back 18 19\r\nNATS/1.0\r\nX: y\r\n\r\nz\r\n", LAST),
     ]
-    async with listening(cut(b"".join(said), size)) as (heard, _, complaints):
-        got = [await heard.get() for _ in range(4)]
-    assert [(msg.reply, msg.data, msg.headers) for msg in got if msg] == [
+    async with subscribe(split(b"".join(data), size)) as (messages, _, errors):
+        received = [await messages.get() for _ in range(4)]
+    assert [(msg.reply, msg.data, msg.headers) for msg in received if msg] == [
         ("", b"", None),
         ("back", b"MSG a 1\r\n", None),
         ("back", b"z", {"X": "y"}),
         ("", b"last", None),
     ]
-    assert [str(error) for error in complaints] == ["nats: permissions violation"]
+    assert [str(error) for error in errors] == ["nats: permissions violation"]
 
 
 @pytest.mark.parametrize(
@@ -120,29 +124,29 @@ async def test_what_comes_in_pieces_is_put_together(size: int) -> None:
         b"HMSG a 1 8 9\r\nNATS/1.0x\r\n",
     ],
 )
-async def test_what_cannot_be_read_costs_nothing_else(malformed: bytes) -> None:
-    async with listening([malformed, LAST]) as (heard, _, _):
-        msg = await heard.get()
+async def test_malformed_message_does_not_affect_next(malformed: bytes) -> None:
+    async with subscribe([malformed, LAST]) as (messages, _, _):
+        msg = await messages.get()
         assert msg is not None
         assert msg.data == b"x"
-        msg = await heard.get()
+        msg = await messages.get()
         assert msg is not None
         assert msg.data == b"last"
 
 
-async def test_very_many_headers_keep_nobody_busy() -> None:
+async def test_header_flood_uses_bounded_cpu() -> None:
     """Any member can send 1 MiB of headers, which takes nats-py over half a second to parse."""
     block = b"NATS/1.0 100 x\r\n" + b"a:\r\n" * 2**18 + b"\r\n"
-    odd = b"HMSG a 1 %d %d\r\n%bx\r\n" % (len(block), len(block) + 1, block)
-    async with listening([*repeat(odd, 30), LAST]) as (heard, _, _):
-        began = time.process_time()
-        got = [await heard.get() for _ in range(31)]
-        assert time.process_time() - began < 5
-    assert [msg.data for msg in got if msg] == [b"x"] * 30 + [b"last"]
+    flood = b"HMSG a 1 %d %d\r\n%bx\r\n" % (len(block), len(block) + 1, block)
+    async with subscribe([*repeat(flood, 30), LAST]) as (messages, _, _):
+        cpu_start = time.process_time()
+        received = [await messages.get() for _ in range(31)]
+        assert time.process_time() - cpu_start < 5
+    assert [msg.data for msg in received if msg] == [b"x"] * 30 + [b"last"]
 
 
 @pytest.mark.parametrize(
-    "said",
+    "data",
     [
         b"HTTP/1.1 400 Bad Request\r\n",
         b"\r\n",
@@ -157,11 +161,11 @@ async def test_very_many_headers_keep_nobody_busy() -> None:
         b"INFO []\r\n",
         b"INFO " + b"[" * 100_000 + b"\r\n",
     ],
-    ids=lambda said: str(said[:30]),
+    ids=lambda data: str(data[:30]),
 )
-async def test_what_no_nats_server_says_ends_the_connection(said: bytes) -> None:
-    async with listening([said, LAST]) as (heard, _, _):
-        assert await heard.get() is None
+async def test_protocol_violation_closes_connection(data: bytes) -> None:
+    async with subscribe([data, LAST]) as (messages, _, _):
+        assert await messages.get() is None
 
 
 @pytest.mark.parametrize(
@@ -177,9 +181,9 @@ async def test_what_no_nats_server_says_ends_the_connection(said: bytes) -> None
         b"INFO {}\r\n-ERR \xff\r\n",
         b"INFO {}\r\n" + bytes(200_000),
     ],
-    ids=lambda said: str(said[:30]),
+    ids=lambda data: str(data[:30]),
 )
-async def test_a_greeting_that_is_none_is_an_error_of_the_bus(greeting: bytes) -> None:
+async def test_invalid_handshake_raises_nats_error(greeting: bytes) -> None:
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(greeting)
         with contextlib.suppress(ConnectionError):
@@ -187,7 +191,7 @@ async def test_a_greeting_that_is_none_is_an_error_of_the_bus(greeting: bytes) -
                 pass
         writer.close()
 
-    client = Client()
+    client = HardenedClient()
     async with asyncio.timeout(20), await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         url = f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         with pytest.raises(Error):
@@ -197,38 +201,40 @@ async def test_a_greeting_that_is_none_is_an_error_of_the_bus(greeting: bytes) -
         await client.close()
 
 
-async def test_other_servers_are_not_taken_in() -> None:
+async def test_advertised_servers_are_ignored() -> None:
     """Five INFO lines can list 50,000 servers, which takes nats-py a minute to deduplicate."""
-    lines = [json.dumps({"connect_urls": [f"{line}-{each}:1" for each in range(9000)]}).encode() for line in range(5)]
-    async with listening([*(b"INFO " + line + b"\r\n" for line in lines), LAST]) as (heard, _, _):
-        msg = await heard.get()
+    lines = [
+        json.dumps({"connect_urls": [f"{line}-{number}:1" for number in range(9000)]}).encode() for line in range(5)
+    ]
+    async with subscribe([*(b"INFO " + line + b"\r\n" for line in lines), LAST]) as (messages, _, _):
+        msg = await messages.get()
         assert msg is not None
         assert msg.data == b"last"
 
 
-async def test_who_waits_no_longer_for_an_answer_ends_nothing(tmp_path: Path) -> None:
+async def test_cancelled_flush_keeps_connection(tmp_path: Path) -> None:
     async with asyncio.timeout(20), nats_server(tmp_path / "nats", "") as server:
-        client = Client()
+        client = HardenedClient()
         await client.connect(server.url, allow_reconnect=False)
         try:
-            heard = await client.subscribe("a")
-            asking = asyncio.create_task(client.flush())
+            subscription = await client.subscribe("a")
+            flush_task = asyncio.create_task(client.flush())
             await asyncio.sleep(0)  # the PING is sent, but the PONG is not read yet
-            asking.cancel()
+            flush_task.cancel()
             await client.publish("a", b"last")
-            assert (await heard.next_msg(5)).data == b"last"
+            assert (await subscription.next_msg(5)).data == b"last"
         finally:
             await client.close()
 
 
-async def test_who_is_cut_off_while_publishing_hears_of_it(tmp_path: Path) -> None:
+async def test_disconnect_during_publish_calls_closed_callback(tmp_path: Path) -> None:
     async with asyncio.timeout(20), nats_server(tmp_path / "nats", "") as server, Proxy(server.port) as proxy:
-        client, told = Client(), asyncio.Event()
+        client, closed_event = HardenedClient(), asyncio.Event()
 
-        async def closed() -> None:
-            told.set()
+        async def on_closed() -> None:
+            closed_event.set()
 
-        async def complain(_: Exception) -> None:
+        async def on_error(_: Exception) -> None:
             pass
 
         async def publish() -> None:
@@ -238,21 +244,21 @@ async def test_who_is_cut_off_while_publishing_hears_of_it(tmp_path: Path) -> No
                     await asyncio.sleep(0)
 
         await client.connect(
-            f"nats://127.0.0.1:{proxy.port}", allow_reconnect=False, closed_cb=closed, error_cb=complain
+            f"nats://127.0.0.1:{proxy.port}", allow_reconnect=False, closed_cb=on_closed, error_cb=on_error
         )
-        publishing = asyncio.create_task(publish())
-        await proxy.taken.wait()
-        await proxy.become(State.CUT)
-        await told.wait()
-        await publishing
+        publisher = asyncio.create_task(publish())
+        await proxy.data_received.wait()
+        await proxy.set_state(ProxyState.DISCONNECTED)
+        await closed_event.wait()
+        await publisher
 
 
-@pytest.mark.parametrize("begin", [b"", b"MSG a 1 %d\r\n" % (LARGEST_MESSAGE + 1), b"HMSG a 1 9 99999999999\r\n"])
-async def test_nothing_without_end_is_kept(begin: bytes) -> None:
-    async with listening([begin, *repeat(MIB, 2 * LARGEST_MESSAGE // len(MIB))]) as (heard, peer, _):
-        assert await heard.get() is None
-    assert peer.said < 16 * 2**20, "the client read more than socket buffers can explain"
-    assert LONGEST_LINE < 2**20
+@pytest.mark.parametrize("prefix", [b"", b"MSG a 1 %d\r\n" % (MAX_MESSAGE_BYTES + 1), b"HMSG a 1 9 99999999999\r\n"])
+async def test_unbounded_input_closes_connection(prefix: bytes) -> None:
+    async with subscribe([prefix, *repeat(MIB, 2 * MAX_MESSAGE_BYTES // len(MIB))]) as (messages, peer, _):
+        assert await messages.get() is None
+    assert peer.bytes_sent < 16 * 2**20, "the client read more than socket buffers can explain"
+    assert MAX_LINE_BYTES < 2**20
 
 
 UPSTREAM_NAMES: dict[type, set[str]] = {
@@ -304,18 +310,18 @@ def test_private_names_still_exist_upstream() -> None:
         available = private_names(inspect.getsource(upstream))
         assert not names - available, f"nats-py changed {upstream.__name__}: update {nats_compat.__name__}"
         assert not OWN_NAMES & available
-    for name in UPSTREAM_NAMES[Nats] & vars(Client).keys():
-        ours, theirs = (list(inspect.signature(getattr(cls, name)).parameters) for cls in (Client, Nats))
+    for name in UPSTREAM_NAMES[Nats] & vars(HardenedClient).keys():
+        ours, theirs = (list(inspect.signature(getattr(cls, name)).parameters) for cls in (HardenedClient, Nats))
         assert ours == theirs, name
 
 
 async def test_tls_close_is_quiet_without_filtering_the_hosts_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    authority = Authority(tmp_path)
+    authority = LocalCA(tmp_path)
     certificate, key = authority.server()
     config = f'tls {{ cert_file: "{certificate}", key_file: "{key}", handshake_first: true }}'
-    client, closed = Client(), asyncio.Event()
+    client, closed = HardenedClient(), asyncio.Event()
 
     async def on_closed() -> None:
         closed.set()

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from functools import cache
 from hashlib import sha256, shake_256
 
-from unibus.crypto.blobs import CHUNK, Sealer, sealed_size
+from unibus.crypto.blobs import CHUNK_BYTES, BlobEncryptor, sealed_size
 from unibus.crypto.encoding import b64u
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.crypto.identity import Identity
 from unibus.crypto.roomkey import commitment, link, sealed_digest
 from unibus.crypto.sealing import SEALED_BYTES
@@ -25,16 +25,16 @@ from unibus.model.bodies import (
     RoomRemove,
     RoomRole,
     RoomRotate,
-    Strict,
+    StrictModel,
     UserAdmit,
     UserRename,
     UserRevoke,
 )
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, Record, read_record, room_id, room_log, write_record
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
-AT = 1_800_000_000
+SIGNED_AT = 1_800_000_000
 """The Unix time of all records that the builders sign."""
 ANY_DIGEST = b64u(bytes(32))
 
@@ -55,47 +55,47 @@ def salt(text: str) -> str:
     return b64u(sha256(text.encode()).digest()[:16])
 
 
-def stand_in_keys(users: Iterable[str]) -> dict[str, bytes]:
+def fake_sealed_keys(users: Iterable[str]) -> dict[str, bytes]:
     """Return a distinct placeholder of the right length for each user."""
     return {name: shake_256(name.encode()).digest(SEALED_BYTES) for name in users}
 
 
 @dataclass(frozen=True)
-class Change:
+class SignedChange:
     """A signed record of a room, with the sealed keys that it commits to."""
 
     raw: bytes
     sealed: Mapping[str, bytes] = field(default_factory=dict)
 
 
-class Story:
+class DirectoryBuilder:
     """Builds a directory log. The `sign*` methods return a record without applying it."""
 
-    def __init__(self, admin: str = "ada", at: int = AT) -> None:
+    def __init__(self, admin: str = "ada", at: int = SIGNED_AT) -> None:
         self.at = at
         self.directory = Directory()
         self.records: list[bytes] = []
         body = BusCreate(handle=admin, card=identity(admin).card(), salt=salt("bus of " + admin))
-        self.take(write_record(identity(admin).signing, None, DIRECTORY, EMPTY, body, at=at))
+        self.apply(write_record(identity(admin).signing, None, DIRECTORY, EMPTY_HEAD, body, at=at))
 
     @property
     def bus(self) -> str:
         assert self.directory.bus is not None
         return self.directory.bus
 
-    def sign(self, by: str, body: Strict) -> bytes:
+    def sign(self, by: str, body: StrictModel) -> bytes:
         return write_record(identity(by).signing, self.bus, DIRECTORY, self.directory.head, body, at=self.at)
 
-    def admission(self, name: str, *, by: str = "ada", role: Role = "member", handle: str | None = None) -> bytes:
+    def sign_admit(self, name: str, *, by: str = "ada", role: Role = "member", handle: str | None = None) -> bytes:
         return self.sign(by, UserAdmit(handle=handle or name, role=role, card=identity(name).card()))
 
-    def revocation(self, name: str, *, by: str = "ada") -> bytes:
+    def sign_revoke(self, name: str, *, by: str = "ada") -> bytes:
         return self.sign(by, UserRevoke(user=user(name)))
 
-    def renaming(self, name: str, handle: str, *, by: str) -> bytes:
+    def sign_rename(self, name: str, handle: str, *, by: str) -> bytes:
         return self.sign(by, UserRename(user=user(name), handle=handle))
 
-    def take(self, raw: bytes) -> Record:
+    def apply(self, raw: bytes) -> Record:
         record = read_record(raw)
         self.directory.check(record)
         self.directory.apply(record)
@@ -104,24 +104,26 @@ class Story:
 
     def admit(self, *names: str, role: Role = "member") -> None:
         for name in names:
-            self.take(self.admission(name, role=role))
+            self.apply(self.sign_admit(name, role=role))
 
     def revoke(self, name: str, *, by: str = "ada") -> None:
-        self.take(self.revocation(name, by=by))
+        self.apply(self.sign_revoke(name, by=by))
 
 
-class RoomStory:
+class RoomBuilder:
     """Builds the log of a room created by `owner`. The `sign*` methods return a change without applying it."""
 
-    def __init__(self, story: Story, owner: str = "ada", *, history: History = "shared", name: str = "plans") -> None:
-        self.story = story
+    def __init__(
+        self, builder: DirectoryBuilder, owner: str = "ada", *, history: History = "shared", name: str = "plans"
+    ) -> None:
+        self.builder = builder
         self.records: list[bytes] = []
-        self.state = Room(story.bus, room_id(story.bus, user(owner), salt(name)))
+        self.state = VerifiedRoom(builder.bus, room_id(builder.bus, user(owner), salt(name)))
         self.created = self.sign(
             owner,
             RoomCreate(name=name, salt=salt(name), history=history, epoch=self.epoch(history), sealed=ANY_DIGEST),
         )
-        self.take(self.created)
+        self.apply(self.created)
 
     @property
     def id(self) -> str:
@@ -139,63 +141,75 @@ class RoomStory:
         previous = b64u(link(key, ref, self.key(number - 1))) if shared else None
         return Epoch(number=number, commitment=b64u(commitment(key, ref)), previous=previous)
 
-    def sign(self, by: str, body: Strict, *, knows: Head | None = None) -> Change:
+    def sign(self, by: str, body: StrictModel, *, directory_head: Head | None = None) -> SignedChange:
         """Sign `body` as the room's next record, with placeholder keys for its recipients."""
-        sealed = stand_in_keys(self.state.recipients(self._record(by, body, knows), self.story.directory))
+        sealed = fake_sealed_keys(self.state.recipients(self._record(by, body, directory_head), self.builder.directory))
         body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
-        return Change(self._record(by, body, knows).raw, sealed)
+        return SignedChange(self._record(by, body, directory_head).raw, sealed)
 
-    def _record(self, by: str, body: Strict, knows: Head | None) -> Record:
-        directory = knows or self.story.directory.head
+    def _record(self, by: str, body: StrictModel, directory_head: Head | None) -> Record:
+        directory = directory_head or self.builder.directory.head
         log, head = room_log(self.id), self.state.head
         return read_record(
-            write_record(identity(by).signing, self.story.bus, log, head, body, at=self.story.at, directory=directory)
+            write_record(
+                identity(by).signing, self.builder.bus, log, head, body, at=self.builder.at, directory=directory
+            )
         )
 
-    def addition(
-        self, name: str, *, by: str = "ada", role: RoomRole = "member", rekey: bool = False, knows: Head | None = None
-    ) -> Change:
+    def sign_add(
+        self,
+        name: str,
+        *,
+        by: str = "ada",
+        role: RoomRole = "member",
+        rekey: bool = False,
+        directory_head: Head | None = None,
+    ) -> SignedChange:
         epoch = self.epoch() if rekey or self.state.history == "since-join" else None
-        return self.sign(by, RoomAdd(user=user(name), role=role, epoch=epoch, sealed=ANY_DIGEST), knows=knows)
+        return self.sign(
+            by, RoomAdd(user=user(name), role=role, epoch=epoch, sealed=ANY_DIGEST), directory_head=directory_head
+        )
 
-    def removal(self, name: str, *, by: str = "ada", knows: Head | None = None) -> Change:
-        return self.sign(by, RoomRemove(user=user(name), epoch=self.epoch(), sealed=ANY_DIGEST), knows=knows)
+    def sign_remove(self, name: str, *, by: str = "ada", directory_head: Head | None = None) -> SignedChange:
+        return self.sign(
+            by, RoomRemove(user=user(name), epoch=self.epoch(), sealed=ANY_DIGEST), directory_head=directory_head
+        )
 
-    def rotation(self, *, by: str = "ada", knows: Head | None = None) -> Change:
-        return self.sign(by, RoomRotate(epoch=self.epoch(), sealed=ANY_DIGEST), knows=knows)
+    def sign_rotate(self, *, by: str = "ada", directory_head: Head | None = None) -> SignedChange:
+        return self.sign(by, RoomRotate(epoch=self.epoch(), sealed=ANY_DIGEST), directory_head=directory_head)
 
-    def take(self, change: Change) -> Record:
+    def apply(self, change: SignedChange) -> Record:
         record = read_record(change.raw)
-        self.state.check(record, self.story.directory)
-        self.state.apply(record, self.story.directory)
+        self.state.check(record, self.builder.directory)
+        self.state.apply(record, self.builder.directory)
         self.records.append(change.raw)
         return record
 
     def add(self, *names: str, role: RoomRole = "member") -> None:
         for name in names:
-            self.take(self.addition(name, role=role))
+            self.apply(self.sign_add(name, role=role))
 
 
-def reduce_room(bus: str, room: str, records: Iterable[Record], directory: Directory) -> Room:
+def reduce_room(bus: str, room: str, records: Iterable[Record], directory: Directory) -> VerifiedRoom:
     """Check and apply a whole room log, and return the resulting state."""
-    state = Room(bus, room)
+    state = VerifiedRoom(bus, room)
     for record in records:
         state.check(record, directory)
         state.apply(record, directory)
     return state
 
 
-def seal_chunks(key: bytes, plain: bytes, first: int, *, ends: bool) -> bytes:
+def seal_chunks(key: bytes, plaintext: bytes, first: int, *, final: bool) -> bytes:
     """Encrypt `plaintext` as chunks numbered from `first`. If `final` is set, the last chunk ends the blob."""
-    count = max(1, -(-len(plain) // CHUNK)) if ends else -(-len(plain) // CHUNK)
-    sealer, view, sealed = Sealer(key), memoryview(plain), memoryview(bytearray(sealed_size(len(plain))))
-    filled = 0
+    count = max(1, -(-len(plaintext) // CHUNK_BYTES)) if final else -(-len(plaintext) // CHUNK_BYTES)
+    sealer, view, sealed = BlobEncryptor(key), memoryview(plaintext), memoryview(bytearray(sealed_size(len(plaintext))))
+    length = 0
     for n in range(count):
-        piece = view[n * CHUNK : (n + 1) * CHUNK]
-        filled += sealer.seal(first + n, piece, sealed[filled:], last=ends and n == count - 1)
-    return bytes(sealed[:filled])
+        chunk = view[n * CHUNK_BYTES : (n + 1) * CHUNK_BYTES]
+        length += sealer.encrypt_chunk(first + n, chunk, sealed[length:], last=final and n == count - 1)
+    return bytes(sealed[:length])
 
 
-def flipped(data: bytes, at: int) -> bytes:
+def with_flipped_bit(data: bytes, at: int) -> bytes:
     """Return `data` with one bit flipped in the byte at offset `at`."""
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]

@@ -17,23 +17,23 @@ from typing import Any
 
 from tests.support.builders import identity
 from tests.support.daemon import Daemon, Process, fork, spawn
-from tests.support.processes import kill_nats_server, nats_servers, no_nats_server
+from tests.support.processes import kill_nats_server, nats_server_pids, wait_nats_server_exit
 from unibus import Client, connect
 from unibus.client._http.health import fetch_health
-from unibus.client._http.tls import make_context
+from unibus.client._http.tls import create_tls_context
 from unibus.client.identities.bootstrap import create_bus
-from unibus.deploy.local import LocalNode, authority, data_dir, environment, prepare
+from unibus.deploy.local import LocalNode, client_ca_path, data_dir, environment, prepare
 from unibus.deploy.ports import free_nodes
 from unibus.errors import UnibusError
 from unibus.model.subjects import STREAM
 
-WAIT = 40.0  # seconds for a cluster to recover from any fault
-_LOOK = 0.05
+TIMEOUT = 40.0  # seconds for a cluster to recover from any fault
+_POLL_INTERVAL = 0.05
 Health = Mapping[str, Any]
 LEADERS: Mapping[str, Callable[[Health], object]] = {
-    "records": lambda told: told["store"].get("leader"),
-    "messages": lambda told: (told["cluster"]["streams"].get(STREAM) or {}).get("leader"),
-    "cluster": lambda told: told["cluster"]["leader"],
+    "records": lambda health: health["store"].get("leader"),
+    "messages": lambda health: (health["cluster"]["streams"].get(STREAM) or {}).get("leader"),
+    "cluster": lambda health: health["cluster"]["leader"],
 }
 """Extracts each Raft group's leader from a health report. The leaders are often on different nodes."""
 
@@ -47,28 +47,28 @@ class ClusterNode:
         daemons: Every process started for this node so far.
     """
 
-    def __init__(self, base: Path, nodes: Sequence[LocalNode], place: LocalNode) -> None:
-        self.name, self.url, self.place = place.name, place.url, place
-        self.data_dir = data_dir(base, place)
-        self.variables: dict[str, str] = {**environment(base, nodes, place), "UNIBUS_RATE_PER_USER": "0"}
-        self.before: tuple[str, ...] = ()
+    def __init__(self, base: Path, nodes: Sequence[LocalNode], spec: LocalNode) -> None:
+        self.name, self.url, self.spec = spec.name, spec.url, spec
+        self.data_dir = data_dir(base, spec)
+        self.env: dict[str, str] = {**environment(base, nodes, spec), "UNIBUS_RATE_PER_USER": "0"}
+        self.command_prefix: tuple[str, ...] = ()
         self.daemon: Daemon | None = None
-        self.lives: list[Daemon] = []
-        self._tls = make_context(authority(base))
+        self.daemons: list[Daemon] = []
+        self._tls = create_tls_context(client_ca_path(base))
 
     async def spawn(self, *flags: str) -> Daemon:
         """Start the daemon without waiting for it."""
-        if self.before:
-            process: Process = await spawn(self.data_dir, *flags, before=self.before, **self.variables)
+        if self.command_prefix:
+            process: Process = await spawn(self.data_dir, *flags, command_prefix=self.command_prefix, **self.env)
         else:
-            process = await fork(self.data_dir, *flags, **self.variables)
+            process = await fork(self.data_dir, *flags, **self.env)
         self.daemon = Daemon(process, self.data_dir)
-        self.lives.append(self.daemon)
+        self.daemons.append(self.daemon)
         return self.daemon
 
     async def start(self) -> None:
         """Start the daemon and wait until it listens. It may not have joined the cluster yet."""
-        await (await self.spawn()).ready()
+        await (await self.spawn()).wait_ready()
 
     @property
     def running(self) -> Daemon:
@@ -83,14 +83,14 @@ class ClusterNode:
     async def kill(self) -> None:
         """Kill the daemon and wait for its nats-server to exit."""
         await self.running.kill()
-        await no_nats_server(self.data_dir)
+        await wait_nats_server_exit(self.data_dir)
 
-    def send(self, number: signal.Signals, *, child: bool = True) -> None:
+    def send_signal(self, signum: signal.Signals, *, child: bool = True) -> None:
         """Send a signal to the daemon and, with `child`, to its nats-server."""
-        for pid in [self.running.process.pid, *(nats_servers(self.data_dir) if child else [])]:
-            os.kill(pid, number)
+        for pid in [self.running.process.pid, *(nats_server_pids(self.data_dir) if child else [])]:
+            os.kill(pid, signum)
 
-    def kill_child(self) -> None:
+    def kill_broker(self) -> None:
         """Kill only the node's nats-server."""
         kill_nats_server(self.data_dir)
 
@@ -98,34 +98,34 @@ class ClusterNode:
         """Delete the data directory."""
         shutil.rmtree(self.data_dir)
 
-    async def end(self) -> None:
+    async def close(self) -> None:
         """Kill the node if it is running or paused."""
         if self.daemon is not None and self.daemon.process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
-                self.send(signal.SIGCONT)
+                self.send_signal(signal.SIGCONT)
             await self.kill()
 
-    async def health(self, seconds: float = 5.0) -> Health:
+    async def health(self, timeout: float = 5.0) -> Health:
         """Fetch `/healthz`."""
-        return (await fetch_health(self.url, seconds, self._tls)).model_dump(mode="json")
+        return (await fetch_health(self.url, timeout, self._tls)).model_dump(mode="json")
 
 
 class Cluster:
     """A set of nodes. `ca` is the CA certificate that clients trust."""
 
-    def __init__(self, base: Path, places: Sequence[LocalNode]) -> None:
+    def __init__(self, base: Path, specs: Sequence[LocalNode]) -> None:
         self.bus_id = ""
-        prepare(base, places, now=time.time(), random=os.urandom)
-        self.base, self.ca = base, authority(base)
-        self.nodes = [ClusterNode(base, places, place) for place in places]
-        self.spent = ""
+        prepare(base, specs, now=time.time(), random=os.urandom)
+        self.base, self.ca = base, client_ca_path(base)
+        self.nodes = [ClusterNode(base, specs, spec) for spec in specs]
+        self.used_token = ""
 
     def __getitem__(self, name: str) -> ClusterNode:
         return next(node for node in self.nodes if node.name == name)
 
     @property
     def tls(self) -> ssl.SSLContext:
-        return make_context(self.ca)
+        return create_tls_context(self.ca)
 
     def urls(self, *first: str) -> str:
         """Return all node URLs, comma-separated, starting with the nodes named in `first`."""
@@ -139,78 +139,84 @@ class Cluster:
     async def start(self) -> None:
         """Start all nodes and wait until they are healthy."""
         await asyncio.gather(*(node.start() for node in self.nodes))
-        await self.well()
+        await self.wait_healthy()
 
-    async def until(
-        self, holds: Callable[[Health], bool], nodes: Iterable[ClusterNode] | None = None, within: float = WAIT
+    async def wait_for(
+        self, predicate: Callable[[Health], bool], nodes: Iterable[ClusterNode] | None = None, timeout: float = TIMEOUT
     ) -> dict[str, Health]:
         """Poll `nodes` (default: all) until every health report satisfies `predicate`, and return the reports."""
-        wanted = list(self.nodes if nodes is None else nodes)
-        told: dict[str, Health | str] = {}
+        targets = list(self.nodes if nodes is None else nodes)
+        reports: dict[str, Health | str] = {}
         try:
-            async with asyncio.timeout(within):
+            async with asyncio.timeout(timeout):
                 while True:
-                    for node in wanted:
+                    for node in targets:
                         try:
-                            told[node.name] = await node.health()
+                            reports[node.name] = await node.health()
                         except UnibusError as error:
-                            told[node.name] = error.message
-                    found = {name: one for name, one in told.items() if isinstance(one, Mapping) and holds(one)}
-                    if len(found) == len(wanted):
-                        return found
-                    await asyncio.sleep(_LOOK)
+                            reports[node.name] = error.message
+                    matching = {
+                        name: report
+                        for name, report in reports.items()
+                        if isinstance(report, Mapping) and predicate(report)
+                    }
+                    if len(matching) == len(targets):
+                        return matching
+                    await asyncio.sleep(_POLL_INTERVAL)
         except TimeoutError:
-            said = {
-                name: (one["reasons"], (one["cluster"] or {}).get("streams")) if isinstance(one, Mapping) else one
-                for name, one in told.items()
+            summary = {
+                name: (report["reasons"], (report["cluster"] or {}).get("streams"))
+                if isinstance(report, Mapping)
+                else report
+                for name, report in reports.items()
             }
-            raise AssertionError(f"timed out after {within:g} s: {said}") from None
+            raise AssertionError(f"timed out after {timeout:g} s: {summary}") from None
 
-    async def well(self, within: float = WAIT, *names: str) -> dict[str, Health]:
+    async def wait_healthy(self, timeout: float = TIMEOUT, *names: str) -> dict[str, Health]:
         """Wait until the named nodes (default: all) are healthy."""
         nodes = [self[name] for name in names] if names else None
-        return await self.until(lambda told: told["status"] == "ok", nodes, within)
+        return await self.wait_for(lambda health: health["status"] == "ok", nodes, timeout)
 
-    async def leader(self, of: str = "records") -> ClusterNode:
+    async def leader(self, component: str = "records") -> ClusterNode:
         """Return the leader of a component in `LEADERS`, according to the first node that knows one."""
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             while True:
                 for node in self.nodes:
                     with contextlib.suppress(UnibusError):
-                        found = LEADERS[of](await node.health())
-                        if isinstance(found, str):
-                            return self[found]
-                await asyncio.sleep(_LOOK)
+                        name = LEADERS[component](await node.health())
+                        if isinstance(name, str):
+                            return self[name]
+                await asyncio.sleep(_POLL_INTERVAL)
 
-    def token(self, name: str) -> Path:
+    def token_path(self, name: str) -> Path:
         """Return the path of a node's bootstrap token."""
         return self[name].data_dir / "bootstrap-token"
 
-    async def found(self, *others: str, at: str = "n1") -> None:
+    async def bootstrap(self, *others: str, at: str = "n1") -> None:
         """Create the bus on node `at`, with ada as admin and `others` as users."""
         self.bus_id = await create_bus(
-            self[at].url, identity("ada"), self.token(at).read_text().strip(), "ada", tls=self.tls
+            self[at].url, identity("ada"), self.token_path(at).read_text().strip(), "ada", tls=self.tls
         )
-        async with self.enter("ada", at) as ada:
+        async with self.connect_as("ada", at) as ada:
             for name in others:
                 await ada.add_user(name, identity(name).card())
 
     @asynccontextmanager
-    async def enter(
+    async def connect_as(
         self, name: str, *first: str, only: bool = False, state: Path | None = None
     ) -> AsyncIterator[Client]:
         """Connect as `name`, preferring the nodes in `first`. With `only`, use no other nodes."""
         url = ",".join(self[node].url for node in first) if only else self.urls(*first)
-        async with connect(url, identity(name), ca=self.ca, state=state) as bus:
-            yield bus
+        async with connect(url, identity(name), ca=self.ca, state=state) as client:
+            yield client
 
 
 @asynccontextmanager
-async def cluster(base: Path, places: Sequence[LocalNode] | None = None) -> AsyncIterator[Cluster]:
+async def open_cluster(base: Path, specs: Sequence[LocalNode] | None = None) -> AsyncIterator[Cluster]:
     """Prepare a cluster in `base` without starting it, and kill its nodes on exit."""
-    made = Cluster(base, places or free_nodes())
+    instance = Cluster(base, specs or free_nodes())
     try:
-        yield made
+        yield instance
     finally:
-        for node in made.nodes:  # includes nodes that the test added
-            await node.end()
+        for node in instance.nodes:  # includes nodes that the test added
+            await node.close()

@@ -9,16 +9,16 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def seen(directory: Path, look: Callable[[Path], T]) -> dict[Path, T]:
+def map_tree(directory: Path, inspect: Callable[[Path], T]) -> dict[Path, T]:
     """Apply `inspect` to a directory and everything below it, skipping files that disappear."""
-    found = {}
-    for place, _, names in os.walk(directory):
-        for path in (Path(place), *(Path(place, name) for name in names)):
+    results = {}
+    for parent, _, names in os.walk(directory):
+        for path in (Path(parent), *(Path(parent, name) for name in names)):
             with contextlib.suppress(FileNotFoundError, IsADirectoryError):
-                found[path] = look(path)
-    return found
+                results[path] = inspect(path)
+    return results
 
 
-def contents(directory: Path) -> dict[Path, bytes]:
+def read_tree(directory: Path) -> dict[Path, bytes]:
     """Return the contents of all files below `directory`."""
-    return seen(directory, Path.read_bytes)
+    return map_tree(directory, Path.read_bytes)

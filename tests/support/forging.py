@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from tests.support.builders import identity
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json, load_json, transcript, unb64u
-from unibus.crypto.frames import Content
+from unibus.crypto.frames import FrameContent
 from unibus.crypto.identity import CARD_TYP
 from unibus.crypto.roomkey import EpochRef
 from unibus.model.records import TYP
@@ -38,8 +38,8 @@ def header(typ: str = TYP, by: str = "ada", **changes: object) -> Mapping[str, o
 def token(head: object, payload: object, *, by: str = "ada") -> bytes:
     """Sign a compact JWS. Bytes are used verbatim; other values are encoded as JSON."""
     parts = (part if isinstance(part, bytes) else dump_json(part) for part in (head, payload))
-    signed = ".".join(map(b64u, parts)).encode()
-    return signed + b"." + b64u(identity(by).signing.sign(signed)).encode()
+    signing_input = ".".join(map(b64u, parts)).encode()
+    return signing_input + b"." + b64u(identity(by).signing.sign(signing_input)).encode()
 
 
 def payload_of(raw: bytes) -> dict[str, Any]:
@@ -49,33 +49,33 @@ def payload_of(raw: bytes) -> dict[str, Any]:
     return value
 
 
-def altered(raw: bytes, path: str, value: object) -> bytes:
+def alter_record(raw: bytes, path: str, value: object) -> bytes:
     """Set the field at a dotted `path`, or delete it if `value` is `REMOVED`, and re-sign the record as ada."""
     payload = payload_of(raw)
     *parents, last = path.split(".")
-    place = payload
+    container = payload
     for parent in parents:
-        place = place[parent]
+        container = container[parent]
     if value is REMOVED:
-        del place[last]
+        del container[last]
     else:
-        place[last] = value
+        container[last] = value
     return token(header(), payload)
 
 
 def card(by: str = "ada", typ: str = CARD_TYP, **changes: object) -> str:
     """Return ada's card with `changes` applied, signed by `by`."""
     ada = identity("ada")
-    payload = {"sealing": keyed(ada.sealing.public), "user": ada.user, "v": 1}
+    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.user, "v": 1}
     return token(header(typ, by), payload | changes, by=by).decode()
 
 
-def keyed(public: bytes, **changes: object) -> dict[str, object]:
+def sealing_field(public: bytes, **changes: object) -> dict[str, object]:
     """Return a card's `sealing` field."""
     return {"key": b64u(public), "suite": sealing.SUITE} | changes
 
 
-def inner(content: Content, count: int, lengths: Sequence[int], data: bytes) -> bytes:
+def frame_plaintext(content: FrameContent, count: int, lengths: Sequence[int], data: bytes) -> bytes:
     """Encode a frame's plaintext without checking that count, lengths and data agree."""
     room, directory = content.room_head, content.directory_head
     heads = (room.sequence, room.digest, directory.sequence, directory.digest)
@@ -97,8 +97,12 @@ def frame(
     """Seal arbitrary plaintext as a frame, following the specification independently of `seal_frame`."""
     signer = identity(by)
     head = FRAME_HEADER.pack(version, epoch.number, nkeys.decode_public(signer.user), session, counter)
-    bound = transcript("unibus frame v1", epoch.bus, epoch.room, head)
+    associated_data = transcript("unibus frame v1", epoch.bus, epoch.room, head)
     info = transcript("unibus frame key v1", epoch.bus, epoch.room, epoch.number, signer.user)
     cipher = AESGCM(HKDF(SHA256(), 32, session, info).derive(room_key))
-    sealed = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, bound)
-    return head + sealed + signer.signing.sign(transcript("unibus frame signature v1", sha256(bound + sealed).digest()))
+    ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, associated_data)
+    return (
+        head
+        + ciphertext
+        + signer.signing.sign(transcript("unibus frame signature v1", sha256(associated_data + ciphertext).digest()))
+    )

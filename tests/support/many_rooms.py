@@ -15,8 +15,8 @@ from bench.support.raw_nats import LoginError, connect
 from unibus.crypto.identity import Identity
 from unibus.crypto.nats_login import NatsLogin
 from unibus.server.broker.auth import callout_protocol
-from unibus.server.broker.auth.permissions import permissions
-from unibus.server.broker.keys import BusKeys
+from unibus.server.broker.auth.permissions import permissions_for
+from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.services.interfaces import Grants
 
 
@@ -51,15 +51,15 @@ async def measure_login(setup: ManyRooms, room_count: int) -> LoginSize:
 
 
 def token_size(user: str, rooms: Sequence[str]) -> int:
-    attempt = callout_protocol.Attempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
-    granted = permissions(Grants(user, tuple(rooms), tuple(rooms)))
-    return len(callout_protocol.approval(attempt, granted, BusKeys.generate(os.urandom), int(time.time())))
+    attempt = callout_protocol.LoginAttempt("N" * 56, user, 1, "127.0.0.1", "", user, "", "", "", "", "")
+    granted = permissions_for(Grants(user, tuple(rooms), tuple(rooms)))
+    return len(callout_protocol.build_approval(attempt, granted, BrokerKeys.generate(os.urandom), int(time.time())))
 
 
 async def login_error(setup: ManyRooms, rooms: Sequence[str] | None) -> str:
     try:
         connection = await connect(setup.nats_port, setup.login, rooms)
-    except LoginError as refused:
-        return str(refused)
+    except LoginError as error:
+        return str(error)
     connection.close()
     return ""

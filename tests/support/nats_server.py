@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.support.processes import WAIT
+from tests.support.processes import TIMEOUT
 from unibus.deploy.ports import free_ports
 from unibus.server.broker.process import binary
 
@@ -46,14 +46,14 @@ class NatsServer:
                 stderr=log,
             )
         ports = self.home / f"nats-server_{self._process.pid}.ports"
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             while not ports.exists():
                 assert self._process.returncode is None, (self.home / "log").read_text()
                 await asyncio.sleep(0.01)
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, signum: signal.Signals) -> None:
         assert self._process is not None
-        self._process.send_signal(number)
+        self._process.send_signal(signum)
 
     async def kill(self) -> None:
         """Kill the server if it is running."""
@@ -62,7 +62,7 @@ class NatsServer:
             await self._process.wait()
 
 
-def script(path: Path, lines: str) -> Path:
+def write_script(path: Path, lines: str) -> Path:
     """Write an executable shell script, replacing `path` atomically as an upgrade would."""
     partial = path.with_suffix(".new")
     partial.write_text(f"#!/bin/sh\n{lines}\n")
@@ -70,14 +70,14 @@ def script(path: Path, lines: str) -> Path:
     return partial.replace(path)
 
 
-def real_server(path: Path) -> Path:
+def write_server_wrapper(path: Path) -> Path:
     """Write a script that executes the real nats-server."""
-    return script(path, f'exec {binary.find(None)} "$@"')
+    return write_script(path, f'exec {binary.find(None)} "$@"')
 
 
-def seeming_server(path: Path, lines: str) -> Path:
+def write_fake_server(path: Path, lines: str) -> Path:
     """Write a script that passes the version and configuration checks, and runs `lines` instead of serving."""
-    return script(path, f'case "$1" in --version) echo "nats-server: v2.99.0"; exit;; -t) exit;; esac\n{lines}')
+    return write_script(path, f'case "$1" in --version) echo "nats-server: v2.99.0"; exit;; -t) exit;; esac\n{lines}')
 
 
 @asynccontextmanager

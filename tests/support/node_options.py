@@ -12,7 +12,7 @@ StartNode = Callable[..., Awaitable[Node]]
 StartDaemon = Callable[..., Awaitable[Daemon]]
 
 
-def options(data_dir: Path, bus_auth: str = "enforce") -> Options:
+def node_options(data_dir: Path, bus_auth: str = "enforce") -> Options:
     """Return daemon options with free loopback ports."""
     http_port, nats_port = free_ports(2)
     return Options(

@@ -6,27 +6,27 @@ import signal
 import time
 from pathlib import Path
 
-WAIT = 30.0  # seconds
+TIMEOUT = 30.0  # seconds
 
 
-def nats_servers(data_dir: Path) -> list[int]:
+def nats_server_pids(data_dir: Path) -> list[int]:
     """Return the PIDs of the nats-servers that use `data_dir`."""
-    wanted = str(data_dir / "run" / "nats-server.conf").encode()
-    found = []
+    config_path = str(data_dir / "run" / "nats-server.conf").encode()
+    pids = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             try:
                 arguments = (entry / "cmdline").read_bytes().split(b"\0")
             except OSError:
                 continue  # the process has exited
-            if wanted in arguments and b"nats-server" in arguments[0]:
-                found.append(int(entry.name))
-    return found
+            if config_path in arguments and b"nats-server" in arguments[0]:
+                pids.append(int(entry.name))
+    return pids
 
 
 def kill_nats_server(data_dir: Path) -> None:
     """Send SIGKILL to the nats-server that uses `data_dir`."""
-    (pid,) = nats_servers(data_dir)
+    (pid,) = nats_server_pids(data_dir)
     os.kill(pid, signal.SIGKILL)
 
 
@@ -36,10 +36,10 @@ def freeze(pid: int) -> None:
     os.waitid(os.P_PID, pid, os.WSTOPPED)
 
 
-async def no_nats_server(data_dir: Path) -> None:
+async def wait_nats_server_exit(data_dir: Path) -> None:
     """Wait until no nats-server uses `data_dir`."""
-    async with asyncio.timeout(WAIT):
-        while nats_servers(data_dir):  # noqa: ASYNC110 - cannot wait() for another process's child
+    async with asyncio.timeout(TIMEOUT):
+        while nats_server_pids(data_dir):  # noqa: ASYNC110 - cannot wait() for another process's child
             await asyncio.sleep(0.01)
 
 
@@ -52,7 +52,7 @@ def all_exited(base: Path) -> bool:
         except OSError:
             return False  # it has just exited
 
-    deadline = time.monotonic() + WAIT
+    deadline = time.monotonic() + TIMEOUT
     while any(uses_base(process) for process in Path("/proc").glob("[0-9]*") if int(process.name) != os.getpid()):
         if time.monotonic() > deadline:
             return False

@@ -8,18 +8,18 @@ from enum import Enum
 from typing import Self
 
 from unibus.deploy.ports import free_ports
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-SIP = 4096  # bytes
-_PLACE = re.compile(rb'"nats_port":[0-9]{5}\b')
-Side = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+THROTTLED_CHUNK_SIZE = 4096  # bytes
+_NATS_PORT_FIELD = re.compile(rb'"nats_port":[0-9]{5}\b')
+StreamPair = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class State(Enum):
+class ProxyState(Enum):
     OPEN = 1
-    CUT = 2  # closes existing connections and refuses new ones
-    MUTE = 3  # accepts connections but forwards nothing
-    LOSING = 4  # forwards requests, then disconnects instead of forwarding the response
+    DISCONNECTED = 2  # closes existing connections and refuses new ones
+    STALLED = 3  # accepts connections but forwards nothing
+    DROP_RESPONSES = 4  # forwards requests, then disconnects instead of forwarding the response
 
 
 class Proxy:
@@ -35,15 +35,15 @@ class Proxy:
         self._target = target
         self._rewrite = rewrite
         self._up, self._down = up, down
-        self._state = State.OPEN
+        self._state = ProxyState.OPEN
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._opened = asyncio.Event()
         self._opened.set()
         (self.port,) = free_ports(1)
-        self.taken = asyncio.Event()
+        self.data_received = asyncio.Event()
         """Set when a client sends data, in any state."""
-        self.carried = self.connections = 0
+        self.bytes_received = self.connections = 0
         """Bytes received from clients, and connections accepted."""
 
     @property
@@ -57,15 +57,15 @@ class Proxy:
     async def __aexit__(self, *_: object) -> None:
         await self._close()
 
-    async def become(self, state: State) -> None:
+    async def set_state(self, state: ProxyState) -> None:
         """Switch to `state`. Only `DISCONNECTED` closes existing connections."""
         self._state = state
-        self.taken.clear()
-        if state is State.MUTE:
+        self.data_received.clear()
+        if state is ProxyState.STALLED:
             self._opened.clear()
         else:
             self._opened.set()
-        if state is State.CUT:
+        if state is ProxyState.DISCONNECTED:
             await self._close()
         elif self._server is None:
             await self._start()
@@ -81,7 +81,7 @@ class Proxy:
             for _ in range(4):  # loop iterations between accept() and the handler
                 await asyncio.sleep(0)
             server.close()
-        await end_tasks(*self._tasks)
+        await cancel_tasks(*self._tasks)
         await asyncio.sleep(0)  # aborted transports close their sockets in the next loop iteration
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -92,7 +92,7 @@ class Proxy:
         try:
             node = await asyncio.open_connection("127.0.0.1", self._target)
             try:
-                await self.carry((reader, writer), node)
+                await self.relay((reader, writer), node)
             finally:
                 node[1].transport.abort()
         except (OSError, asyncio.IncompleteReadError):
@@ -101,25 +101,27 @@ class Proxy:
             writer.transport.abort()
             self._tasks.discard(task)
 
-    async def carry(self, client: Side, node: Side) -> None:
+    async def relay(self, client: StreamPair, node: StreamPair) -> None:
         """Forward data in both directions."""
-        await asyncio.gather(self._pass(client[0], node[1], back=False), self._pass(node[0], client[1], back=True))
+        await asyncio.gather(
+            self._forward(client[0], node[1], to_client=False), self._forward(node[0], client[1], to_client=True)
+        )
 
-    async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, back: bool) -> None:
-        rate = self._down if back else self._up
-        while data := await reader.read(1 << 16 if rate is None else SIP):
-            if not back:
-                self.taken.set()
-                self.carried += len(data)
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, to_client: bool) -> None:
+        rate = self._down if to_client else self._up
+        while data := await reader.read(1 << 16 if rate is None else THROTTLED_CHUNK_SIZE):
+            if not to_client:
+                self.data_received.set()
+                self.bytes_received += len(data)
             if rate is not None:
                 await asyncio.sleep(len(data) / rate)
                 if writer.transport.is_closing():
                     break
             await self._opened.wait()
-            if back and self._state is State.LOSING:
+            if to_client and self._state is ProxyState.DROP_RESPONSES:
                 break
-            if back and self._rewrite is not None:
-                data = _PLACE.sub(self._rewrite, data)
+            if to_client and self._rewrite is not None:
+                data = _NATS_PORT_FIELD.sub(self._rewrite, data)
             writer.write(data)
             await writer.drain()
         writer.transport.abort()
@@ -136,21 +138,21 @@ class ProxiedNode:
     def url(self) -> str:
         return self.http.url
 
-    async def become(self, state: State) -> None:
-        await self.nats.become(state)
-        await self.http.become(state)
+    async def set_state(self, state: ProxyState) -> None:
+        await self.nats.set_state(state)
+        await self.http.set_state(state)
 
 
 @asynccontextmanager
-async def proxied(
+async def proxied_nodes(
     http_port: int, nats_port: int, count: int, *, up: float | None = None, down: float | None = None
 ) -> AsyncIterator[list[ProxiedNode]]:
     """Yield `count` proxied nodes for one daemon. `up` and `down` throttle only NATS traffic."""
-    async with AsyncExitStack() as ending:
+    async with AsyncExitStack() as stack:
         nodes = []
         for _ in range(count):
-            nats = await ending.enter_async_context(Proxy(nats_port, up=up, down=down))
-            http = await ending.enter_async_context(Proxy(http_port, b'"nats_port":%d' % nats.port))
+            nats = await stack.enter_async_context(Proxy(nats_port, up=up, down=down))
+            http = await stack.enter_async_context(Proxy(http_port, b'"nats_port":%d' % nats.port))
             assert len(str(nats.port)) == len(str(nats_port)) == 5
             nodes.append(ProxiedNode(http, nats))
         yield nodes

@@ -11,20 +11,20 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
-from tests.support.cgroups import cgroups, remove_cgroup
+from tests.support.cgroups import cgroup_root, remove_cgroup
 
 USER, UID = "tester", 4250
-WAIT = 30.0
+TIMEOUT = 30.0
 HOST_ADDRESS = "10.250.0.1"
 PYTHON = Path(sys.executable).resolve()
 _SCRIPT = Path(__file__).with_name("user-manager.sh")
 
 
-def until(seen: Callable[[], bool], what: str, seconds: float = WAIT) -> None:
+def wait_until(predicate: Callable[[], bool], description: str, timeout: float = TIMEOUT) -> None:
     """Poll until `predicate` is true."""
-    end = time.monotonic() + seconds
-    while not seen():
-        assert time.monotonic() < end, f"timed out waiting for {what}"
+    deadline = time.monotonic() + timeout
+    while not predicate():
+        assert time.monotonic() < deadline, f"timed out waiting for {description}"
         time.sleep(0.05)
 
 
@@ -34,32 +34,32 @@ class UserManager:
     def __init__(self, home: Path) -> None:
         self.home = home
         self.services = home / ".config" / "systemd" / "user"
-        self._cgroup = cgroups() / f"unibus-test-{os.getpid()}-{time.monotonic_ns()}"
+        self._cgroup = cgroup_root() / f"unibus-test-{os.getpid()}-{time.monotonic_ns()}"
         self._process: subprocess.Popen[bytes] | None = None
-        self._init = ""
+        self._init_pid = ""
 
     def __enter__(self) -> Self:
         self.home.mkdir(exist_ok=True)
         os.chown(self.home, UID, UID)
         self._cgroup.mkdir()
-        joined = 'echo $$ >"$1/cgroup.procs"; shift; exec "$@"'
+        join_cgroup = 'echo $$ >"$1/cgroup.procs"; shift; exec "$@"'
         namespaces = ("unshare", "--cgroup", "--mount", "--net", "--pid", "--fork", "--kill-child")
-        command: tuple[str | Path, ...] = ("/bin/sh", "-c", joined, "sh", self._cgroup, *namespaces)
+        command: tuple[str | Path, ...] = ("/bin/sh", "-c", join_cgroup, "sh", self._cgroup, *namespaces)
         self._process = subprocess.Popen((*command, "sh", _SCRIPT, USER, str(UID), self.home, PYTHON.parent.parent))
         try:
             children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children")
-            until(lambda: bool(children.read_text().split()), "a process in the namespaces")
-            [self._init] = children.read_text().split()
-            until(self._is_up, "systemd --user")
+            wait_until(lambda: bool(children.read_text().split()), "a process in the namespaces")
+            [self._init_pid] = children.read_text().split()
+            wait_until(self._is_up, "systemd --user")
         except BaseException:
-            self._end()
+            self._close()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._end()
+        self._close()
 
-    def run(self, *command: str | Path, check: bool = True, **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(self, *command: str | Path, check: bool = True, **env: str) -> subprocess.CompletedProcess[str]:
         """Run a command in the user's session."""
         session = {
             "HOME": str(self.home),
@@ -68,22 +68,22 @@ class UserManager:
             "XDG_RUNTIME_DIR": f"/run/user/{UID}",
             "DBUS_SESSION_BUS_ADDRESS": f"unix:path=/run/user/{UID}/bus",
         }
-        environment = [f"{name}={value}" for name, value in (session | variables).items()]
-        becoming = ["setpriv", "--reuid", str(UID), "--regid", str(UID), "--clear-groups", "env", "-i", *environment]
-        return self.run_as_root(*becoming, *command, check=check)
+        environment = [f"{name}={value}" for name, value in (session | env).items()]
+        as_user = ["setpriv", "--reuid", str(UID), "--regid", str(UID), "--clear-groups", "env", "-i", *environment]
+        return self.run_as_root(*as_user, *command, check=check)
 
     def run_as_root(self, *command: str | Path, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a command as root on the simulated host."""
-        inside: list[str | Path] = ["nsenter", "--target", self._init, "--all", *command]
-        outcome = subprocess.run(inside, capture_output=True, text=True, check=False, timeout=2 * WAIT, cwd="/")
-        assert not check or outcome.returncode == 0, f"{command}: {outcome.stdout}{outcome.stderr}"
-        return outcome
+        nsenter: list[str | Path] = ["nsenter", "--target", self._init_pid, "--all", *command]
+        result = subprocess.run(nsenter, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT, cwd="/")
+        assert not check or result.returncode == 0, f"{command}: {result.stdout}{result.stderr}"
+        return result
 
     def show(self, unit: str, name: str) -> str:
         """Return a property of a unit."""
         return self.run("systemctl", "--user", "show", "--value", "--property", name, unit).stdout.strip()
 
-    def process(self, unit: str, name: str) -> int | None:
+    def find_pid(self, unit: str, name: str) -> int | None:
         """Return the PID, inside the namespace, of the unit's process called `name`, if there is one."""
         group = f"/sys/fs/cgroup{self.show(unit, 'ControlGroup')}/cgroup.procs"
         for pid in self.run_as_root("cat", group, check=False).stdout.split():
@@ -94,10 +94,10 @@ class UserManager:
     def _is_up(self) -> bool:
         assert self._process is not None
         assert self._process.poll() is None, "the user manager exited"
-        asked = self.run("systemctl", "--user", "is-system-running", check=False)
-        return asked.stdout.strip() == "running"
+        result = self.run("systemctl", "--user", "is-system-running", check=False)
+        return result.stdout.strip() == "running"
 
-    def _end(self) -> None:
+    def _close(self) -> None:
         if self._process is not None:
             self._process.kill()  # --kill-child makes this kill the whole PID namespace
             self._process.wait()

@@ -5,150 +5,150 @@ import gc
 
 import pytest
 
-from unibus.file_streaming import GATHER, OneAhead
+from unibus.file_streaming import BATCH_BYTES, DoubleBuffer
 
-PIECE = b"x" * (GATHER // 2)
+PIECE = b"x" * (BATCH_BYTES // 2)
 
 
-class Work:
+class FakeProcessor:
     """Records batch sizes. Each call blocks until `resume` is set."""
 
     def __init__(self, error: Exception | None = None) -> None:
-        self.done: list[int] = []
-        self.begun = asyncio.Event()
-        self.go_on = asyncio.Event()
+        self.sizes: list[int] = []
+        self.started = asyncio.Event()
+        self.resume = asyncio.Event()
         self.running = 0
         self.error = error
 
     async def __call__(self, pieces: list[bytes]) -> None:
         assert not self.running
         self.running += 1
-        self.begun.set()
-        await self.go_on.wait()
+        self.started.set()
+        await self.resume.wait()
         self.running -= 1
         if self.error is not None:
             raise self.error
-        self.done.append(sum(map(len, pieces)))
+        self.sizes.append(sum(map(len, pieces)))
 
 
-async def test_all_is_worked_on_in_order_one_step_at_a_time() -> None:
-    work = Work()
-    work.go_on.set()
-    async with OneAhead(work) as ahead:
+async def test_batches_are_processed_in_order() -> None:
+    processor = FakeProcessor()
+    processor.resume.set()
+    async with DoubleBuffer(processor) as buffer:
         for _ in range(5):
-            await ahead.take(PIECE)
-    assert work.done == [GATHER, GATHER, GATHER // 2]
+            await buffer.write(PIECE)
+    assert processor.sizes == [BATCH_BYTES, BATCH_BYTES, BATCH_BYTES // 2]
 
 
-async def test_more_comes_while_one_step_is_worked_on_and_no_more_than_that() -> None:
-    work = Work()
+async def test_backpressure() -> None:
+    processor = FakeProcessor()
 
     async def feed() -> None:
-        async with OneAhead(work) as ahead:
+        async with DoubleBuffer(processor) as buffer:
             for _ in range(6):
-                await ahead.take(PIECE)
+                await buffer.write(PIECE)
 
-    feeding = asyncio.create_task(feed())
-    await work.begun.wait()
+    task = asyncio.create_task(feed())
+    await processor.started.wait()
     for _ in range(20):
         await asyncio.sleep(0)
-    assert (work.done, work.running, feeding.done()) == ([], 1, False)
-    work.go_on.set()
-    await feeding
-    assert work.done == [GATHER, GATHER, GATHER, 0]
+    assert (processor.sizes, processor.running, task.done()) == ([], 1, False)
+    processor.resume.set()
+    await task
+    assert processor.sizes == [BATCH_BYTES, BATCH_BYTES, BATCH_BYTES, 0]
 
 
-async def test_a_little_does_not_wait_for_more_for_long() -> None:
-    work = Work()
-    work.go_on.set()
-    async with asyncio.timeout(10), OneAhead(work) as ahead:
-        await ahead.take(PIECE)
-        await work.begun.wait()
-        await ahead.take(PIECE)
-    assert work.done == [GATHER // 2, GATHER // 2]
+async def test_partial_batch_is_flushed_after_delay() -> None:
+    processor = FakeProcessor()
+    processor.resume.set()
+    async with asyncio.timeout(10), DoubleBuffer(processor) as buffer:
+        await buffer.write(PIECE)
+        await processor.started.wait()
+        await buffer.write(PIECE)
+    assert processor.sizes == [BATCH_BYTES // 2, BATCH_BYTES // 2]
 
 
-async def test_what_fails_is_told_by_the_next_step() -> None:
-    work = Work(error=ValueError("full"))
-    work.go_on.set()
+async def test_error_is_raised_by_next_flush() -> None:
+    processor = FakeProcessor(error=ValueError("full"))
+    processor.resume.set()
 
     async def feed() -> None:
-        async with OneAhead(work) as ahead:
+        async with DoubleBuffer(processor) as buffer:
             for _ in range(4):
-                await ahead.take(PIECE)
+                await buffer.write(PIECE)
 
     with pytest.raises(ValueError, match="full"):
         await feed()
 
 
-@pytest.mark.parametrize("why", [ConnectionError, asyncio.CancelledError])
-async def test_nothing_goes_on_after_the_end(why: type[BaseException]) -> None:
-    work = Work()
+@pytest.mark.parametrize("exc_type", [ConnectionError, asyncio.CancelledError])
+async def test_exit_on_error_waits_for_batch(exc_type: type[BaseException]) -> None:
+    processor = FakeProcessor()
 
-    async def cut() -> None:
-        async with OneAhead(work) as ahead:
-            await ahead.take(PIECE)
-            await ahead.take(PIECE)
-            raise why
+    async def feed_and_fail() -> None:
+        async with DoubleBuffer(processor) as buffer:
+            await buffer.write(PIECE)
+            await buffer.write(PIECE)
+            raise exc_type
 
-    cutting = asyncio.create_task(cut())
-    await work.begun.wait()
-    assert not cutting.done()
-    work.go_on.set()
-    with pytest.raises(why):
-        await cutting
-    assert work.done == [GATHER]
+    task = asyncio.create_task(feed_and_fail())
+    await processor.started.wait()
+    assert not task.done()
+    processor.resume.set()
+    with pytest.raises(exc_type):
+        await task
+    assert processor.sizes == [BATCH_BYTES]
 
 
-async def test_who_is_cancelled_at_the_end_waits_for_what_goes_on() -> None:
-    work = Work()
+async def test_cancelled_exit_waits_for_batch() -> None:
+    processor = FakeProcessor()
 
     async def feed() -> None:
-        async with OneAhead(work) as ahead:
-            await ahead.take(PIECE)
+        async with DoubleBuffer(processor) as buffer:
+            await buffer.write(PIECE)
 
-    feeding = asyncio.create_task(feed())
-    await work.begun.wait()
-    feeding.cancel()
+    task = asyncio.create_task(feed())
+    await processor.started.wait()
+    task.cancel()
     for _ in range(5):
         await asyncio.sleep(0)
-    assert (work.running, feeding.done()) == (1, False)
-    work.go_on.set()
+    assert (processor.running, task.done()) == (1, False)
+    processor.resume.set()
     with pytest.raises(asyncio.CancelledError):
-        await feeding
-    assert work.done == [len(PIECE)]
+        await task
+    assert processor.sizes == [len(PIECE)]
 
 
-async def test_what_is_wrong_with_what_came_says_more_than_why_no_more_came() -> None:
-    work = Work(error=ValueError("altered"))
-    work.go_on.set()
+async def test_processing_error_takes_precedence() -> None:
+    processor = FakeProcessor(error=ValueError("altered"))
+    processor.resume.set()
 
-    async def cut() -> None:
-        async with OneAhead(work) as ahead:
-            await ahead.take(PIECE)
-            await ahead.take(PIECE)
+    async def feed_and_fail() -> None:
+        async with DoubleBuffer(processor) as buffer:
+            await buffer.write(PIECE)
+            await buffer.write(PIECE)
             raise ConnectionError("cut")
 
     with pytest.raises(ValueError, match="altered"):
-        await cut()
+        await feed_and_fail()
 
 
-async def test_an_error_that_nobody_waits_for_any_more_is_no_fault_of_the_program(
+async def test_error_after_cancellation_is_not_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    work = Work(error=ValueError("full"))
-    work.go_on.set()
+    processor = FakeProcessor(error=ValueError("full"))
+    processor.resume.set()
 
     async def feed() -> None:
-        async with OneAhead(work) as ahead:
-            await ahead.take(PIECE + PIECE)
+        async with DoubleBuffer(processor) as buffer:
+            await buffer.write(PIECE + PIECE)
             await asyncio.sleep(60)
 
-    feeding = asyncio.create_task(feed())
-    await work.begun.wait()
+    task = asyncio.create_task(feed())
+    await processor.started.wait()
     await asyncio.sleep(0)
-    feeding.cancel()
-    await asyncio.wait([feeding])
-    del feeding
+    task.cancel()
+    await asyncio.wait([task])
+    del task
     gc.collect()  # asyncio logs unretrieved exceptions on collection
     assert not caplog.records

@@ -7,83 +7,87 @@ from collections.abc import Sequence
 
 import pytest
 
-from unibus.tasks import SHARE, end_tasks, spread
+from unibus.tasks import MIN_ITEMS_PER_THREAD, cancel_tasks, map_in_threads
 
 
-async def deaf(times: int, heard: list[int]) -> None:
+async def swallow_cancellations(times: int, cancellations: list[int]) -> None:
     """Run forever, ignoring the first `times` cancellations."""
     while True:
         try:
             await asyncio.Event().wait()
         except asyncio.CancelledError:
-            heard.append(times)
-            if len(heard) > times:
+            cancellations.append(times)
+            if len(cancellations) > times:
                 raise
 
 
-async def fails() -> None:
+async def fail() -> None:
     raise RuntimeError
 
 
-async def test_a_swallowed_cancellation_is_given_again() -> None:
-    heard: list[int] = []
-    task = asyncio.create_task(deaf(2, heard))
+async def test_swallowed_cancellation_is_repeated() -> None:
+    cancellations: list[int] = []
+    task = asyncio.create_task(swallow_cancellations(2, cancellations))
     await asyncio.sleep(0)
-    await end_tasks(task, again=0.01)
+    await cancel_tasks(task, retry_interval=0.01)
     assert task.cancelled()
-    assert len(heard) == 3
+    assert len(cancellations) == 3
 
 
-async def test_what_tasks_raised_is_dropped() -> None:
+async def test_task_exceptions_are_discarded() -> None:
     failed, done, running = (
-        asyncio.ensure_future(each) for each in (fails(), asyncio.sleep(0), asyncio.Event().wait())
+        asyncio.ensure_future(coroutine) for coroutine in (fail(), asyncio.sleep(0), asyncio.Event().wait())
     )
     await asyncio.wait([failed, done])
-    await end_tasks(failed, None, done, running)
+    await cancel_tasks(failed, None, done, running)
     assert isinstance(failed.exception(), RuntimeError)
     assert running.cancelled()
 
 
-async def test_no_tasks_are_ended_at_once() -> None:
-    await end_tasks()
-    await end_tasks(None)
+async def test_cancel_without_tasks() -> None:
+    await cancel_tasks()
+    await cancel_tasks(None)
 
 
-async def test_one_that_cleans_up_is_left_to_it() -> None:
+async def test_cleanup_is_not_interrupted() -> None:
     cleaned = asyncio.Event()
 
-    async def tidy() -> None:
+    async def slow_cleanup() -> None:
         try:
             await asyncio.Event().wait()
         finally:
             await asyncio.sleep(0.05)
             cleaned.set()
 
-    task = asyncio.create_task(tidy())
+    task = asyncio.create_task(slow_cleanup())
     await asyncio.sleep(0)
-    await end_tasks(task)
+    await cancel_tasks(task)
     assert cleaned.is_set()
 
 
-def doubled(numbers: Sequence[int]) -> list[tuple[int, int]]:
+def double(numbers: Sequence[int]) -> list[tuple[int, int]]:
     """Return each number doubled, with the ID of the thread that processed it."""
     return [(2 * number, threading.get_ident()) for number in numbers]
 
 
-@pytest.mark.parametrize("count", [0, 1, SHARE - 1])
-async def test_little_work_is_done_here(count: int) -> None:
-    assert await spread(doubled, range(count)) == [(2 * number, threading.get_ident()) for number in range(count)]
+@pytest.mark.parametrize("count", [0, 1, MIN_ITEMS_PER_THREAD - 1])
+async def test_small_input_runs_inline(count: int) -> None:
+    assert await map_in_threads(double, range(count)) == [
+        (2 * number, threading.get_ident()) for number in range(count)
+    ]
 
 
-@pytest.mark.parametrize("count", [SHARE, 2 * SHARE + 1, 50 * SHARE + 7])
-async def test_much_work_is_shared_out_and_stays_in_order(count: int) -> None:
-    done = await spread(doubled, range(count))
-    threads = {thread for _, thread in done}
-    assert [number for number, _ in done] == list(range(0, 2 * count, 2))
+@pytest.mark.parametrize("count", [MIN_ITEMS_PER_THREAD, 2 * MIN_ITEMS_PER_THREAD + 1, 50 * MIN_ITEMS_PER_THREAD + 7])
+async def test_large_input_uses_threads_and_keeps_order(count: int) -> None:
+    results = await map_in_threads(double, range(count))
+    threads = {thread for _, thread in results}
+    assert [number for number, _ in results] == list(range(0, 2 * count, 2))
     assert threading.get_ident() not in threads
     assert len(threads) <= min(4, os.cpu_count() or 1)
 
 
-async def test_work_that_fails_says_so() -> None:
+async def test_thread_error_propagates() -> None:
     with pytest.raises(ZeroDivisionError):
-        await spread(lambda numbers: [1 // number for number in numbers], range(-SHARE, SHARE))
+        await map_in_threads(
+            lambda numbers: [1 // number for number in numbers], range(-MIN_ITEMS_PER_THREAD, MIN_ITEMS_PER_THREAD)
+        )

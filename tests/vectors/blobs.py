@@ -5,9 +5,9 @@ from hashlib import sha256
 from tests.support.builders import identity, seal_chunks
 from tests.vectors.frames import HEADS, SESSION
 from tests.vectors.keys import EPOCH, KEY
-from unibus.crypto.blobs import COMMITMENT, commitment
+from unibus.crypto.blobs import COMMITMENT_BYTES, commitment
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import Content, seal_frame
+from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.model.blobs import BlobManifest, manifest_purpose
@@ -17,26 +17,26 @@ BLOB_KEY = bytes(range(32))
 SIZES = {"an empty blob": 0, "five bytes": 5, "one full chunk": 65_536, "one byte more": 65_537}
 
 
-def plain(size: int) -> bytes:
+def plaintext(size: int) -> bytes:
     """The vectors' plaintext: byte i is i modulo 251."""
     return bytes(i % 251 for i in range(size))
 
 
 def blob_vectors() -> Json:
     """Build `blobs.json`."""
-    five = seal_chunks(BLOB_KEY, plain(5), 0, ends=True)
-    committed, chunk = five[:COMMITMENT], five[COMMITMENT:]
-    open_end = seal_chunks(BLOB_KEY, plain(65_536), 0, ends=False)
-    bad = {
-        "a bit flipped": committed + bytes([chunk[0] ^ 1]) + chunk[1:],
-        "truncated inside the tag": five[:-1],
+    small_blob = seal_chunks(BLOB_KEY, plaintext(5), 0, final=True)
+    key_commitment, chunk = small_blob[:COMMITMENT_BYTES], small_blob[COMMITMENT_BYTES:]
+    unterminated = seal_chunks(BLOB_KEY, plaintext(65_536), 0, final=False)
+    invalid = {
+        "a bit flipped": key_commitment + bytes([chunk[0] ^ 1]) + chunk[1:],
+        "truncated inside the tag": small_blob[:-1],
         "nothing at all": b"",
-        "the commitment alone": committed,
+        "the commitment alone": key_commitment,
         "without the commitment": chunk,
         "behind the commitment to another key": commitment(bytes(32)) + chunk,
-        "sixteen bytes more": five + bytes(16),
-        "sealed under another key": seal_chunks(bytes(32), plain(5), 0, ends=True),
-        "numbered from one": committed + seal_chunks(BLOB_KEY, plain(5), 1, ends=True),
+        "sixteen bytes more": small_blob + bytes(16),
+        "sealed under another key": seal_chunks(bytes(32), plaintext(5), 0, final=True),
+        "numbered from one": key_commitment + seal_chunks(BLOB_KEY, plaintext(5), 1, final=True),
     }
     return {
         "comment": "key_hex seals; byte i of the plaintext is i modulo 251; id is the SHA-256 of all sealed bytes, of "
@@ -44,11 +44,12 @@ def blob_vectors() -> Json:
         "key_hex": BLOB_KEY.hex(),
         "blobs": [_blob(comment, size) for comment, size in SIZES.items()],
         "refused": [
-            {"comment": comment, "sealed_hex": sealed.hex(), "error": "blob-invalid"} for comment, sealed in bad.items()
+            {"comment": comment, "sealed_hex": sealed.hex(), "error": "blob-invalid"}
+            for comment, sealed in invalid.items()
         ],
         "cut_at_a_chunk": {
             "comment": "a first chunk of 65,536 bytes that is not marked as the last, and nothing after it: refused",
-            "sealed_sha256": b64u(sha256(open_end).digest()),
+            "sealed_sha256": b64u(sha256(unterminated).digest()),
             "error": "blob-invalid",
         },
         "manifest": _manifest(),
@@ -57,7 +58,7 @@ def blob_vectors() -> Json:
 
 
 def _blob(comment: str, size: int) -> Json:
-    sealed = seal_chunks(BLOB_KEY, plain(size), 0, ends=True)
+    sealed = seal_chunks(BLOB_KEY, plaintext(size), 0, final=True)
     return {
         "comment": comment,
         "size": size,
@@ -69,10 +70,10 @@ def _blob(comment: str, size: int) -> Json:
 
 
 def _manifest() -> Json:
-    sealed = seal_chunks(BLOB_KEY, plain(5), 0, ends=True)
+    sealed = seal_chunks(BLOB_KEY, plaintext(5), 0, final=True)
     blob = b64u(sha256(sealed).digest())
     manifest = BlobManifest(name="notes.txt", size=5, key=b64u(BLOB_KEY), media_type="text/plain")
-    content = Content(1_800_000_000_123, *HEADS, (manifest.model_dump_json(exclude_none=True).encode(),))
+    content = FrameContent(1_800_000_000_123, *HEADS, (manifest.model_dump_json(exclude_none=True).encode(),))
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob))
     return {
         "comment": "a frame of purpose 'blob manifest' about the blob's id; as a message, or for another id, refused",

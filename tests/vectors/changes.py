@@ -1,7 +1,7 @@
 """Vectors for invites, joining, role changes, renames, leaving, retention and archiving."""
 
-from tests.support.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, user
-from tests.vectors.logs import Json, Refusal, bad_cases, good_cases, room_case
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, SignedChange, identity, user
+from tests.vectors.logs import Json, Rejection, invalid_cases, room_case, valid_cases
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
@@ -24,7 +24,7 @@ from unibus.model.bodies import (
     RoomRetention,
     RoomRotate,
     RoomSetRole,
-    Strict,
+    StrictModel,
     UserJoin,
     UserRename,
     UserRole,
@@ -34,68 +34,70 @@ from unibus.model.records import DIRECTORY, room_log, write_record
 
 def change_vectors() -> Json:
     """Build `changes.json`, of the same form as `records.json`."""
-    story = Story()
+    story = DirectoryBuilder()
     story.admit("bob", "cyd")
     for name in ("open", "used", "withdrawn"):
-        story.take(story.sign("ada", _invitation(name)))
-    story.take(story.sign("ada", _invitation("named", "yan")))
+        story.apply(story.sign("ada", _invitation(name)))
+    story.apply(story.sign("ada", _invitation("named", "yan")))
     for name, seconds in (("short", 60), ("less short", 61)):
-        story.take(story.sign("ada", InviteCreate(invite=_key(name).public, role="member", expires=AT + seconds)))
-    story.take(_joining(story, "used", "zoe"))
-    story.take(story.sign("ada", InviteWithdraw(invite=_key("withdrawn").public)))
-    story.take(story.sign("ada", UserRole(user=user("bob"), role="admin")))
-    story.take(story.sign("bob", _invitation("lost")))
-    story.take(story.sign("ada", UserRole(user=user("bob"), role="member")))
-    story.take(story.sign("bob", UserRename(user=user("bob"), handle="robert")))
-    story.take(story.sign("ada", UserRole(user=user("bob"), role="admin")))
-    live, closed = RoomStory(story), RoomStory(story, name="closed")
+        story.apply(
+            story.sign("ada", InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + seconds))
+        )
+    story.apply(_join_record(story, "used", "zoe"))
+    story.apply(story.sign("ada", InviteWithdraw(invite=_key("withdrawn").public)))
+    story.apply(story.sign("ada", UserRole(user=user("bob"), role="admin")))
+    story.apply(story.sign("bob", _invitation("lost")))
+    story.apply(story.sign("ada", UserRole(user=user("bob"), role="member")))
+    story.apply(story.sign("bob", UserRename(user=user("bob"), handle="robert")))
+    story.apply(story.sign("ada", UserRole(user=user("bob"), role="admin")))
+    live, archived = RoomBuilder(story), RoomBuilder(story, name="closed")
     live.add("bob", "cyd", "zoe")
     for body in (
         RoomSetRole(user=user("zoe"), role="reader"),
         RoomRename(name="operations"),
         RoomRetention(seconds=86_400, bytes=2**20),
     ):
-        live.take(_plain(live, "ada", body))
-    live.take(_plain(live, "cyd", RoomLeave()))
-    live.take(_plain(live, "ada", RoomLeave(successor=user("bob"))))
-    closed.take(_plain(closed, "ada", RoomArchive()))
+        live.apply(_sign(live, "ada", body))
+    live.apply(_sign(live, "cyd", RoomLeave()))
+    live.apply(_sign(live, "ada", RoomLeave(successor=user("bob"))))
+    archived.apply(_sign(archived, "ada", RoomArchive()))
     _later_changes(story)
-    left = RoomStory(story, "gus", name="left behind")
-    left.take(left.addition("zoe", by="gus", role="reader"))
+    ownerless = RoomBuilder(story, "gus", name="left behind")
+    ownerless.apply(ownerless.sign_add("zoe", by="gus", role="reader"))
     story.revoke("gus")
-    left.take(_plain(left, "zoe", RoomLeave()))
+    ownerless.apply(_sign(ownerless, "zoe", RoomLeave()))
     return {
         "comment": "Same format as records.json: complete logs, and invalid next records with their error codes.",
         "directory": {
             "bus": story.bus,
-            "records": good_cases(story.records),
-            "refused": bad_cases(_directory_refusals(story)),
+            "records": valid_cases(story.records),
+            "refused": invalid_cases(_directory_rejections(story)),
         },
         "rooms": [
-            room_case(live, _live_refusals(live)),
-            room_case(closed, _closed_refusals(closed)),
-            room_case(left, []),
+            room_case(live, _live_rejections(live)),
+            room_case(archived, _archived_rejections(archived)),
+            room_case(ownerless, []),
         ],
     }
 
 
-def _later_changes(story: Story) -> None:
+def _later_changes(story: DirectoryBuilder) -> None:
     """Add records that exercise invite expiry and automatic withdrawal."""
-    story.at = AT + 361  # late enough to expire the short invite, whatever time the invitee claims
-    story.take(story.sign("bob", UserRename(user=user("bob"), handle="robbie")))
-    story.take(_joining(story, "less short", "wim"))
-    story.at = AT + 10_000  # a member's timestamp expires no invite
-    story.take(story.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
-    story.at = AT  # an earlier timestamp does not revive one
+    story.at = SIGNED_AT + 361  # late enough to expire the short invite, whatever time the invitee claims
+    story.apply(story.sign("bob", UserRename(user=user("bob"), handle="robbie")))
+    story.apply(_join_record(story, "less short", "wim"))
+    story.at = SIGNED_AT + 10_000  # a member's timestamp expires no invite
+    story.apply(story.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
+    story.at = SIGNED_AT  # an earlier timestamp does not revive one
     story.admit("gus")
     story.admit("dan", "fay", role="admin")
-    story.take(story.sign("dan", _invitation("of who goes")))
-    story.take(story.sign("fay", _invitation("of who steps down")))
+    story.apply(story.sign("dan", _invitation("of who goes")))
+    story.apply(story.sign("fay", _invitation("of who steps down")))
     story.revoke("dan")
-    story.take(story.sign("ada", UserRole(user=user("fay"), role="member")))
+    story.apply(story.sign("ada", UserRole(user=user("fay"), role="member")))
     for name in ("late", "too late"):
-        story.take(story.sign("ada", _invitation(name, "robert")))
-    story.take(_joining(story, "late", "xan", handle="robert", at=AT + 3600))
+        story.apply(story.sign("ada", _invitation(name, "robert")))
+    story.apply(_join_record(story, "late", "xan", handle="robert", at=SIGNED_AT + 3600))
 
 
 def _key(name: str) -> SigningKey:
@@ -103,35 +105,37 @@ def _key(name: str) -> SigningKey:
 
 
 def _invitation(name: str, handle: str | None = None) -> InviteCreate:
-    return InviteCreate(invite=_key(name).public, role="member", expires=AT + 3600, handle=handle)
+    return InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + 3600, handle=handle)
 
 
-def _joining(
-    story: Story,
+def _join_record(
+    story: DirectoryBuilder,
     invite: str,
     name: str,
     *,
     handle: str | None = None,
-    at: int = AT,
+    at: int = SIGNED_AT,
     proof: str | None = None,
     by: str | None = None,
 ) -> bytes:
-    made = InviteToken(story.bus, _key(invite), "").prove(user(name))
-    body = UserJoin(invite=_key(invite).public, handle=handle or name, card=identity(name).card(), proof=proof or made)
+    valid_proof = InviteToken(story.bus, _key(invite), "").prove(user(name))
+    body = UserJoin(
+        invite=_key(invite).public, handle=handle or name, card=identity(name).card(), proof=proof or valid_proof
+    )
     return write_record(identity(by or name).signing, story.bus, DIRECTORY, story.directory.head, body, at=at)
 
 
-def _directory_refusals(story: Story) -> list[Refusal]:
-    another = InviteToken(story.bus, _key("open"), "").prove(user("eve"))
-    mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=AT + 3600, handle=None)
-    cyds = InviteCreate(invite=user("cyd"), role="member", expires=AT + 3600)
-    over = InviteCreate(invite=_key("another").public, role="member", expires=story.at)
+def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
+    eves_proof = InviteToken(story.bus, _key("open"), "").prove(user("eve"))
+    mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
+    with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
+    expired = InviteCreate(invite=_key("another").public, role="member", expires=story.at)
 
-    def join(why: str, error: type[UnibusError], invite: str, **how: object) -> Refusal:
-        return (why, _joining(story, invite, "yan", **how), error)  # type: ignore[arg-type]  # of _joining's names
+    def join(comment: str, error: type[UnibusError], invite: str, **overrides: object) -> Rejection:
+        return (comment, _join_record(story, invite, "yan", **overrides), error)  # type: ignore[arg-type]  # of _joining's names
 
-    def by(who: str, why: str, body: Strict, error: type[UnibusError]) -> Refusal:
-        return (why, story.sign(who, body), error)
+    def by(signer: str, comment: str, body: StrictModel, error: type[UnibusError]) -> Rejection:
+        return (comment, story.sign(signer, body), error)
 
     return [
         join("an unknown invite", InviteUnknownError, "unheard of"),
@@ -140,9 +144,9 @@ def _directory_refusals(story: Story) -> list[Refusal]:
         join("an invite of somebody who was no admin for a while", InviteRevokedError, "lost"),
         join("an invite of an admin who was revoked", InviteRevokedError, "of who goes"),
         join("an invite of an admin who is a member now", InviteRevokedError, "of who steps down"),
-        join("an expired invite", InviteExpiredError, "open", at=AT + 3601),
+        join("an expired invite", InviteExpiredError, "open", at=SIGNED_AT + 3601),
         join("an invite expired by an admin's later record", InviteExpiredError, "short"),
-        join("a proof for somebody else", ForbiddenError, "open", proof=another),
+        join("a proof for somebody else", ForbiddenError, "open", proof=eves_proof),
         join("an all-zero proof", ForbiddenError, "open", proof=b64u(bytes(64))),
         join("a card that belongs to another signer", ForbiddenError, "open", by="eve"),
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
@@ -151,12 +155,12 @@ def _directory_refusals(story: Story) -> list[Refusal]:
         join(
             "a handle that was somebody else's, which the invite does not give", ConstraintError, "open", handle="bob"
         ),
-        ("somebody who is on the bus already", _joining(story, "open", "bob", handle="bobby"), ConstraintError),
+        ("somebody who is on the bus already", _join_record(story, "open", "bob", handle="bobby"), ConstraintError),
         by("cyd", "a member invites", _invitation("another"), ForbiddenError),
         by("ada", "an invite with a key that was used before", _invitation("withdrawn"), ConstraintError),
-        by("ada", "an invite with a user's key", cyds, ConstraintError),
+        by("ada", "an invite with a user's key", with_user_key, ConstraintError),
         by("ada", "an invite whose key has another checksum", mistyped, MalformedRecordError),
-        by("ada", "an invite that ends as it begins", over, ConstraintError),
+        by("ada", "an invite that ends as it begins", expired, ConstraintError),
         by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), ConstraintError),
         by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
         by("ada", "an invite is withdrawn that was used", InviteWithdraw(invite=_key("used").public), InviteUsedError),
@@ -175,15 +179,17 @@ def _directory_refusals(story: Story) -> list[Refusal]:
     ]
 
 
-def _plain(room: RoomStory, by: str, body: Strict) -> Change:
-    story, log = room.story, room_log(room.id)
-    return Change(
-        write_record(identity(by).signing, story.bus, log, room.state.head, body, at=AT, directory=story.directory.head)
+def _sign(room: RoomBuilder, by: str, body: StrictModel) -> SignedChange:
+    story, log = room.builder, room_log(room.id)
+    return SignedChange(
+        write_record(
+            identity(by).signing, story.bus, log, room.state.head, body, at=SIGNED_AT, directory=story.directory.head
+        )
     )
 
 
-def _live_refusals(room: RoomStory) -> list[Refusal]:
-    rows: list[tuple[str, str, Strict, type[UnibusError]]] = [
+def _live_rejections(room: RoomBuilder) -> list[Rejection]:
+    rows: list[tuple[str, str, StrictModel, type[UnibusError]]] = [
         ("a former member rotates", "cyd", RoomRotate(epoch=room.epoch(), sealed=ANY_DIGEST), ForbiddenError),
         ("a reader makes themselves owner", "zoe", RoomSetRole(user=user("zoe"), role="owner"), ForbiddenError),
         ("the last owner leaves", "bob", RoomLeave(), ConstraintError),
@@ -197,12 +203,12 @@ def _live_refusals(room: RoomStory) -> list[Refusal]:
         ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
-    return [(why, _plain(room, by, body).raw, error) for why, by, body, error in rows]
+    return [(comment, _sign(room, by, body).raw, error) for comment, by, body, error in rows]
 
 
-def _closed_refusals(room: RoomStory) -> list[Refusal]:
+def _archived_rejections(room: RoomBuilder) -> list[Rejection]:
     return [
-        ("a rotation in an archived room", room.rotation().raw, ConstraintError),
-        ("an addition to an archived room", room.addition("bob").raw, ConstraintError),
-        ("a directory's record", room.story.revocation("bob"), MalformedRecordError),
+        ("a rotation in an archived room", room.sign_rotate().raw, ConstraintError),
+        ("an addition to an archived room", room.sign_add("bob").raw, ConstraintError),
+        ("a directory's record", room.builder.sign_revoke("bob"), MalformedRecordError),
     ]

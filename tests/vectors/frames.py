@@ -7,7 +7,7 @@ from tests.support.builders import identity
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import MAX_COUNTER, Content, seal_frame
+from unibus.crypto.frames import MAX_COUNTER, FrameContent, seal_frame
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError
@@ -30,58 +30,64 @@ REGIONS = {
 
 def frame_vectors() -> Json:
     """Build `frames.json`."""
-    good = [
-        _good("one message", 0, (b"hello",)),
-        _good("the same as the second frame of the session", 1, (b"hello",)),
-        _good("three messages, one of them empty", 2, (b"hello", b"", "wörld".encode())),
-        _good("the last frame of a session", MAX_COUNTER - 1, (b"",)),
+    valid = [
+        _valid_case("one message", 0, (b"hello",)),
+        _valid_case("the same as the second frame of the session", 1, (b"hello",)),
+        _valid_case("three messages, one of them empty", 2, (b"hello", b"", "wörld".encode())),
+        _valid_case("the last frame of a session", MAX_COUNTER - 1, (b"",)),
     ]
-    content = Content(1_800_000_000_123, *HEADS, (b"hello",))
+    content = FrameContent(1_800_000_000_123, *HEADS, (b"hello",))
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content)
     bob = seal_frame(identity("bob").signing, KEY, EPOCH, SESSION, 0, content)
-    bad = [_bad(f"a bit flipped in the {region}", _flip(frame, at)) for region, at in REGIONS.items()]
-    bad += [
-        _bad("moved to another room", frame, replace(EPOCH, room="a" * 26)),
-        _bad("moved to another bus", frame, replace(EPOCH, bus=b64u(bytes(32)))),
-        _bad("read as of another epoch", frame, replace(EPOCH, number=3)),
-        _bad("another room key", frame, key=bytes(32)),
-        _bad("another sender's name on it", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]),
-        _bad("another sender's signature on it", frame[:-64] + bob[-64:]),
-        _bad("truncated", frame[:-1]),
-        _bad("truncated to its header", frame[:61]),
-        _bad("one byte more", frame + b"\0"),
-        _bad("nothing", b""),
+    invalid = [
+        _invalid_case(f"a bit flipped in the {region}", _flip(frame, offset)) for region, offset in REGIONS.items()
     ]
-    for why, count, lengths, data in (
+    invalid += [
+        _invalid_case("moved to another room", frame, replace(EPOCH, room="a" * 26)),
+        _invalid_case("moved to another bus", frame, replace(EPOCH, bus=b64u(bytes(32)))),
+        _invalid_case("read as of another epoch", frame, replace(EPOCH, number=3)),
+        _invalid_case("another room key", frame, key=bytes(32)),
+        _invalid_case(
+            "another sender's name on it", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]
+        ),
+        _invalid_case("another sender's signature on it", frame[:-64] + bob[-64:]),
+        _invalid_case("truncated", frame[:-1]),
+        _invalid_case("truncated to its header", frame[:61]),
+        _invalid_case("one byte more", frame + b"\0"),
+        _invalid_case("nothing", b""),
+    ]
+    for comment, count, lengths, data in (
         ("no messages", 0, [], b""),
         ("lengths that add up to less", 1, [4], b"hello"),
         ("lengths that add up to more", 1, [6], b"hello"),
         ("more messages than lengths", 3, [5], b"hello"),
         ("a number of messages that overflows 32 bits", 2**32 - 1, [5], b"hello"),
     ):
-        plain = forging.inner(content, count, lengths, data)
-        bad.append(_bad(f"validly signed and encrypted: {why}", forging.frame(plain, KEY, EPOCH, SESSION)))
-    plain = forging.inner(content, 1, [5], b"hello")
-    for why, made in (
-        ("a future version", forging.frame(plain, KEY, EPOCH, SESSION, version=2)),
-        ("a counter over 32 bits", forging.frame(plain, KEY, EPOCH, SESSION, counter=MAX_COUNTER)),
-        ("a truncated plaintext", forging.frame(plain[:50], KEY, EPOCH, SESSION)),
+        plaintext = forging.frame_plaintext(content, count, lengths, data)
+        invalid.append(
+            _invalid_case(f"validly signed and encrypted: {comment}", forging.frame(plaintext, KEY, EPOCH, SESSION))
+        )
+    plaintext = forging.frame_plaintext(content, 1, [5], b"hello")
+    for comment, forged in (
+        ("a future version", forging.frame(plaintext, KEY, EPOCH, SESSION, version=2)),
+        ("a counter over 32 bits", forging.frame(plaintext, KEY, EPOCH, SESSION, counter=MAX_COUNTER)),
+        ("a truncated plaintext", forging.frame(plaintext[:50], KEY, EPOCH, SESSION)),
     ):
-        bad.append(_bad(f"validly signed and encrypted: {why}", made))
+        invalid.append(_invalid_case(f"validly signed and encrypted: {comment}", forged))
     return {
         "comment": "Frames are deterministic for the same inputs. Clients must reject those in `refused`.",
-        "frames": good,
-        "refused": bad,
+        "frames": valid,
+        "refused": invalid,
     }
 
 
-def _good(why: str, counter: int, messages: tuple[bytes, ...]) -> Json:
-    content = Content(1_800_000_000_123, *HEADS, messages)
+def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json:
+    content = FrameContent(1_800_000_000_123, *HEADS, messages)
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, counter, content)
     return {
-        "comment": why,
+        "comment": comment,
         "seed": identity("ada").seed,
-        **_place(EPOCH, KEY),
+        **_epoch_fields(EPOCH, KEY),
         "session_hex": SESSION.hex(),
         "counter": counter,
         "sent_at_ms": content.sent_at,
@@ -92,15 +98,15 @@ def _good(why: str, counter: int, messages: tuple[bytes, ...]) -> Json:
     }
 
 
-def _bad(why: str, frame: bytes, epoch: EpochRef = EPOCH, *, key: bytes = KEY) -> Json:
-    return {"comment": why, **_place(epoch, key), "frame_hex": frame.hex(), "error": FrameInvalidError.code}
+def _invalid_case(comment: str, frame: bytes, epoch: EpochRef = EPOCH, *, key: bytes = KEY) -> Json:
+    return {"comment": comment, **_epoch_fields(epoch, key), "frame_hex": frame.hex(), "error": FrameInvalidError.code}
 
 
-def _place(epoch: EpochRef, key: bytes) -> Json:
+def _epoch_fields(epoch: EpochRef, key: bytes) -> Json:
     return {**asdict(epoch), "room_key_hex": key.hex()}
 
 
-def _flip(frame: bytes, at: int) -> bytes:
+def _flip(frame: bytes, offset: int) -> bytes:
     changed = bytearray(frame)
-    changed[at] ^= 1
+    changed[offset] ^= 1
     return bytes(changed)

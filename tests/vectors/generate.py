@@ -20,7 +20,7 @@ HERE = Path(__file__).parent
 
 def vectors() -> Mapping[str, str]:
     """The text of every file, by name."""
-    made = {
+    documents = {
         "nkeys.json": nkey_vectors(),
         "identities.json": card_vectors(),
         "nats-logins.json": login_vectors(),
@@ -30,15 +30,15 @@ def vectors() -> Mapping[str, str]:
         "blobs.json": blob_vectors(),
         "changes.json": change_vectors(),
     }
-    return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in made.items()}
+    return {name: json.dumps(value, indent=1, ensure_ascii=False) + "\n" for name, value in documents.items()}
 
 
 def _sealed() -> bytes:
     path = HERE / "room-keys.json"
     if path.exists():
-        kept = bytes.fromhex(json.loads(path.read_text("utf-8"))["sealed"][0]["sealed_hex"])
-        if opens(kept):
-            return kept
+        existing = bytes.fromhex(json.loads(path.read_text("utf-8"))["sealed"][0]["sealed_hex"])
+        if opens(existing):
+            return existing
     return fresh_sealed()
 
 

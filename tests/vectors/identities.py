@@ -1,7 +1,7 @@
 """Vectors for nkeys, identities and cards."""
 
 from tests.support.builders import identity
-from tests.support.forging import card, header, keyed, token
+from tests.support.forging import card, header, sealing_field, token
 from unibus.crypto import nkeys, sealing
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.identity import CARD_TYP
@@ -12,11 +12,11 @@ Json = dict[str, object]
 # The sum of a prime-order point and a point of order 8. Its owner can create signatures that every verifier accepts,
 # and others that only cofactored verifiers accept.
 MIXED_KEY = bytes.fromhex("9b9ed9b65edc2a68e5e1bedc1dfaeeef5527ce1d54232cf928d3c3f8e40a8ed3")
-HOLDS_EVERYWHERE = bytes.fromhex(
+ALWAYS_VALID = bytes.fromhex(
     "62392309c06b44a2cb12cc69d6e5c22581ff7c85a071f0917401495403a2c8f2"
     "18650147652931a94a89d47c7fd998c3c9a961a7b36afb6d2d99f6ba550df20c"
 )
-HOLDS_WITH_COFACTOR = bytes.fromhex(
+VALID_WITH_COFACTOR = bytes.fromhex(
     "05c0bded24276005cd6a94524f09250427adda0691427bfbbb35f9fe3e79bc90"
     "99fd460312e4e1f214224024dae4c9e53ad73e6bfd7db5aa785564cc43ec030c"
 )
@@ -36,7 +36,7 @@ def nkey_vectors() -> Json:
         for kind in "UANX"
     ]
     last = ada.user[-1]
-    bad = [
+    invalid = [
         ("one character mistyped", ada.user[:9] + ("A" if ada.user[9] != "A" else "B") + ada.user[10:]),
         ("the last character exchanged", ada.user[:-1] + ("A" if last != "A" else "B")),
         ("lower case", ada.user.lower()),
@@ -53,7 +53,7 @@ def nkey_vectors() -> Json:
     order = 2**252 + 27742317777372353535851937790883648493
     other_s = (int.from_bytes(signature[32:], "little") + order).to_bytes(32, "little")
     neutral = b"\1" + bytes(31)
-    signed = [
+    signatures = [
         ("Ed25519 (RFC 8032) of the ASCII text unibus", key.public, signature, True),
         (
             "the same with the group's order added to S: a second form of one signature",
@@ -70,23 +70,23 @@ def nkey_vectors() -> Json:
         (
             "a key with a small-order component, which is accepted",
             nkeys.encode_public("U", MIXED_KEY),
-            HOLDS_EVERYWHERE,
+            ALWAYS_VALID,
             True,
         ),
         (
             "the same key, with a signature that only cofactored verification accepts",
             nkeys.encode_public("U", MIXED_KEY),
-            HOLDS_WITH_COFACTOR,
+            VALID_WITH_COFACTOR,
             False,
         ),
     ]
     return {
         "comment": "NATS nkeys, as unibus reads and writes them. `refused` are not user keys.",
         "keys": keys,
-        "refused": [{"comment": why, "public": text, "error": InvalidInputError.code} for why, text in bad],
+        "refused": [{"comment": comment, "public": text, "error": InvalidInputError.code} for comment, text in invalid],
         "signatures": [
-            {"comment": why, "public": public, "text": "unibus", "signature_hex": value.hex(), "holds": holds}
-            for why, public, value, holds in signed
+            {"comment": comment, "public": public, "text": "unibus", "signature_hex": value.hex(), "holds": is_valid}
+            for comment, public, value, is_valid in signatures
         ],
     }
 
@@ -94,7 +94,7 @@ def nkey_vectors() -> Json:
 def card_vectors() -> Json:
     """Build `identities.json`."""
     ada, bob = identity("ada"), identity("bob")
-    good = [
+    valid = [
         {
             "comment": f"{name}: the seed gives the signing key, and by HKDF-SHA256 and SHAKE-256 the sealing key",
             "seed": identity(name).seed,
@@ -104,9 +104,9 @@ def card_vectors() -> Json:
         }
         for name in ("ada", "bob")
     ]
-    twice = dump_json(header(CARD_TYP))[:-1] + b',"typ":"unibus-card+jws"}'
-    payload = {"sealing": keyed(ada.sealing.public), "user": ada.user, "v": 1}
-    bad = [
+    duplicate_key = dump_json(header(CARD_TYP))[:-1] + b',"typ":"unibus-card+jws"}'
+    payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.user, "v": 1}
+    invalid = [
         ("signed by somebody else", card("bob")),
         ("somebody else's name over one's own key", card(user=bob.user)),
         ("of another typ", card(typ="unibus-record+jws")),
@@ -114,33 +114,33 @@ def card_vectors() -> Json:
         ("a version that only equals 1 in some languages: true", card(v=True)),
         ("a version that only equals 1 in some languages: 1.0", card(v=1.0)),
         ("an unknown member", card(handle="ada")),
-        ("an unknown member beside the key", card(sealing=keyed(ada.sealing.public, more=1))),
-        ("another suite", card(sealing=keyed(ada.sealing.public, suite="X25519"))),
-        ("a truncated key", card(sealing=keyed(ada.sealing.public[:-1]))),
+        ("an unknown member beside the key", card(sealing=sealing_field(ada.sealing.public, more=1))),
+        ("another suite", card(sealing=sealing_field(ada.sealing.public, suite="X25519"))),
+        ("a truncated key", card(sealing=sealing_field(ada.sealing.public[:-1]))),
         (
             "an ML-KEM key with coefficients out of range",
-            card(sealing=keyed(b"\xff" * 1184 + ada.sealing.public[1184:])),
+            card(sealing=sealing_field(b"\xff" * 1184 + ada.sealing.public[1184:])),
         ),
         (
             "an X25519 key of small order, which nobody can seal to",
-            card(sealing=keyed(ada.sealing.public[:1184] + bytes(32))),
+            card(sealing=sealing_field(ada.sealing.public[:1184] + bytes(32))),
         ),
         ("alg none", token(header(CARD_TYP, alg="none"), payload).decode()),
         ("crit", token(header(CARD_TYP, crit=["exp"]), payload).decode()),
-        ("a duplicate key in the header", token(twice, payload).decode()),
+        ("a duplicate key in the header", token(duplicate_key, payload).decode()),
         ("a payload in UTF-16", token(header(CARD_TYP), dump_json(payload).decode().encode("utf-16")).decode()),
-        ("the signature's last character exchanged for one that decodes alike", _alike(ada.card())),
+        ("the signature's last character exchanged for one that decodes alike", _flip_unused_bit(ada.card())),
         ("padded", ada.card() + "=="),
         ("truncated", ada.card()[:-1]),
     ]
     return {
         "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. Cards in `refused` are invalid.",
-        "identities": good,
-        "refused": [{"comment": why, "card": text, "error": InvalidInputError.code} for why, text in bad],
+        "identities": valid,
+        "refused": [{"comment": comment, "card": text, "error": InvalidInputError.code} for comment, text in invalid],
     }
 
 
-def _alike(text: str) -> str:
+def _flip_unused_bit(text: str) -> str:
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     return text[:-1] + alphabet[alphabet.index(text[-1]) ^ 1]
 
@@ -149,10 +149,10 @@ def login_vectors() -> Json:
     """Build `nats-logins.json`."""
     ada, bob = identity("ada"), identity("bob")
     bus, other_bus = b64u(bytes([1]) * 32), b64u(bytes([2]) * 32)
-    login, elsewhere = ada.nats_login(bus), ada.nats_login(other_bus)
-    valid = [("ada's login", bus, login), ("another bus gives another key", other_bus, elsewhere)]
+    login, other_login = ada.nats_login(bus), ada.nats_login(other_bus)
+    valid = [("ada's login", bus, login), ("another bus gives another key", other_bus, other_login)]
     invalid = [
-        ("for another bus", elsewhere.key.public, elsewhere.certificate),
+        ("for another bus", other_login.key.public, other_login.certificate),
         ("for another key", bob.nats_login(bus).key.public, login.certificate),
         ("with another user's name", login.key.public, login.certificate.replace(ada.user, bob.user)),
         ("for the identity key itself", ada.user, certify(ada.signing, ada.user, bus)),
@@ -165,11 +165,11 @@ def login_vectors() -> Json:
                 "comment": comment,
                 "seed": ada.seed,
                 "bus": id_,
-                "nats_seed": one.seed,
-                "nkey": one.key.public,
-                "certificate": one.certificate,
+                "nats_seed": credentials.seed,
+                "nkey": credentials.key.public,
+                "certificate": credentials.certificate,
             }
-            for comment, id_, one in valid
+            for comment, id_, credentials in valid
         ],
         "refused": [
             {"comment": comment, "bus": bus, "nkey": nkey, "certificate": certificate, "error": "signature-invalid"}

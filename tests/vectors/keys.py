@@ -4,12 +4,12 @@ from dataclasses import asdict, replace
 
 from tests.support.builders import identity, user
 from unibus.crypto.encoding import b64u
-from unibus.crypto.roomkey import EpochRef, commitment, link, open_sealed, pair_key, seal_to, sealed_digest
+from unibus.crypto.roomkey import EpochRef, commitment, derive_pairwise_key, link, open_sealed, seal_to, sealed_digest
 from unibus.errors import SealedKeyInvalidError
 
 Json = dict[str, object]
 EPOCH = EpochRef(b64u(bytes(range(32))), "unibus2room2of2the2vectors", 2)
-KEY, BEFORE = bytes(range(32)), bytes(range(32, 64))
+KEY, PREVIOUS_KEY = bytes(range(32)), bytes(range(32, 64))
 
 
 def fresh_sealed() -> bytes:
@@ -27,10 +27,10 @@ def opens(sealed: bytes) -> bool:
 
 def key_vectors(sealed: bytes) -> Json:
     """Build `room-keys.json`, around one sealed key."""
-    good = _case("sealed to ada for this epoch", sealed)
+    valid = _case("sealed to ada for this epoch", sealed)
     flipped = [
-        (f"a bit flipped in the {part}", bytes([*sealed[:at], sealed[at] ^ 1, *sealed[at + 1 :]]))
-        for part, at in (
+        (f"a bit flipped in the {part}", bytes([*sealed[:offset], sealed[offset] ^ 1, *sealed[offset + 1 :]]))
+        for part, offset in (
             ("version", 0),
             ("KEM id", 2),
             ("KDF id", 4),
@@ -41,8 +41,8 @@ def key_vectors(sealed: bytes) -> Json:
             ("tag", len(sealed) - 1),
         )
     ]
-    bad = [
-        *(_case(why, other) for why, other in flipped),
+    invalid = [
+        *(_case(comment, other) for comment, other in flipped),
         _case("truncated", sealed[:-1]),
         _case("one byte more", sealed + b"\0"),
         _case("nothing", b""),
@@ -50,38 +50,38 @@ def key_vectors(sealed: bytes) -> Json:
         _case("moved to another bus", sealed, epoch=replace(EPOCH, bus=b64u(bytes(32)))),
         _case("moved to another room", sealed, epoch=replace(EPOCH, room="a" * 26)),
         _case("moved to another epoch", sealed, epoch=replace(EPOCH, number=3)),
-        _case("the record commits to another key", sealed, committed=BEFORE),
+        _case("the record commits to another key", sealed, committed=PREVIOUS_KEY),
     ]
-    linked, first = link(KEY, EPOCH, BEFORE), replace(EPOCH, number=1)
+    linked, first = link(KEY, EPOCH, PREVIOUS_KEY), replace(EPOCH, number=1)
     return {
         "comment": (
             "Room keys. A sealed key is decrypted with the seed's sealing key and must match the commitment. "
             "HPKE is randomized, so these only test decryption."
         ),
-        "sealed": [{**good, "room_key_hex": KEY.hex()}],
-        "sealed_refused": [{**case, "error": SealedKeyInvalidError.code} for case in bad],
+        "sealed": [{**valid, "room_key_hex": KEY.hex()}],
+        "sealed_refused": [{**case, "error": SealedKeyInvalidError.code} for case in invalid],
         "links": [
             {
                 "comment": "from the key of epoch 2 to that of epoch 1",
                 **asdict(EPOCH),
                 "room_key_hex": KEY.hex(),
                 "linked_hex": linked.hex(),
-                "committed_before_hex": commitment(BEFORE, first).hex(),
-                "previous_key_hex": BEFORE.hex(),
+                "committed_before_hex": commitment(PREVIOUS_KEY, first).hex(),
+                "previous_key_hex": PREVIOUS_KEY.hex(),
             }
         ],
         "links_refused": [
             {
-                "comment": why,
+                "comment": comment,
                 **asdict(EPOCH),
                 "room_key_hex": key.hex(),
                 "linked_hex": data.hex(),
-                "committed_before_hex": commitment(BEFORE, first).hex(),
+                "committed_before_hex": commitment(PREVIOUS_KEY, first).hex(),
                 "error": SealedKeyInvalidError.code,
             }
-            for why, key, data in (
+            for comment, key, data in (
                 ("a bit flipped", KEY, bytes([linked[0] ^ 1]) + linked[1:]),
-                ("another key", BEFORE, linked),
+                ("another key", PREVIOUS_KEY, linked),
                 ("leads to another key than the log commits to", KEY, link(KEY, EPOCH, KEY)),
             )
         ],
@@ -89,19 +89,19 @@ def key_vectors(sealed: bytes) -> Json:
             {
                 "comment": "the pairwise key of two members, which both derive identically",
                 "room_key_hex": KEY.hex(),
-                "seed": identity(one).seed,
+                "seed": identity(member).seed,
                 "other_seed": identity(other).seed,
-                "pair_key_hex": pair_key(KEY, identity(one), identity(other).sealing.public).hex(),
+                "pair_key_hex": derive_pairwise_key(KEY, identity(member), identity(other).sealing.public).hex(),
             }
-            for one, other in (("ada", "bob"), ("bob", "ada"), ("ada", "cyd"))
+            for member, other in (("ada", "bob"), ("bob", "ada"), ("ada", "cyd"))
         ],
         "digests": [
             {
                 "comment": "the hash that a record carries over all its sealed keys, here short stand-ins",
-                "sealed_hex": {name: data.hex() for name, data in sorted(some.items())},
-                "digest_hex": sealed_digest(some).hex(),
+                "sealed_hex": {name: data.hex() for name, data in sorted(keys.items())},
+                "digest_hex": sealed_digest(keys).hex(),
             }
-            for some in (
+            for keys in (
                 {},
                 {user("ada"): b"1"},
                 {user("ada"): b"1", user("bob"): b"2"},
@@ -111,9 +111,11 @@ def key_vectors(sealed: bytes) -> Json:
     }
 
 
-def _case(why: str, sealed: bytes, *, seed: str | None = None, epoch: EpochRef = EPOCH, committed: bytes = KEY) -> Json:
+def _case(
+    comment: str, sealed: bytes, *, seed: str | None = None, epoch: EpochRef = EPOCH, committed: bytes = KEY
+) -> Json:
     return {
-        "comment": why,
+        "comment": comment,
         **asdict(epoch),
         "seed": seed or identity("ada").seed,
         "committed_hex": commitment(committed, epoch).hex(),

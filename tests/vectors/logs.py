@@ -2,10 +2,19 @@
 
 from collections.abc import Sequence
 
-from tests.support.builders import ANY_DIGEST, AT, Change, RoomStory, Story, identity, salt, user
-from tests.support.forging import REMOVED, altered, header, payload_of, token
+from tests.support.builders import (
+    ANY_DIGEST,
+    SIGNED_AT,
+    DirectoryBuilder,
+    RoomBuilder,
+    SignedChange,
+    identity,
+    salt,
+    user,
+)
+from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.encoding import dump_json
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -16,27 +25,27 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
-from unibus.model.bodies import RoomAdd, RoomRotate, Strict, UserRevoke, UserRole
+from unibus.model.bodies import RoomAdd, RoomRotate, StrictModel, UserRevoke, UserRole
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
 
 Json = dict[str, object]
-Refusal = tuple[str, bytes, type[UnibusError]]
+Rejection = tuple[str, bytes, type[UnibusError]]
 
 
 def log_vectors() -> Json:
     """Build `records.json`."""
-    story = Story()
+    story = DirectoryBuilder()
     story.admit("bob", "cyd", "eve", "rex")
     before = story.directory.head
-    shared = RoomStory(story)
+    shared = RoomBuilder(story)
     shared.add("bob", "eve")
     shared.add("rex", role="reader")
-    shared.take(shared.removal("eve"))
-    since = RoomStory(story, history="since-join", name="secrets")
-    since.add("bob")
+    shared.apply(shared.sign_remove("eve"))
+    since_join = RoomBuilder(story, history="since-join", name="secrets")
+    since_join.add("bob")
     story.revoke("eve")
-    shared.take(shared.rotation(by="bob"))
-    refused_shared = _shared_refusals(shared, before)
+    shared.apply(shared.sign_rotate(by="bob"))
+    shared_rejections = _shared_rejections(shared, before)
     return {
         "comment": (
             "Complete logs, and invalid next records with their error codes. Room records are checked "
@@ -44,39 +53,39 @@ def log_vectors() -> Json:
         ),
         "directory": {
             "bus": story.bus,
-            "records": good_cases(story.records),
-            "refused": bad_cases(_directory_refusals(story)),
+            "records": valid_cases(story.records),
+            "refused": invalid_cases(_directory_rejections(story)),
         },
-        "rooms": [room_case(shared, refused_shared), room_case(since, _since_refusals(since))],
+        "rooms": [room_case(shared, shared_rejections), room_case(since_join, _since_join_rejections(since_join))],
     }
 
 
-def good_cases(records: Sequence[bytes]) -> list[Json]:
-    read = map(read_record, records)
+def valid_cases(records: Sequence[bytes]) -> list[Json]:
+    parsed = map(read_record, records)
     return [
         {"comment": r.type, "record": r.raw.decode(), "head": {"sequence": r.sequence, "hash": r.head.hash}}
-        for r in read
+        for r in parsed
     ]
 
 
-def bad_cases(refusals: Sequence[Refusal]) -> list[Json]:
-    return [{"comment": why, "record": raw.decode(), "error": error.code} for why, raw, error in refusals]
+def invalid_cases(rejections: Sequence[Rejection]) -> list[Json]:
+    return [{"comment": comment, "record": raw.decode(), "error": error.code} for comment, raw, error in rejections]
 
 
-def room_case(room: RoomStory, refused: Sequence[Refusal]) -> Json:
+def room_case(room: RoomBuilder, rejections: Sequence[Rejection]) -> Json:
     """Describe a room's log, its resulting state, and invalid next records."""
     return {
         "room": room.id,
         "history": room.state.history,
-        "records": good_cases(room.records),
+        "records": valid_cases(room.records),
         "roles": dict(sorted(room.state.roles.items())),
         "epoch": room.state.epoch.number,
         "holders": sorted(room.state.holders()),
-        "refused": bad_cases(refused),
+        "refused": invalid_cases(rejections),
     }
 
 
-def _form(raw: bytes) -> list[Refusal]:
+def _malformed_variants(raw: bytes) -> list[Rejection]:
     """Derive malformed variants of a valid record signed by Ada."""
     payload = payload_of(raw)
     json = dump_json(payload)
@@ -98,98 +107,109 @@ def _form(raw: bytes) -> list[Refusal]:
         ("padded base64url", b".".join((head, body, signature + b"=="))),
         ("a changed payload", b".".join((head, body[:-4] + b"AAAA", signature))),
         ("two parts", b".".join((head, body))),
-        ("a future version", altered(raw, "v", 2)),
-        ("a version that is true", altered(raw, "v", True)),
-        ("a number as text", altered(raw, "seq", str(payload["seq"]))),
-        ("an extra member", altered(raw, "more", 1)),
-        ("an extra member in the body", altered(raw, "body.more", 1)),
-        ("a member missing in the body", altered(raw, "body." + min(payload["body"]), REMOVED)),
-        ("an unknown type", altered(raw, "type", "user.promote")),
-        ("a hash with unused bits set", altered(raw, "prev", payload["prev"][:-1] + _next(payload["prev"][-1]))),
+        ("a future version", alter_record(raw, "v", 2)),
+        ("a version that is true", alter_record(raw, "v", True)),
+        ("a number as text", alter_record(raw, "seq", str(payload["seq"]))),
+        ("an extra member", alter_record(raw, "more", 1)),
+        ("an extra member in the body", alter_record(raw, "body.more", 1)),
+        ("a member missing in the body", alter_record(raw, "body." + min(payload["body"]), REMOVED)),
+        ("an unknown type", alter_record(raw, "type", "user.promote")),
+        (
+            "a hash with unused bits set",
+            alter_record(raw, "prev", payload["prev"][:-1] + _flip_unused_bit(payload["prev"][-1])),
+        ),
     ]
-    return [(why, bad, MalformedRecordError) for why, bad in forged]
+    return [(comment, bad, MalformedRecordError) for comment, bad in forged]
 
 
-def _next(character: str) -> str:
+def _flip_unused_bit(character: str) -> str:
     alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     return alphabet[alphabet.index(character) ^ 1]
 
 
-def _directory_refusals(story: Story) -> list[Refusal]:
+def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
     bob = UserRevoke(user=user("bob"))
 
-    def place(bus: str | None, after: Head) -> bytes:
-        return write_record(identity("ada").signing, bus, DIRECTORY, after, bob, at=AT)
+    def sign(bus: str | None, after: Head) -> bytes:
+        return write_record(identity("ada").signing, bus, DIRECTORY, after, bob, at=SIGNED_AT)
 
     head = story.directory.head
     return [
-        *_form(story.revocation("bob")),
-        ("another bus", place(ANY_DIGEST, head), WrongBusError),
-        ("no bus", place(None, head), WrongBusError),
-        ("another predecessor", place(story.bus, Head(head.sequence, bytes(32))), HeadConflictError),
-        ("a gap", place(story.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
-        ("a second first record", place(story.bus, EMPTY), HeadConflictError),
-        ("a member admits", story.admission("zoe", by="bob"), ForbiddenError),
-        ("an unknown user admits", story.admission("zoe", by="zoe"), UnknownUserError),
-        ("a revoked user revokes", story.revocation("ada", by="eve"), UnknownUserError),
-        ("a revoked identity comes back", story.admission("eve", handle="eva"), ConstraintError),
-        ("an identity under a second handle", story.admission("bob", handle="bobby"), ConstraintError),
-        ("a handle that is taken", story.admission("zoe", handle="bob"), ConstraintError),
-        ("the last admin leaves", story.revocation("ada"), ConstraintError),
+        *_malformed_variants(story.sign_revoke("bob")),
+        ("another bus", sign(ANY_DIGEST, head), WrongBusError),
+        ("no bus", sign(None, head), WrongBusError),
+        ("another predecessor", sign(story.bus, Head(head.sequence, bytes(32))), HeadConflictError),
+        ("a gap", sign(story.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
+        ("a second first record", sign(story.bus, EMPTY_HEAD), HeadConflictError),
+        ("a member admits", story.sign_admit("zoe", by="bob"), ForbiddenError),
+        ("an unknown user admits", story.sign_admit("zoe", by="zoe"), UnknownUserError),
+        ("a revoked user revokes", story.sign_revoke("ada", by="eve"), UnknownUserError),
+        ("a revoked identity comes back", story.sign_admit("eve", handle="eva"), ConstraintError),
+        ("an identity under a second handle", story.sign_admit("bob", handle="bobby"), ConstraintError),
+        ("a handle that is taken", story.sign_admit("zoe", handle="bob"), ConstraintError),
+        ("the last admin leaves", story.sign_revoke("ada"), ConstraintError),
         ("the last admin steps down", story.sign("ada", UserRole(user=user("ada"), role="member")), ConstraintError),
-        ("a room's record", RoomStory(story, name="x").records[0], MalformedRecordError),
+        ("a room's record", RoomBuilder(story, name="x").records[0], MalformedRecordError),
     ]
 
 
-def _shared_refusals(room: RoomStory, before: Head) -> list[Refusal]:
-    story = room.story
+def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
+    story = room.builder
 
-    def place(body: Strict, *, by: str = "bob", bus: str | None = None, directory: Head | None = None) -> bytes:
-        named = directory or story.directory.head
+    def sign(body: StrictModel, *, by: str = "bob", bus: str | None = None, directory: Head | None = None) -> bytes:
+        directory_head = directory or story.directory.head
         head = room.state.head
         return write_record(
-            identity(by).signing, bus or story.bus, room_log(room.id), head, body, at=AT, directory=named
+            identity(by).signing,
+            bus or story.bus,
+            room_log(room.id),
+            head,
+            body,
+            at=SIGNED_AT,
+            directory=directory_head,
         )
 
     def rotate(**changes: object) -> RoomRotate:
         return RoomRotate(epoch=room.epoch().model_copy(update=changes), sealed=ANY_DIGEST)
 
-    def signed(change: Change, error: type[UnibusError], why: str) -> Refusal:
-        return (why, change.raw, error)
+    def rejection(change: SignedChange, error: type[UnibusError], comment: str) -> Rejection:
+        return (comment, change.raw, error)
 
     unknown = Head(story.directory.head.sequence, bytes(32))
     commitment = ANY_DIGEST[:-1] + "B"
     return [
-        *_form(room.rotation().raw),
+        *_malformed_variants(room.sign_rotate().raw),
         (
             "a commitment with unused bits set",
-            altered(room.rotation().raw, "body.epoch.commitment", commitment),
+            alter_record(room.sign_rotate().raw, "body.epoch.commitment", commitment),
             MalformedRecordError,
         ),
-        ("no directory head", altered(room.rotation().raw, "dir", None), MalformedRecordError),
-        ("a directory head that is in no log", place(rotate(), directory=unknown), LogForkedError),
-        ("an older directory head than the room's last record", place(rotate(), directory=before), ConstraintError),
-        ("another bus", place(rotate(), bus=ANY_DIGEST), WrongBusError),
-        ("a skipped epoch", place(rotate(number=room.state.epoch.number + 2)), ConstraintError),
-        ("an epoch again", place(rotate(number=room.state.epoch.number)), ConstraintError),
-        ("no link to the previous key, where history is shared", place(rotate(previous=None)), ConstraintError),
-        signed(room.rotation(by="rex"), ForbiddenError, "a reader starts an epoch"),
-        signed(room.rotation(by="cyd"), ForbiddenError, "a non-member starts an epoch"),
-        signed(room.rotation(by="eve"), UnknownUserError, "a revoked user starts an epoch"),
-        signed(
-            room.rotation(by="eve", knows=before), ConstraintError, "a revoked user signs as if before the revocation"
+        ("no directory head", alter_record(room.sign_rotate().raw, "dir", None), MalformedRecordError),
+        ("a directory head that is in no log", sign(rotate(), directory=unknown), LogForkedError),
+        ("an older directory head than the room's last record", sign(rotate(), directory=before), ConstraintError),
+        ("another bus", sign(rotate(), bus=ANY_DIGEST), WrongBusError),
+        ("a skipped epoch", sign(rotate(number=room.state.epoch.number + 2)), ConstraintError),
+        ("an epoch again", sign(rotate(number=room.state.epoch.number)), ConstraintError),
+        ("no link to the previous key, where history is shared", sign(rotate(previous=None)), ConstraintError),
+        rejection(room.sign_rotate(by="rex"), ForbiddenError, "a reader starts an epoch"),
+        rejection(room.sign_rotate(by="cyd"), ForbiddenError, "a non-member starts an epoch"),
+        rejection(room.sign_rotate(by="eve"), UnknownUserError, "a revoked user starts an epoch"),
+        rejection(
+            room.sign_rotate(by="eve", directory_head=before),
+            ConstraintError,
+            "a revoked user signs as if before the revocation",
         ),
-        signed(room.addition("cyd", by="bob"), ForbiddenError, "a member adds"),
-        signed(room.addition("bob"), ConstraintError, "a member twice"),
-        signed(room.addition("zoe"), ConstraintError, "an unknown user is added"),
-        signed(room.removal("rex", by="bob"), ForbiddenError, "a member removes"),
-        signed(room.removal("cyd"), ConstraintError, "a non-member is removed"),
-        signed(room.removal("ada"), ConstraintError, "an owner removes themselves"),
-        signed(room.created, HeadConflictError, "the creation again"),
+        rejection(room.sign_add("cyd", by="bob"), ForbiddenError, "a member adds"),
+        rejection(room.sign_add("bob"), ConstraintError, "a member twice"),
+        rejection(room.sign_add("zoe"), ConstraintError, "an unknown user is added"),
+        rejection(room.sign_remove("rex", by="bob"), ForbiddenError, "a member removes"),
+        rejection(room.sign_remove("cyd"), ConstraintError, "a non-member is removed"),
+        rejection(room.sign_remove("ada"), ConstraintError, "an owner removes themselves"),
+        rejection(room.created, HeadConflictError, "the creation again"),
     ]
 
 
-def _since_refusals(room: RoomStory) -> list[Refusal]:
+def _since_join_rejections(room: RoomBuilder) -> list[Rejection]:
     linked = room.epoch().model_copy(update={"previous": "A" * 64})
     bare = RoomAdd(user=user("rex"), role="member", sealed=ANY_DIGEST)
     return [
@@ -199,5 +219,5 @@ def _since_refusals(room: RoomStory) -> list[Refusal]:
             room.sign("ada", RoomRotate(epoch=linked, sealed=ANY_DIGEST)).raw,
             ConstraintError,
         ),
-        ("another room's record", RoomStory(room.story, name=salt("x")).records[0], MalformedRecordError),
+        ("another room's record", RoomBuilder(room.builder, name=salt("x")).records[0], MalformedRecordError),
     ]

@@ -7,21 +7,21 @@ from typing import Any
 import pytest
 
 from tests.support.builders import reduce_room, seal_chunks
-from tests.vectors.blobs import plain
+from tests.vectors.blobs import plaintext
 from tests.vectors.generate import HERE, vectors
 from unibus.crypto import nkeys
-from unibus.crypto.blobs import CHUNK, Opener, sealed_size
+from unibus.crypto.blobs import CHUNK_BYTES, BlobDecryptor, sealed_size
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import MESSAGES, Content, open_frame, read_envelope, seal_frame
+from unibus.crypto.frames import MESSAGE_PURPOSE, FrameContent, open_frame, read_envelope, seal_frame
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
-from unibus.crypto.invites import proves, read_token
+from unibus.crypto.invites import read_token, verify_invite_proof
 from unibus.crypto.nats_login import verify_certificate
-from unibus.crypto.roomkey import EpochRef, follow_link, open_sealed, pair_key, sealed_digest
+from unibus.crypto.roomkey import EpochRef, derive_pairwise_key, follow_link, open_sealed, sealed_digest
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory
-from unibus.model.records import TYPES, read_record
+from unibus.model.records import RECORD_TYPES, read_record
 
 Case = dict[str, Any]
 
@@ -35,9 +35,9 @@ def load(name: str, *path: str) -> Any:
 
 def cases(name: str, *path: str) -> pytest.MarkDecorator:
     """One test for each case in a file."""
-    found = load(name, *path)
-    assert found
-    return pytest.mark.parametrize("case", found, ids=[case["comment"] for case in found])
+    entries = load(name, *path)
+    assert entries
+    return pytest.mark.parametrize("case", entries, ids=[case["comment"] for case in entries])
 
 
 def epoch(case: Case) -> EpochRef:
@@ -48,11 +48,11 @@ def head(case: Case) -> Head:
     return Head(case["sequence"], unb64u(case["hash"]))
 
 
-def refused(error: str) -> Any:
+def raises_code(error: str) -> Any:
     return pytest.raises(BY_CODE[error])
 
 
-def test_making_them_again_changes_nothing() -> None:
+def test_files_match_generator() -> None:
     for name, text in vectors().items():
         assert (HERE / name).read_text("utf-8") == text, f"{name}: run python -m tests.vectors.generate"
 
@@ -65,8 +65,8 @@ def test_nkeys(case: Case) -> None:
 
 
 @cases("nkeys.json", "refused")
-def test_refused_nkeys(case: Case) -> None:
-    with refused(case["error"]):
+def test_invalid_nkeys(case: Case) -> None:
+    with raises_code(case["error"]):
         nkeys.decode_public(case["public"])
 
 
@@ -95,14 +95,14 @@ def test_nats_logins(case: Case) -> None:
 
 
 @cases("nats-logins.json", "refused")
-def test_refused_login_certificates(case: Case) -> None:
-    with refused(case["error"]):
+def test_invalid_login_certificates(case: Case) -> None:
+    with raises_code(case["error"]):
         verify_certificate(case["certificate"], case["nkey"], case["bus"])
 
 
 @cases("identities.json", "refused")
-def test_refused_cards(case: Case) -> None:
-    with refused(case["error"]):
+def test_invalid_cards(case: Case) -> None:
+    with raises_code(case["error"]):
         read_card(case["card"])
 
 
@@ -115,7 +115,7 @@ def directory(name: str) -> Directory:
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_the_directory(name: str) -> None:
+def test_directory(name: str) -> None:
     state = directory(name)
     assert state.bus == load(name, "directory", "bus")
     for case in load(name, "directory", "records"):
@@ -127,7 +127,7 @@ def test_the_directory(name: str) -> None:
     [(name, case) for name in LOGS for case in load(name, "directory", "refused")],
     ids=lambda value: value["comment"] if isinstance(value, dict) else value,
 )
-def test_refused_directory_records(name: str, case: Case) -> None:
+def test_invalid_directory_records(name: str, case: Case) -> None:
     with pytest.raises(UnibusError) as caught:
         directory(name).check(read_record(case["record"].encode()))
     assert caught.value.code == case["error"]
@@ -138,7 +138,7 @@ def test_refused_directory_records(name: str, case: Case) -> None:
     [(name, room) for name in LOGS for room in load(name, "rooms")],
     ids=lambda value: value["room"] if isinstance(value, dict) else value,
 )
-def test_rooms_and_refused_room_records(name: str, room: Case) -> None:
+def test_rooms(name: str, room: Case) -> None:
     users = directory(name)
     records = [read_record(case["record"].encode()) for case in room["records"]]
     state = reduce_room(users.bus or "", room["room"], records, users)
@@ -151,47 +151,50 @@ def test_rooms_and_refused_room_records(name: str, room: Case) -> None:
         assert caught.value.code == case["error"], case["comment"]
 
 
-def test_every_type_of_record_is_there() -> None:
+def test_every_record_type_is_covered() -> None:
     logs = [log for name in LOGS for log in (load(name, "directory"), *load(name, "rooms"))]
-    assert {case["comment"] for log in logs for case in log["records"]} == set(TYPES)
+    assert {case["comment"] for log in logs for case in log["records"]} == set(RECORD_TYPES)
 
 
-def opened(case: Case) -> bytes:
+def open_key(case: Case) -> bytes:
     identity, sealed = Identity.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"])
     return open_sealed(identity, sealed, epoch(case), bytes.fromhex(case["committed_hex"]))
 
 
 @cases("room-keys.json", "sealed")
 def test_sealed_keys(case: Case) -> None:
-    assert opened(case).hex() == case["room_key_hex"]
+    assert open_key(case).hex() == case["room_key_hex"]
 
 
 @cases("room-keys.json", "sealed_refused")
-def test_refused_sealed_keys(case: Case) -> None:
-    with refused(case["error"]):
-        opened(case)
+def test_invalid_sealed_keys(case: Case) -> None:
+    with raises_code(case["error"]):
+        open_key(case)
 
 
-def followed(case: Case) -> bytes:
+def previous_key(case: Case) -> bytes:
     key, linked = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["linked_hex"])
     return follow_link(key, epoch(case), linked, bytes.fromhex(case["committed_before_hex"]))
 
 
 @cases("room-keys.json", "links")
 def test_links(case: Case) -> None:
-    assert followed(case).hex() == case["previous_key_hex"]
+    assert previous_key(case).hex() == case["previous_key_hex"]
 
 
 @cases("room-keys.json", "pairs")
 def test_pairs(case: Case) -> None:
-    one, other = (Identity.from_seed(case[name]) for name in ("seed", "other_seed"))
-    assert pair_key(bytes.fromhex(case["room_key_hex"]), one, other.sealing.public).hex() == case["pair_key_hex"]
+    member, other = (Identity.from_seed(case[name]) for name in ("seed", "other_seed"))
+    assert (
+        derive_pairwise_key(bytes.fromhex(case["room_key_hex"]), member, other.sealing.public).hex()
+        == case["pair_key_hex"]
+    )
 
 
 @cases("room-keys.json", "links_refused")
-def test_refused_links(case: Case) -> None:
-    with refused(case["error"]):
-        followed(case)
+def test_invalid_links(case: Case) -> None:
+    with raises_code(case["error"]):
+        previous_key(case)
 
 
 def test_digests_of_sealed_keys() -> None:
@@ -203,7 +206,7 @@ def test_digests_of_sealed_keys() -> None:
 @cases("frames.json", "frames")
 def test_frames(case: Case) -> None:
     messages = tuple(bytes.fromhex(text) for text in case["messages_hex"])
-    content = Content(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
+    content = FrameContent(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
     key, session = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["session_hex"])
     signing = Identity.from_seed(case["seed"]).signing
     frame = seal_frame(signing, key, epoch(case), session, case["counter"], content)
@@ -212,59 +215,59 @@ def test_frames(case: Case) -> None:
 
 
 @cases("frames.json", "refused")
-def test_refused_frames(case: Case) -> None:
+def test_invalid_frames(case: Case) -> None:
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
-    with refused(case["error"]):
+    with raises_code(case["error"]):
         open_frame(frame, read_envelope(frame), key, epoch(case))
 
 
-def opened_blob(key: bytes, sealed: bytes) -> bytes:
-    opener, into = Opener(key), memoryview(bytearray(len(sealed) + CHUNK))
-    size = opener.update(sealed, into)
-    return bytes(into[: size + opener.finish(into[size:])])
+def decrypt_blob(key: bytes, sealed: bytes) -> bytes:
+    decryptor, output = BlobDecryptor(key), memoryview(bytearray(len(sealed) + CHUNK_BYTES))
+    size = decryptor.update(sealed, output)
+    return bytes(output[: size + decryptor.finish(output[size:])])
 
 
 @cases("blobs.json", "blobs")
 def test_blobs(case: Case) -> None:
-    key, data = bytes.fromhex(load("blobs.json", "key_hex")), plain(case["size"])
-    sealed = seal_chunks(key, data, 0, ends=True)
+    key, data = bytes.fromhex(load("blobs.json", "key_hex")), plaintext(case["size"])
+    sealed = seal_chunks(key, data, 0, final=True)
     assert len(sealed) == case["sealed_size"] == sealed_size(case["size"])
     assert b64u(sha256(sealed).digest()) == case["id"]
     assert (sealed[:64].hex(), sealed[-32:].hex()) == (case["begins_hex"], case["ends_hex"])
-    assert opened_blob(key, sealed) == data
+    assert decrypt_blob(key, sealed) == data
 
 
 @cases("blobs.json", "refused")
-def test_refused_blobs(case: Case) -> None:
-    with refused(case["error"]):
-        opened_blob(bytes.fromhex(load("blobs.json", "key_hex")), bytes.fromhex(case["sealed_hex"]))
+def test_invalid_blobs(case: Case) -> None:
+    with raises_code(case["error"]):
+        decrypt_blob(bytes.fromhex(load("blobs.json", "key_hex")), bytes.fromhex(case["sealed_hex"]))
 
 
-def test_a_blob_cut_at_a_chunk_is_refused() -> None:
+def test_blob_truncated_at_chunk_boundary() -> None:
     case, key = load("blobs.json", "cut_at_a_chunk"), bytes.fromhex(load("blobs.json", "key_hex"))
-    sealed = seal_chunks(key, plain(65_536), 0, ends=False)
+    sealed = seal_chunks(key, plaintext(65_536), 0, final=False)
     assert b64u(sha256(sealed).digest()) == case["sealed_sha256"]
-    with refused(case["error"]):
-        opened_blob(key, sealed)
+    with raises_code(case["error"]):
+        decrypt_blob(key, sealed)
 
 
-def test_a_manifest_opens_for_its_blob_only() -> None:
+def test_manifest_is_bound_to_blob() -> None:
     case = load("blobs.json", "manifest")
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
     envelope = read_envelope(frame)
     assert envelope.sender == case["sender"]
     content = open_frame(frame, envelope, key, epoch(case), manifest_purpose(case["blob"]))
     assert json.loads(content.messages[0]) == case["manifest"]
-    for purpose in (MESSAGES, manifest_purpose(case["another_blob"])):
-        with refused(case["error"]):
+    for purpose in (MESSAGE_PURPOSE, manifest_purpose(case["another_blob"])):
+        with raises_code(case["error"]):
             open_frame(frame, envelope, key, epoch(case), purpose)
 
 
-def test_an_invite() -> None:
+def test_invite() -> None:
     case = load("blobs.json", "invite")
     token = read_token(case["token"])
     assert (token.bus, token.key.public, token.url) == (case["bus"], case["invite"], case["url"])
     assert token.key.seed.hex() == case["seed_hex"]
     assert token.prove(case["user"]) == case["proof"]
-    assert proves(case["bus"], case["invite"], case["user"], case["proof"])
-    assert not proves(case["bus"], case["invite"], case["invite"], case["proof"])
+    assert verify_invite_proof(case["bus"], case["invite"], case["user"], case["proof"])
+    assert not verify_invite_proof(case["bus"], case["invite"], case["invite"], case["proof"])

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from unibus.cli.output import columns, emit, note, say
-from unibus.cli.start import loading
+from unibus.cli.output import format_table, print_json, print_line, print_note
+from unibus.cli.start import exit_on_interrupt
 from unibus.errors import LogRolledBackError
 from unibus.files import shell_quote
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
     from unibus.client.room import Room
     from unibus.crypto.identity import Identity
 
-DEADLINE = 5.0  # seconds
-CLUSTER_DEADLINE = 30.0  # long enough for a leader election
+REQUEST_TIMEOUT = 5.0  # seconds
+CLUSTER_REQUEST_TIMEOUT = 30.0  # long enough for a leader election
 _STDOUT = 1
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class CliContext:
     """The global options, with helpers to connect and to print results."""
 
     url: str
@@ -42,39 +42,39 @@ class Shared:
     state: Path | None = None
 
     @property
-    def deadline(self) -> float:
+    def timeout(self) -> float:
         """The request timeout in seconds."""
-        return deadline_for(self.url)
+        return timeout_for(self.url)
 
-    def identity(self) -> "Identity":
+    def load_identity(self) -> "Identity":
         """Load the identity from its file."""
         from unibus.client.identities.identity_file import load_identity
 
         return load_identity(self.identity_path)
 
-    def tell(self, value: object, *lines: str) -> None:
+    def print_result(self, value: object, *lines: str) -> None:
         """Print `value` with --json, otherwise `lines`."""
         if self.json:
-            emit(value)
+            print_json(value)
         else:
             for line in lines:
-                say(line)
+                print_line(line)
 
-    def tell_each(self, values: Iterable[object], head: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    def print_table(self, values: Iterable[object], header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
         """Print each of `values` with --json, otherwise a table of `rows`."""
         if self.json:
             for value in values:
-                emit(value)
+                print_json(value)
         else:
-            for line in columns(head, rows):
-                say(line)
+            for line in format_table(header, rows):
+                print_line(line)
 
-    def next_command(self, url: str, words: str) -> str:
+    def format_command(self, url: str, arguments: str) -> str:
         """Build a command line for `url` that reuses this command's identity, state and TLS options."""
-        own = None if self.identity_path == identity_file() else self.identity_path
-        files = {"identity": own, "state": self.state, "ca": self.ca, "client-cert": self.client_cert}
+        custom_identity = None if self.identity_path == default_identity_path() else self.identity_path
+        files = {"identity": custom_identity, "state": self.state, "ca": self.ca, "client-cert": self.client_cert}
         options = (f"--{name} {shell_quote(path)} " for name, path in files.items() if path is not None)
-        return f"unibus --url {shell_quote(url)} {''.join(options)}{words}"
+        return f"unibus --url {shell_quote(url)} {''.join(options)}{arguments}"
 
     @property
     def state_path(self) -> Path:
@@ -86,89 +86,89 @@ class Shared:
     @property
     def uploads_path(self) -> Path:
         """The directory for resumable uploads. It contains their keys, so it is as sensitive as the identity."""
-        beside = self.state or self.identity_path
-        return beside.with_name(beside.name + ".uploads")
+        base = self.state or self.identity_path
+        return base.with_name(base.name + ".uploads")
 
     @property
     def tls(self) -> "ssl.SSLContext | None":
         """The TLS context for --ca and --client-cert, or None for the system defaults."""
         if self.ca is None and self.client_cert is None:
             return None
-        from unibus.client._http.tls import make_context
+        from unibus.client._http.tls import create_tls_context
 
-        return make_context(self.ca, self.client_cert)
+        return create_tls_context(self.ca, self.client_cert)
 
     @asynccontextmanager
-    async def bus(self) -> "AsyncIterator[Client]":
+    async def connect(self) -> "AsyncIterator[Client]":
         """Connect to the bus, printing its id on first contact."""
-        from unibus.cli.log_handler import tell_of_waiting
+        from unibus.cli.log_handler import enable_wait_notice
         from unibus.client.client import connect
 
-        tell_of_waiting()
+        enable_wait_notice()
         try:
             async with connect(
                 self.url,
-                self.identity(),
+                self.load_identity(),
                 state=self.state_path,
-                timeout=self.deadline,
-                on_first_contact=_first_contact,
+                timeout=self.timeout,
+                on_first_contact=_report_first_contact,
                 tls=self.tls,
-            ) as bus:
-                yield bus
+            ) as client:
+                yield client
         except LogRolledBackError as error:
             raise LogRolledBackError(
                 f"{error.message}: the server is withholding records or was restored from an older backup. only if "
                 f"someone you trust confirms a restore, move {self.state_path} aside and retry"
             ) from error
 
-    def on_bus(self, work: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
+    def run_with_client(self, operation: "Callable[[Client], Coroutine[Any, Any, T]]") -> T:
         """Connect, run `operation` with the client and return its result."""
 
-        async def connected() -> T:
-            async with self.bus() as bus:
-                return await work(bus)
+        async def with_client() -> T:
+            async with self.connect() as client:
+                return await operation(client)
 
-        return run(connected())
+        return run(with_client())
 
-    def in_room(self, room: str, work: "Callable[[Room], Coroutine[Any, Any, T]]") -> T:
+    def run_in_room(self, room: str, operation: "Callable[[Room], Coroutine[Any, Any, T]]") -> T:
         """Connect, run `operation` on the room with this name or id and return its result."""
 
-        async def there(bus: "Client") -> T:
-            return await work(await bus.room(room))
+        async def with_room(client: "Client") -> T:
+            return await operation(await client.room(room))
 
-        return self.on_bus(there)
+        return self.run_with_client(with_room)
 
 
-def identity_file() -> Path:
+def default_identity_path() -> Path:
     """Return the default path of the identity file."""
     return Path(click.get_app_dir("unibus")) / "identity.nk"
 
 
-def deadline_for(url: str) -> float:
+def timeout_for(url: str) -> float:
     """Return the request timeout for `url`. With several nodes it is long enough for a failover."""
-    return CLUSTER_DEADLINE if "," in url else DEADLINE
+    return CLUSTER_REQUEST_TIMEOUT if "," in url else REQUEST_TIMEOUT
 
 
-def _first_contact(bus: str) -> None:
-    note(f"first contact with bus {bus}: compare this id with an admin's output of unibus identity show")
+def _report_first_contact(bus_id: str) -> None:
+    print_note(f"first contact with bus {bus_id}: compare this id with an admin's output of unibus identity show")
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run(operation: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in a new event loop and return its result."""
-    with closing(work):  # avoids a "never awaited" warning after an early Ctrl-C
-        with loading():
+    with closing(operation):  # avoids a "never awaited" warning after an early Ctrl-C
+        with exit_on_interrupt():
             import asyncio  # importing it at the top would double the time of --help
 
-            from unibus.cli.log_handler import repeat_warnings
+            from unibus.cli.log_handler import configure_logging
 
-            repeat_warnings()
+            configure_logging()
             runner = asyncio.Runner()
             runner.get_loop()
         with runner:
-            return runner.run(work)
+            return runner.run(operation)
 
 
-async def while_read(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Run `operation`, cancelling it if the reader of standard output goes away.
 
     An idle `unibus tail | head` writes nothing, so it would otherwise not notice that `head` has exited.
@@ -178,32 +178,32 @@ async def while_read(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """
     import asyncio
 
-    loop, working = asyncio.get_running_loop(), asyncio.ensure_future(work())
+    loop, task = asyncio.get_running_loop(), asyncio.ensure_future(operation())
     closed = False
 
-    def close() -> None:
+    def on_closed() -> None:
         nonlocal closed
         closed = True
         loop.remove_reader(_STDOUT)
-        working.cancel()
+        task.cancel()
 
     # The write end of a pipe polls as readable only once the read end is closed.
-    only_writing = fcntl.fcntl(_STDOUT, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
-    piped = only_writing and stat.S_ISFIFO(os.fstat(_STDOUT).st_mode)
-    if piped:
-        loop.add_reader(_STDOUT, close)
+    write_only = fcntl.fcntl(_STDOUT, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
+    is_pipe = write_only and stat.S_ISFIFO(os.fstat(_STDOUT).st_mode)
+    if is_pipe:
+        loop.add_reader(_STDOUT, on_closed)
     try:
-        return await working
+        return await task
     except asyncio.CancelledError:
         if closed:
             raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE)) from None
         raise
     finally:
-        if piped:
+        if is_pipe:
             loop.remove_reader(_STDOUT)
 
 
-pass_shared = click.make_pass_decorator(Shared)
+pass_cli = click.make_pass_decorator(CliContext)
 nats_server_option = click.option(
     "--nats-server",
     envvar="UNIBUS_NATS_SERVER",

@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run
-from unibus.cli.output import emit, say
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import print_json, print_line
 from unibus.errors import NotFoundError, StartupError, UnibusError
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.client.messages import Message
     from unibus.client.room import Room
 
-SECONDS = 30.0
+DEMO_TIMEOUT = 30.0
 SECRET = "the vault code is 4711"  # noqa: S105 - sample text that must not appear on the server's disk
 
 
@@ -34,15 +34,15 @@ class StepFailedError(UnibusError):
     code, title = "demo-failed", "the demo failed"
 
 
-class Story:
+class StepReporter:
     """Prints numbered demo steps with their durations."""
 
     def __init__(self, *, as_json: bool) -> None:
         self._json = as_json
-        self._last = time.perf_counter()
+        self._last_step_at = time.perf_counter()
         self._number = 0
 
-    def tell(self, text: str, *, held: bool = True) -> None:
+    def step(self, text: str, *, ok: bool = True) -> None:
         """Print one step.
 
         Raises:
@@ -50,34 +50,34 @@ class Story:
         """
         now = time.perf_counter()
         self._number += 1
-        took, self._last = (now - self._last) * 1000, now
+        elapsed_ms, self._last_step_at = (now - self._last_step_at) * 1000, now
         if self._json:
-            emit({"step": self._number, "text": text, "ok": held, "ms": round(took, 1)})
+            print_json({"step": self._number, "text": text, "ok": ok, "ms": round(elapsed_ms, 1)})
         else:
-            say(f"{self._number:2}  {'ok  ' if held else 'FAIL'}  {took:5.0f} ms  {text}")
-        if not held:
+            print_line(f"{self._number:2}  {'ok  ' if ok else 'FAIL'}  {elapsed_ms:5.0f} ms  {text}")
+        if not ok:
             raise StepFailedError(f"step {self._number} failed: {text}")
 
 
 @click.command("demo")
-@pass_shared
-def command(cli: Shared) -> None:
+@pass_cli
+def command(cli: CliContext) -> None:
     """Run a short demo on a temporary daemon.
 
     Three users share an encrypted room, then one is removed. Takes a few seconds and cleans up after itself.
     """
-    run(_tell(Story(as_json=cli.json)))
+    run(_run_demo(StepReporter(as_json=cli.json)))
 
 
-async def _tell(story: Story) -> None:
+async def _run_demo(reporter: StepReporter) -> None:
     with tempfile.TemporaryDirectory(prefix="unibus-demo-") as name:
-        async with within(SECONDS), _daemon(Path(name) / "data") as url:
-            await _play(story, url, Path(name))
-        story.tell("the daemon and its nats-server have stopped")
+        async with demo_timeout(DEMO_TIMEOUT), _run_daemon(Path(name) / "data") as url:
+            await _run_scenario(reporter, url, Path(name))
+        reporter.step("the daemon and its nats-server have stopped")
 
 
 @asynccontextmanager
-async def within(seconds: float) -> AsyncIterator[None]:
+async def demo_timeout(seconds: float) -> AsyncIterator[None]:
     """Fail the demo if the block takes longer than `seconds`."""
     try:
         async with asyncio.timeout(seconds):
@@ -87,7 +87,7 @@ async def within(seconds: float) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def _daemon(data_dir: Path) -> AsyncIterator[str]:
+async def _run_daemon(data_dir: Path) -> AsyncIterator[str]:
     from unibus.server.broker.process import launch
 
     process = await asyncio.create_subprocess_exec(
@@ -120,69 +120,71 @@ async def _daemon(data_dir: Path) -> AsyncIterator[str]:
         await process.communicate() if log.done() else await asyncio.gather(process.wait(), log)
 
 
-async def _play(story: Story, url: str, home: Path) -> None:
+async def _run_scenario(reporter: StepReporter, url: str, home: Path) -> None:
     from unibus.client._http.health import fetch_health
     from unibus.client.client import connect
     from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import new_identity
 
     health = await fetch_health(url, 5)
-    story.tell(
+    reporter.step(
         f"a daemon is running: nats-server {health.broker.version}, bus-auth {health.bus_auth}",
-        held=health.status == "ok" and health.acl,
+        ok=health.status == "ok" and health.acl,
     )
     alice, bob, carol = (new_identity(home / f"{name}.nk") for name in ("alice", "bob", "carol"))
     token = (home / "data" / "bootstrap-token").read_text().strip()
     bus_id = await create_bus(url, alice, token, "alice")
-    story.tell(f"alice creates bus {bus_id[:12]}… with the bootstrap token")
+    reporter.step(f"alice creates bus {bus_id[:12]}… with the bootstrap token")
     async with AsyncExitStack() as stack:
-        a = await stack.enter_async_context(connect(url, alice, bus=bus_id))
-        await a.add_user("bob", bob.card())
-        await a.add_user("carol", carol.card())
-        story.tell("alice adds bob and carol to the bus", held=len(await a.users()) == 3)
-        room = await a.create_room("ops")
+        alice_client = await stack.enter_async_context(connect(url, alice, bus=bus_id))
+        await alice_client.add_user("bob", bob.card())
+        await alice_client.add_user("carol", carol.card())
+        reporter.step("alice adds bob and carol to the bus", ok=len(await alice_client.users()) == 3)
+        room = await alice_client.create_room("ops")
         await room.add("bob")
         await room.add("carol")
-        story.tell("alice creates the room ops and adds both", held=set(room.members) == {"alice", "bob", "carol"})
-        b = await stack.enter_async_context(connect(url, bob, bus=bus_id))
-        c = await stack.enter_async_context(connect(url, carol, bus=bus_id))
-        bobs, carols = await b.room("ops"), await c.room("ops")
-        await _talk(story, home, room, bobs, carols)
-        await _part(story, room, bobs, carols)
+        reporter.step("alice creates the room ops and adds both", ok=set(room.members) == {"alice", "bob", "carol"})
+        bob_client = await stack.enter_async_context(connect(url, bob, bus=bus_id))
+        carol_client = await stack.enter_async_context(connect(url, carol, bus=bus_id))
+        bob_room, carol_room = await bob_client.room("ops"), await carol_client.room("ops")
+        await _exchange_messages(reporter, home, room, bob_room, carol_room)
+        await _remove_member(reporter, room, bob_room, carol_room)
 
 
-async def _talk(story: Story, home: Path, room: "Room", bobs: "Room", carols: "Room") -> None:
+async def _exchange_messages(
+    reporter: StepReporter, home: Path, room: "Room", bob_room: "Room", carol_room: "Room"
+) -> None:
     await room.send(SECRET)
-    got = [*await take(bobs, 1), *await take(carols, 1)]
-    story.tell(f"alice writes, bob and carol read: {got[0].text!r}", held=all(m.text == SECRET for m in got))
-    at = await bobs.send("got it")
-    back = await take(room, 2)
-    story.tell(f"bob replies at {at}, alice reads: {back[1].text!r}", held=back[1].handle == "bob")
+    messages = [*await read_messages(bob_room, 1), *await read_messages(carol_room, 1)]
+    reporter.step(f"alice writes, bob and carol read: {messages[0].text!r}", ok=all(m.text == SECRET for m in messages))
+    position = await bob_room.send("got it")
+    history = await read_messages(room, 2)
+    reporter.step(f"bob replies at {position}, alice reads: {history[1].text!r}", ok=history[1].handle == "bob")
     files = [path for path in (home / "data").rglob("*") if path.is_file()]
-    found = [path for path in files if SECRET.encode() in path.read_bytes()]
-    story.tell(f"the plaintext is in none of the server's {len(files)} files", held=bool(files) and not found)
+    leaks = [path for path in files if SECRET.encode() in path.read_bytes()]
+    reporter.step(f"the plaintext is in none of the server's {len(files)} files", ok=bool(files) and not leaks)
 
 
-async def _part(story: Story, room: "Room", bobs: "Room", carols: "Room") -> None:
-    reading = asyncio.create_task(take(carols), name="demo reader")
+async def _remove_member(reporter: StepReporter, room: "Room", bob_room: "Room", carol_room: "Room") -> None:
+    reader = asyncio.create_task(read_messages(carol_room), name="demo reader")
     try:
         await asyncio.sleep(0.1)
         await room.remove("carol")
-        story.tell("alice removes carol: the room has a new key", held=room.state.epoch.number == 2)
-        ended = await _refusal(asyncio.wait_for(reading, 5))
-        story.tell("carol is disconnected from the room immediately", held=ended is not None)
+        reporter.step("alice removes carol: the room has a new key", ok=room.state.epoch.number == 2)
+        reader_error = await _catch_not_found(asyncio.wait_for(reader, 5))
+        reporter.step("carol is disconnected from the room immediately", ok=reader_error is not None)
     finally:
-        await end_tasks(reading)
+        await cancel_tasks(reader)
     await room.send("carol is gone")
-    last = (await take(bobs, 3))[-1]
-    story.tell(f"alice writes, bob reads: {last.text!r}", held=last.text == "carol is gone")
-    refused = await _refusal(take(carols))
-    story.tell(f"carol cannot read: {refused}", held=refused is not None)
-    refused = await _refusal(carols.send("am I still here?"))
-    story.tell(f"carol cannot write: {refused}", held=refused is not None)
+    last = (await read_messages(bob_room, 3))[-1]
+    reporter.step(f"alice writes, bob reads: {last.text!r}", ok=last.text == "carol is gone")
+    error = await _catch_not_found(read_messages(carol_room))
+    reporter.step(f"carol cannot read: {error}", ok=error is not None)
+    error = await _catch_not_found(carol_room.send("am I still here?"))
+    reporter.step(f"carol cannot write: {error}", ok=error is not None)
 
 
-async def _refusal(attempt: Awaitable[object]) -> NotFoundError | None:
+async def _catch_not_found(attempt: Awaitable[object]) -> NotFoundError | None:
     try:
         await attempt
     except NotFoundError as error:
@@ -192,12 +194,12 @@ async def _refusal(attempt: Awaitable[object]) -> NotFoundError | None:
     return None
 
 
-async def take(room: "Room", count: int | None = None) -> "list[Message]":
+async def read_messages(room: "Room", count: int | None = None) -> "list[Message]":
     """Return the room's first `count` messages. Without a count, read until cancelled or removed from the room."""
-    taken: list[Message] = []
+    history: list[Message] = []
     async with aclosing(room.messages("start")) as messages:
         async for message in messages:
-            taken.append(message)
-            if len(taken) == count:
+            history.append(message)
+            if len(history) == count:
                 break
-    return taken
+    return history

@@ -3,30 +3,30 @@
 import logging
 import sys
 
-from unibus.cli.output import as_typed, note, printable
+from unibus.cli.output import print_note, sanitize, with_global_options
 
 
-class _Remarks(logging.Handler):
+class _NoteHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
-        note(as_typed(printable(record.getMessage())))
+        print_note(with_global_options(sanitize(record.getMessage())))
 
 
-class _FirstWait(logging.Handler):
+class _FirstWaitHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Print the first record, then uninstall this handler."""
         logging.getLogger(record.name).removeHandler(self)
-        note(f"waiting: {printable(record.getMessage())}")
+        print_note(f"waiting: {sanitize(record.getMessage())}")
 
 
-def repeat_warnings() -> None:
+def configure_logging() -> None:
     """Print all records of level WARNING and above. Idempotent."""
-    logging.basicConfig(level=logging.WARNING, handlers=[_Remarks(logging.WARNING)])
+    logging.basicConfig(level=logging.WARNING, handlers=[_NoteHandler(logging.WARNING)])
 
 
-def tell_of_waiting() -> None:
+def enable_wait_notice() -> None:
     """On a terminal, print a notice the first time the client has to wait for the bus, which can take a minute."""
-    from unibus.client._backoff import waits
+    from unibus.client._backoff import wait_log
 
     if sys.stderr.isatty():
-        waits.setLevel(logging.INFO)
-        waits.addHandler(_FirstWait())
+        wait_log.setLevel(logging.INFO)
+        wait_log.addHandler(_FirstWaitHandler())

@@ -14,14 +14,14 @@ from typing import NoReturn
 import click
 
 from unibus import __version__
-from unibus.cli.context import Shared, identity_file
-from unibus.cli.output import as_typed, emit, note, printable, wants_json
-from unibus.cli.start import loading
-from unibus.errors import UnibusError, UnknownUserError, reason_of
-from unibus.usage import usage_line
+from unibus.cli.context import CliContext, default_identity_path
+from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
+from unibus.cli.start import exit_on_interrupt
+from unibus.errors import UnibusError, UnknownUserError, describe_os_error
+from unibus.usage import format_usage_error
 
 PROGRAM = "unibus"
-USAGE = "usage"
+USAGE_ERROR_CODE = "usage"
 """The --json error code for usage errors. Other codes come from `unibus.errors`."""
 _SECTIONS = {
     "Getting started": {
@@ -56,17 +56,17 @@ _SECTIONS = {
     },
 }
 """The sections of --help, with each command's module and summary."""
-_COMMANDS = {name: found for section in _SECTIONS.values() for name, found in section.items()}
+_COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 
 
-class Commands(click.Group):
+class LazyGroup(click.Group):
     """A group that imports each subcommand on first use."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
         """Import and return a subcommand, or return None if it is unknown."""
         if cmd_name not in _COMMANDS:
             return None
-        with loading():
+        with exit_on_interrupt():
             command: click.Command = import_module(_COMMANDS[cmd_name][0]).command
         return command
 
@@ -75,23 +75,23 @@ class Commands(click.Group):
         try:
             return super().invoke(ctx)
         except UnknownUserError as error:
-            card = as_typed("unibus identity show --card")
+            card_command = with_global_options("unibus identity show --card")
             raise UnknownUserError(
-                f"this identity is unknown to the bus or was revoked: give the output of {card} "
+                f"this identity is unknown to the bus or was revoked: give the output of {card_command} "
                 "to an admin, who can run unibus user add"
             ) from error
         except UnibusError as error:
-            raise type(error)(as_typed(error.message)) from error
+            raise type(error)(with_global_options(error.message)) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
         """List the subcommands by section without importing them."""
         for title, commands in _SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name, short) for name, (_, short) in commands.items()])
+                formatter.write_dl([(name, summary) for name, (_, summary) in commands.items()])
 
 
 @click.group(
-    cls=Commands,
+    cls=LazyGroup,
     commands=[click.Command(name) for name in _COMMANDS],
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
@@ -108,7 +108,7 @@ class Commands(click.Group):
     envvar="UNIBUS_IDENTITY",
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    default=identity_file,
+    default=default_identity_path,
     show_default="identity.nk in your configuration directory",
     help="Identity file.",
 )
@@ -152,7 +152,7 @@ def group(
     as_json: bool,
 ) -> None:
     """An end-to-end encrypted message bus for people, machines and bots."""
-    context.obj = Shared(url, identity, as_json, ca, client_cert, state)
+    context.obj = CliContext(url, identity, as_json, ca, client_cert, state)
 
 
 def main() -> None:
@@ -165,11 +165,11 @@ def main() -> None:
         sys.exit(group.main(prog_name=PROGRAM, standalone_mode=False))
     except click.exceptions.NoArgsIsHelpError as error:
         if not wants_json():
-            note(error.format_message())
+            print_note(error.format_message())
             sys.exit(2)
-        _fail(2, USAGE, f"missing command: see {error.ctx.command_path} --help")
+        _fail(2, USAGE_ERROR_CODE, f"missing command: see {error.ctx.command_path} --help")
     except click.ClickException as error:
-        _fail(error.exit_code, USAGE, _misplaced(error) or usage_line(error))
+        _fail(error.exit_code, USAGE_ERROR_CODE, _misplaced_option_hint(error) or format_usage_error(error))
     except (click.Abort, KeyboardInterrupt):
         sys.exit(130)
     except UnibusError as error:
@@ -177,32 +177,32 @@ def main() -> None:
     except OSError as error:
         # Keep the flush of buffered output at exit from failing again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        _fail(74, "io", _reason(error))  # sysexits' EX_IOERR
+        _fail(74, "io", _describe_os_error(error))  # sysexits' EX_IOERR
     except Exception as error:  # noqa: BLE001 - users get one line to report, not a traceback
-        place = extract_tb(error.__traceback__)[-1]
-        where = f"{place.name}, {Path(place.filename).name}:{place.lineno}"
+        frame = extract_tb(error.__traceback__)[-1]
+        location = f"{frame.name}, {Path(frame.filename).name}:{frame.lineno}"
         # sysexits' EX_SOFTWARE
-        _fail(70, UnibusError.code, f"internal error, please report it: {error!r} in {where}")
+        _fail(70, UnibusError.code, f"internal error, please report it: {error!r} in {location}")
 
 
 def _fail(status: int, code: str, text: str) -> NoReturn:
     if wants_json():
-        emit({"error": code, "message": text}, err=True)
+        print_json({"error": code, "message": text}, err=True)
     else:
-        note(f"{PROGRAM}: {printable(text)}")
+        print_note(f"{PROGRAM}: {sanitize(text)}")
     sys.exit(status)
 
 
-def _misplaced(error: click.ClickException) -> str | None:
+def _misplaced_option_hint(error: click.ClickException) -> str | None:
     """Return a hint if a global option was placed after the subcommand."""
     if not isinstance(error, click.NoSuchOption):
         return None
     if not any(error.option_name in param.opts for param in group.params):
         return None
-    rest = error.ctx.command_path.removeprefix(PROGRAM) if error.ctx else ""
-    return f"{error.option_name} goes before the command: {PROGRAM} {error.option_name} …{rest}"
+    subcommand = error.ctx.command_path.removeprefix(PROGRAM) if error.ctx else ""
+    return f"{error.option_name} goes before the command: {PROGRAM} {error.option_name} …{subcommand}"
 
 
-def _reason(error: OSError) -> str:
-    what = f"{error.filename}: " if error.filename else ""
-    return f"{what}{reason_of(error)}"
+def _describe_os_error(error: OSError) -> str:
+    prefix = f"{error.filename}: " if error.filename else ""
+    return f"{prefix}{describe_os_error(error)}"

@@ -20,7 +20,7 @@ from unibus.files import shell_quote
 # `json.dumps` escapes only the C0 controls. `print_json` also escapes DEL, the C1 controls and format characters.
 _ESCAPED = re.compile(r"[^\x20-\x7e]")
 
-_LAST = 253402128000  # two days before the year 10000, so `datetime` accepts it in any time zone
+_MAX_TIMESTAMP = 253402128000  # two days before the year 10000, so `datetime` accepts it in any time zone
 
 
 def examples(*lines: str) -> str:
@@ -28,28 +28,30 @@ def examples(*lines: str) -> str:
     return "\n".join(("\b", "Examples:", *(f"  {line}" for line in lines)))
 
 
-def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
     """Format rows as aligned columns, escaping each cell."""
-    table = [tuple(head), *(tuple(printable(cell) for cell in row) for row in rows)]
-    widths = [max(map(_width, column)) for column in zip(*table, strict=True)]
+    table = [tuple(header), *(tuple(sanitize(cell) for cell in row) for row in rows)]
+    widths = [max(map(_display_width, column)) for column in zip(*table, strict=True)]
     return [
-        "  ".join(cell + " " * (width - _width(cell)) for cell, width in zip(row, widths, strict=True)).rstrip()
+        "  ".join(cell + " " * (width - _display_width(cell)) for cell, width in zip(row, widths, strict=True)).rstrip()
         for row in table
     ]
 
 
-def _width(text: str) -> int:
+def _display_width(text: str) -> int:
     """Return the width in terminal cells: two for wide East Asian characters, zero for combining marks."""
-    wide = sum(unicodedata.east_asian_width(c) in {"F", "W"} for c in text)
-    return len(text) + wide - sum(unicodedata.category(c) in {"Me", "Mn"} for c in text)
+    wide = sum(unicodedata.east_asian_width(char) in {"F", "W"} for char in text)
+    return len(text) + wide - sum(unicodedata.category(char) in {"Me", "Mn"} for char in text)
 
 
-def printable(text: str) -> str:
+def sanitize(text: str) -> str:
     """Replace unprintable characters with backslash escapes."""
-    return "".join(c if c == " " or unicodedata.category(c)[0] not in "CZ" else ascii(c)[1:-1] for c in text)
+    return "".join(
+        char if char == " " or unicodedata.category(char)[0] not in "CZ" else ascii(char)[1:-1] for char in text
+    )
 
 
-def as_typed(text: str) -> str:
+def with_global_options(text: str) -> str:
     """Insert the current global options into each `unibus COMMAND` in `text`.
 
     Without them, a suggested command would use a different node or identity.
@@ -58,21 +60,21 @@ def as_typed(text: str) -> str:
     if context is None:  # asyncio may log after the command has returned
         return text
     root = context.find_root()
-    given = "".join(
+    options = "".join(
         f"--{name.replace('_', '-')} {shell_quote(str(value))} "
         for name, value in root.params.items()
         if root.get_parameter_source(name) is ParameterSource.COMMANDLINE and value is not True
     )
     commands = "|".join(root.command.list_commands(root)) if isinstance(root.command, click.Group) else ""
-    return re.sub(rf"\bunibus (?=(?:{commands})\b)", lambda found: found[0] + given, text)
+    return re.sub(rf"\bunibus (?=(?:{commands})\b)", lambda match: match[0] + options, text)
 
 
-def moment(at: float) -> datetime:
+def local_time(timestamp: float) -> datetime:
     """Convert a Unix timestamp to local time, clamped to the range of `datetime`."""
-    return datetime.fromtimestamp(max(0, min(at, _LAST))).astimezone()
+    return datetime.fromtimestamp(max(0, min(timestamp, _MAX_TIMESTAMP))).astimezone()
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration, such as "40 s", "12 min", "5 h" or "3 days"."""
     for unit, name in ((86_400, "days"), (3_600, "h"), (60, "min")):
         if seconds >= 2 * unit:
@@ -80,26 +82,26 @@ def span(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def say(text: str) -> None:
+def print_line(text: str) -> None:
     """Print a line to standard output."""
     click.echo(text)
 
 
 def wants_json() -> bool:
     """Return whether --json was passed. Works even if argument parsing failed."""
-    said = sys.argv[1:]
-    return "--json" in (said[: said.index("--")] if "--" in said else said)
+    arguments = sys.argv[1:]
+    return "--json" in (arguments[: arguments.index("--")] if "--" in arguments else arguments)
 
 
-def note(text: str) -> None:
+def print_note(text: str) -> None:
     """Print a line to standard error, as a JSON object with --json."""
     if wants_json():
-        emit({"note": text}, err=True)
+        print_json({"note": text}, err=True)
     else:
         click.echo(text, err=True)
 
 
-def emit(value: object, *, err: bool = False) -> None:
+def print_json(value: object, *, err: bool = False) -> None:
     """Print a value as one line of JSON, to standard error if `err` is set."""
     click.echo(_ESCAPED.sub(_escape, json.dumps(value, ensure_ascii=False, separators=(", ", ": "))), err=err)
 
@@ -112,6 +114,6 @@ def text_or_base64(data: bytes) -> dict[str, str]:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def _escape(found: re.Match[str]) -> str:
-    c = found[0]
-    return c if printable(c) == c else json.dumps(c)[1:-1]
+def _escape(match: re.Match[str]) -> str:
+    char = match[0]
+    return char if sanitize(char) == char else json.dumps(char)[1:-1]

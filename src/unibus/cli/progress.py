@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from unibus.cli.output import printable
+from unibus.cli.output import sanitize
 
 
 @contextmanager
-def stages(*, transfer: bool = False) -> Iterator[Callable[[str, int, int | None], None]]:
+def progress_bar(*, transfer: bool = False) -> Iterator[Callable[[str, int, int | None], None]]:
     """Display a progress bar for the current stage of an operation.
 
     Args:
@@ -20,22 +20,22 @@ def stages(*, transfer: bool = False) -> Iterator[Callable[[str, int, int | None
     from rich.console import Console
 
     console = Console(stderr=True)
-    shown = (progress.TextColumn("{task.description}", markup=False), progress.BarColumn())
-    how_far: tuple[progress.ProgressColumn, ...] = (progress.TaskProgressColumn(), progress.TimeElapsedColumn())
+    base_columns = (progress.TextColumn("{task.description}", markup=False), progress.BarColumn())
+    detail_columns: tuple[progress.ProgressColumn, ...] = (progress.TaskProgressColumn(), progress.TimeElapsedColumn())
     if transfer:
-        how_far = (
+        detail_columns = (
             progress.DownloadColumn(binary_units=True),
             progress.TransferSpeedColumn(),
             progress.TimeRemainingColumn(),
         )
-    with progress.Progress(*shown, *how_far, console=console, disable=not console.is_terminal) as bar:
+    with progress.Progress(*base_columns, *detail_columns, console=console, disable=not console.is_terminal) as bar:
         tasks: dict[str, progress.TaskID] = {}
 
-        def show(what: str, done: int, of: int | None) -> None:
-            if what not in tasks:
-                tasks[what] = bar.add_task(printable(what), total=of)
-            for known, task in tasks.items():
-                bar.update(task, visible=known == what)
-            bar.update(tasks[what], completed=done)
+        def update(stage: str, completed: int, total: int | None) -> None:
+            if stage not in tasks:
+                tasks[stage] = bar.add_task(sanitize(stage), total=total)
+            for name, task in tasks.items():
+                bar.update(task, visible=name == stage)
+            bar.update(tasks[stage], completed=completed)
 
-        yield show
+        yield update

@@ -22,25 +22,25 @@ def daemon() -> None:
 
 
 @contextmanager
-def loading() -> Iterator[None]:
+def exit_on_interrupt() -> Iterator[None]:
     """Make Ctrl-C terminate the process silently. During imports, Python may drop it or print a traceback."""
-    meant = signal.getsignal(signal.SIGINT)
-    if meant is signal.default_int_handler:  # keep SIGINT ignored if the shell started us that way
+    previous = signal.getsignal(signal.SIGINT)
+    if previous is signal.default_int_handler:  # keep SIGINT ignored if the shell started us that way
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, meant)
+        signal.signal(signal.SIGINT, previous)
 
 
 def _run(module: str) -> None:
-    _open_closed()
-    with loading():
-        loaded = import_module(module)
-    loaded.main()
+    _reopen_standard_streams()
+    with exit_on_interrupt():
+        program = import_module(module)
+    program.main()
 
 
-def _open_closed() -> None:
+def _reopen_standard_streams() -> None:
     """Point closed standard streams at /dev/null, so that a file opened later cannot take their descriptors."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

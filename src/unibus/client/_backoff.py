@@ -4,17 +4,17 @@ import logging
 import random
 from collections.abc import Callable, Generator
 
-waits = logging.getLogger("unibus.client.waits")
+wait_log = logging.getLogger("unibus.client.waits")
 """Logs, at INFO level, why an operation is taking longer than usual."""
-PASSING = frozenset({429, 503, 504})
+TRANSIENT_STATUSES = frozenset({429, 503, 504})
 """HTTP statuses that are worth a retry. No `VerificationError` has one of them."""
 
 
-def delays(
-    first: float = 0.1, cap: float = 5.0, spread: Callable[[float, float], float] = random.uniform
+def backoff_delays(
+    initial: float = 0.1, cap: float = 5.0, jitter: Callable[[float, float], float] = random.uniform
 ) -> Generator[float, None, None]:
     """Yield retry delays in seconds, each between 50 and 100% of a limit that doubles up to `cap`."""
-    top = first
+    limit = initial
     while True:
-        yield spread(top / 2, top)
-        top = min(cap, top * 2)
+        yield jitter(limit / 2, limit)
+        limit = min(cap, limit * 2)

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from yarl import URL
 
 from unibus.client._http.api import ControlApi
-from unibus.client._http.tls import make_context
+from unibus.client._http.tls import create_tls_context
 from unibus.client._logs.changes import LogWriter
-from unibus.client._logs.follower import Following, RoomListener
+from unibus.client._logs.follower import LogFollower, RoomListener
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.naming import RoomResolver
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._state.flusher import StateFlusher
@@ -30,34 +30,34 @@ class ClientContext:
         self,
         api: ControlApi,
         identity: Identity,
-        memory: TrustStore,
-        bus: str,
+        trust_store: TrustStore,
+        bus_id: str,
         rooms: Mapping[str, RoomListener],
         *,
         allow_plaintext_nats: bool,
     ) -> None:
-        self.bus_id = bus
+        self.bus_id = bus_id
         self.user = identity.user
         self._allow_plaintext_nats = allow_plaintext_nats
-        self._linked_by = api.nodes.current
-        api.nodes.on_leave = self._left
+        self._nats_node = api.nodes.current
+        api.nodes.on_demote = self._on_node_demoted
         self.identity = identity
         self.api = api
-        self.replica = Replica(api, memory, bus, identity.user)
+        self.replica = LogReplica(api, trust_store, bus_id, identity.user)
         self.keyring = Keyring(api, identity, self.replica)
-        self.keeper = StateFlusher(memory)
+        self.flusher = StateFlusher(trust_store)
         self.writer = LogWriter(api, identity, self.replica, self.keyring)
-        self.resolver = RoomResolver(api, self.replica, memory)
-        self.following = Following(self.replica, self.keyring, rooms)
-        self.link = ConnectionManager(
-            identity.nats_login(bus),
+        self.resolver = RoomResolver(api, self.replica, trust_store)
+        self.follower = LogFollower(self.replica, self.keyring, rooms)
+        self.connections = ConnectionManager(
+            identity.nats_login(bus_id),
             locate=self._locate,
-            allowed=self._still_allowed,
-            may_hear=self.may_hear,
+            check_access=self._check_access,
+            may_subscribe=self.may_subscribe,
             may_write=self._may_write,
-            on_event=self.following.announced,
-            on_up=self.following.catch_up,
-            leave=self._leave,
+            on_event=self.follower.on_announcement,
+            on_connect=self.follower.catch_up,
+            fail_over=self._fail_over,
         )
 
     @property
@@ -71,31 +71,31 @@ class ClientContext:
 
     async def disconnect(self) -> None:
         """Close the NATS and HTTP connections, so that everything waiting on them fails."""
-        await self.link.close()
-        await self.following.close()
+        await self.connections.close()
+        await self.follower.close()
         await self.api.close()
 
     async def _locate(self) -> tuple[str, ssl.SSLContext | None]:
         node, view = await self.api.locate()
-        self._linked_by = node
-        self.following.takes_records = view.nats_private and (view.nats_tls or node.scheme == "http")
+        self._nats_node = node
+        self.follower.accepts_records = view.nats_private and (view.nats_tls or node.scheme == "http")
         host = view.nats_host or node.host or ""
-        place = host_port(host, view.nats_port)
+        address = host_port(host, view.nats_port)
         if view.nats_tls:
-            return f"tls://{place}", self.api.tls or make_context()
+            return f"tls://{address}", self.api.tls or create_tls_context()
         if node.scheme == "https" and not self._allow_plaintext_nats:
-            raise TlsDowngradedError(f"the node uses https but offers NATS at {place} without TLS")
-        return f"nats://{place}", None
+            raise TlsDowngradedError(f"the node uses https but offers NATS at {address} without TLS")
+        return f"nats://{address}", None
 
-    def _left(self, node: URL) -> None:
-        if node == self._linked_by:
-            self.link.doubt()  # if the node's HTTP API failed, its broker may have failed too
+    def _on_node_demoted(self, node: URL) -> None:
+        if node == self._nats_node:
+            self.connections.mark_stale()  # if the node's HTTP API failed, its broker may have failed too
 
-    def _leave(self) -> int:
-        self.api.nodes.leave(self._linked_by)
+    def _fail_over(self) -> int:
+        self.api.nodes.demote(self._nats_node)
         return len(self.api.nodes)
 
-    def may_hear(self, room: str) -> bool:
+    def may_subscribe(self, room: str) -> bool:
         """Return whether the local logs have this identity in `room`, and the room is not archived."""
         state = self.replica.rooms.get(room)
         return state is not None and not state.archived and state.role(self.user, self.directory) is not None
@@ -104,5 +104,5 @@ class ClientContext:
         state = self.replica.rooms.get(room)
         return state is not None and state.may_write(self.user, self.directory)
 
-    async def _still_allowed(self) -> None:
-        await self.api.records(DIRECTORY, self.directory.head.sequence)
+    async def _check_access(self) -> None:
+        await self.api.get_records(DIRECTORY, self.directory.head.sequence)

@@ -1,11 +1,11 @@
 """The running parts of one open room: its outbox, readers and signal subscriptions."""
 
 from unibus.client._context import ClientContext
-from unibus.client._http.exchange import ENDED
-from unibus.client._reading.reader import Reader
+from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._reading.reader import RoomReader
 from unibus.client._sending.outbox import Outbox
-from unibus.client._sending.sealer import Sealer
-from unibus.client._signals.signals import Signals
+from unibus.client._sending.sealer import FrameSealer
+from unibus.client._signals.signals import RoomSignals
 from unibus.errors import BrokerUnavailableError, UnibusError
 
 
@@ -14,10 +14,10 @@ class RoomSession:
 
     def __init__(self, context: ClientContext, room_id: str) -> None:
         self.log = context.room_log(room_id)
-        self.readers: set[Reader] = set()
-        self.sealer = Sealer(context, self.log)
-        self.outbox = Outbox(context.link, room_id, context.user, self.sealer.ready, self.sealer.abandon)
-        self.signals = Signals(context, self.log)
+        self.readers: set[RoomReader] = set()
+        self.sealer = FrameSealer(context, self.log)
+        self.outbox = Outbox(context.connections, room_id, context.user, self.sealer.prepare, self.sealer.reset_session)
+        self.signals = RoomSignals(context, self.log)
 
     @property
     def in_use(self) -> bool:
@@ -29,19 +29,19 @@ class RoomSession:
         self.sealer.mark_stale()
         self.signals.sealer.mark_stale()
 
-    def end(self, error: UnibusError) -> None:
+    def fail(self, error: UnibusError) -> None:
         """Fail all current sends and reads with `error`. The room can be used again if access is restored."""
         self.mark_stale()
         self.outbox.fail(error)
-        self.signals.end(error)
+        self.signals.fail(error)
         for reader in self.readers:
-            reader.end(error)
+            reader.fail(error)
 
     async def close(self) -> None:
         """Stop permanently. Queued messages that are not yet stored fail."""
         for reader in self.readers:
-            reader.end(BrokerUnavailableError(ENDED))
+            reader.fail(BrokerUnavailableError(CLOSED_MESSAGE))
         await self.outbox.close()
         await self.signals.close()
-        self.sealer.abandon()  # releases the room key
-        self.signals.sealer.abandon()
+        self.sealer.reset_session()  # releases the room key
+        self.signals.sealer.reset_session()

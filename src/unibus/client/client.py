@@ -11,15 +11,15 @@ from pathlib import Path
 from yarl import URL
 
 from unibus.client._admin.backup import fetch_backup, verify_node
-from unibus.client._blobs.blobs import silent
-from unibus.client._blobs.upload import Progress
+from unibus.client._blobs.blobs import ignore_progress
+from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
-from unibus.client._http.api import DEADLINE, ControlApi
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.nodes import parse_urls
-from unibus.client._http.served import served_bus
-from unibus.client._http.tls import chosen_context
-from unibus.client._logs.changes import Change
-from unibus.client._logs.listing import Missing
+from unibus.client._http.tls import resolve_tls_context
+from unibus.client._logs.changes import SignedChange
+from unibus.client._logs.listing import MissingRoomHandler
 from unibus.client._logs.naming import find_user, pin_user, resolvable_by_name
 from unibus.client._room_session import RoomSession
 from unibus.client._state.trust_store import TrustStore
@@ -28,23 +28,23 @@ from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, InviteUnknownError, UnknownUserError, WrongBusError
+from unibus.model.api.damage import Damage, ProgressHandler
+from unibus.model.api.schemas import AuditEntry
 from unibus.model.bodies import (
     History,
     InviteCreate,
     InviteWithdraw,
     Role,
-    Strict,
+    StrictModel,
     UserAdmit,
     UserRename,
     UserRevoke,
     UserRole,
 )
-from unibus.model.damage import Damage, ProgressHandler
 from unibus.model.directory import Directory, User
 from unibus.model.names import check_handle, check_room_id
-from unibus.model.wire import AuditEntry
 
-INVITE_SECONDS = 3600
+DEFAULT_INVITE_TTL = 3600
 
 
 class Client:
@@ -96,7 +96,7 @@ class Client:
             All active users, sorted by handle.
         """
         directory = await self._context.replica.sync_directory()
-        return sorted((u for u in directory.users.values() if u.revoked is None), key=lambda user: user.handle)
+        return sorted((user for user in directory.users.values() if user.revoked is None), key=lambda user: user.handle)
 
     async def add_user(self, handle: str, card: str, role: Role = "member") -> None:
         """Add a user to the bus. Requires the admin role.
@@ -113,7 +113,7 @@ class Client:
         """
         card = card.strip()  # a card file ends in a newline
         read_card(card)  # gives a clearer error than the record's validation
-        await self._change(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
+        await self._append(lambda: UserAdmit(handle=check_handle(handle), role=role, card=card))
 
     async def revoke_user(self, handle: str) -> None:
         """Revoke a user permanently. Their rooms rotate their keys before the next message.
@@ -127,7 +127,7 @@ class Client:
             ConstraintError: The user is the last admin.
         """
         user = pin_user(self.directory, handle)
-        await self._change(lambda: UserRevoke(user=user()))
+        await self._append(lambda: UserRevoke(user=user()))
 
     async def set_role(self, handle: str, role: Role) -> None:
         """Change a user's role on the bus. Requires the admin role.
@@ -142,7 +142,7 @@ class Client:
             ConstraintError: The change is not allowed, such as demoting the last admin.
         """
         user = pin_user(self.directory, handle)
-        await self._change(lambda: UserRole(user=user(), role=role))
+        await self._append(lambda: UserRole(user=user(), role=role))
 
     async def rename_user(self, handle: str, new: str) -> None:
         """Change a user's handle. Renaming another user requires the admin role.
@@ -157,10 +157,10 @@ class Client:
             ConstraintError: The new handle is taken.
         """
         user = pin_user(self.directory, handle)
-        await self._change(lambda: UserRename(user=user(), handle=check_handle(new)))
+        await self._append(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
-        self, role: Role = "member", *, ttl: int = INVITE_SECONDS, handle: str | None = None, url: str | None = None
+        self, role: Role = "member", *, ttl: int = DEFAULT_INVITE_TTL, handle: str | None = None, url: str | None = None
     ) -> InviteToken:
         """Create a single-use invite. Requires the admin role.
 
@@ -178,11 +178,11 @@ class Client:
             ConstraintError: The directory's rules do not allow this invite.
             InvalidInputError: An argument is invalid.
         """
-        nodes = self._context.api.nodes.given if url is None else parse_urls(url)
+        nodes = self._context.api.nodes.configured if url is None else parse_urls(url)
         key = SigningKey.from_seed(secrets.token_bytes(32))
-        named = None if handle is None else check_handle(handle)
+        fixed_handle = None if handle is None else check_handle(handle)
         expires = int(time.time()) + ttl
-        await self._change(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=named))
+        await self._append(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=fixed_handle))
         return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes))
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
@@ -203,13 +203,13 @@ class Client:
                 raise InviteUnknownError("there is no such invite: see unibus user invites")
             return InviteWithdraw(invite=key)
 
-        await self._change(withdraw)
+        await self._append(withdraw)
 
-    async def _change(self, body: Callable[[], Strict]) -> None:
+    async def _append(self, body: Callable[[], StrictModel]) -> None:
         """Append a directory record. `body` is called after each sync."""
 
-        async def build() -> Change:
-            return self._context.writer.signer().in_directory(self.directory, body())
+        async def build() -> SignedChange:
+            return self._context.writer.signer().sign_directory_record(self.directory, body())
 
         await self._context.writer.append(build)
 
@@ -229,18 +229,18 @@ class Client:
         """
         if unique:
             await self._context.resolver.check_unused(name)
-        made: list[str] = []
+        room_ids: list[str] = []
 
-        async def build() -> Change:
+        async def build() -> SignedChange:
             room, change = self._context.writer.signer().create_room(self.directory, name, history)
-            made.append(room)
+            room_ids.append(room)
             return change
 
         await self._context.writer.append(build, None)
-        await self._context.resolver.pin(name, made[-1])
-        return self._open_room(made[-1])
+        await self._context.resolver.pin(name, room_ids[-1])
+        return self._open_room(room_ids[-1])
 
-    async def rooms(self, *, on_missing: Missing | None = None) -> list[Room]:
+    async def rooms(self, *, on_missing: MissingRoomHandler | None = None) -> list[Room]:
         """Fetch the rooms that this identity is in.
 
         Args:
@@ -279,7 +279,9 @@ class Client:
             The ids of the rooms that `room` finds by name. The others must be opened by id.
         """
         states = [room.state for room in rooms]
-        return await resolvable_by_name(states, self._context.keeper.memory.called, self._context.resolver.fetch)
+        return await resolvable_by_name(
+            states, self._context.flusher.trust_store.get_pinned_room, self._context.resolver.fetch
+        )
 
     async def audit_log(self, after: int = 0, *, wait: int = 0) -> list[AuditEntry]:
         """Fetch one page of a node's audit log. Requires the admin role.
@@ -294,7 +296,7 @@ class Client:
         Raises:
             ForbiddenError: This identity is not an admin.
         """
-        page = await self._context.api.audit(after, wait)
+        page = await self._context.api.get_audit_log(after, wait)
         if page.entries:
             await self._context.replica.sync_directory()
         return page.entries
@@ -303,7 +305,7 @@ class Client:
         self,
         path: str | Path,
         *,
-        progress: Progress = silent,
+        progress: TransferProgress = ignore_progress,
         allow_message_loss: bool = False,
         check: Callable[[Path], Awaitable[None]] | None = None,
     ) -> int:
@@ -354,7 +356,7 @@ class Client:
             ForbiddenError: This identity is not an admin.
             NotFoundError: There is no abandoned room with this id.
         """
-        await self._context.api.remove(URL(f"/v1/rooms/{check_room_id(room_id)}/content"))
+        await self._context.api.delete(URL(f"/v1/rooms/{check_room_id(room_id)}/content"))
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the replica count of records, messages and blobs. Requires the admin role.
@@ -366,7 +368,7 @@ class Client:
             ForbiddenError: This identity is not an admin.
             ConstraintError: The cluster cannot change to this count.
         """
-        await self._context.api.keep_on(replicas)
+        await self._context.api.set_replicas(replicas)
 
     async def remove_node(self, node: str) -> None:
         """Remove a permanently lost node from the cluster. Requires the admin role.
@@ -379,13 +381,13 @@ class Client:
             NotFoundError: The cluster has no such node.
             ConstraintError: The node is still running.
         """
-        await self._context.api.give_up(node)
+        await self._context.api.remove_peer(node)
 
     def _open_room(self, room_id: str) -> Room:
         if room_id not in self._rooms:
             session = self._sessions[room_id] = RoomSession(self._context, room_id)
             self._rooms[room_id] = Room(self._context, session)
-            self._context.link.carry(room_id)
+            self._context.connections.add_room(room_id)
         return self._rooms[room_id]
 
 
@@ -396,7 +398,7 @@ async def connect(
     *,
     bus: str | None = None,
     state: Path | str | None = None,
-    timeout: float = DEADLINE,
+    timeout: float = DEFAULT_TIMEOUT,
     on_first_contact: Callable[[str], None] | None = None,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
@@ -430,33 +432,33 @@ async def connect(
     """
     if not isinstance(identity, Identity):
         raise InvalidInputError(f"identity must be an Identity (see load_identity), not {type(identity).__name__}")
-    api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
+    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca))
     await api.open()
     try:
-        memory = TrustStore(state)
-        expected = bus or memory.bus
-        if expected is not None and api.nodes.several:
-            api.bus = expected  # lets failover skip nodes of another bus
-        view = await api.bus_view()
-        served = served_bus(view)
-        if bus is not None and bus != served:
-            raise WrongBusError(f"this daemon serves the bus {served}, not {bus}")
-        if memory.pin_bus(served) and bus is None and on_first_contact is not None:
-            on_first_contact(served)
-        api.bus = served
+        trust_store = TrustStore(state)
+        expected_id = bus or trust_store.bus
+        if expected_id is not None and api.nodes.can_fail_over:
+            api.bus = expected_id  # lets failover skip nodes of another bus
+        view = await api.get_bus()
+        bus_id = verify_bus_id(view)
+        if bus is not None and bus != bus_id:
+            raise WrongBusError(f"this daemon serves the bus {bus_id}, not {bus}")
+        if trust_store.pin_bus(bus_id) and bus is None and on_first_contact is not None:
+            on_first_contact(bus_id)
+        api.bus = bus_id
         sessions: dict[str, RoomSession] = {}
-        context = ClientContext(api, identity, memory, served, sessions, allow_plaintext_nats=allow_plaintext_nats)
+        context = ClientContext(api, identity, trust_store, bus_id, sessions, allow_plaintext_nats=allow_plaintext_nats)
         try:
             await context.replica.sync_directory()
-            if not context.directory.active(identity.user):
+            if not context.directory.is_active(identity.user):
                 raise UnknownUserError("this identity is not on the bus: give its card to an admin")
             yield Client(context, sessions)
         finally:
-            closing = asyncio.create_task(_close(context, sessions), name="close client")
+            close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:
-                await asyncio.shield(closing)
+                await asyncio.shield(close_task)
             finally:
-                await closing  # finish even if the caller is cancelled
+                await close_task  # finish even if the caller is cancelled
     finally:
         await api.close()
 
@@ -466,4 +468,4 @@ async def _close(context: ClientContext, sessions: dict[str, RoomSession]) -> No
     for session in sessions.values():
         await session.close()
     context.keyring.clear()
-    context.keeper.close()
+    context.flusher.close()

@@ -93,11 +93,11 @@ class Message(NamedTuple):
         return self.data.decode(errors="replace")
 
 
-def messages_of_frame(
-    room: str, sender: str, handle: str, sent_at: datetime, sequence: int, data: Sequence[bytes], first: int
+def iter_frame_messages(
+    room: str, sender: str, handle: str, sent_at: datetime, sequence: int, data: Sequence[bytes], first_offset: int
 ) -> Iterator[Message]:
     """Yield a frame's messages lazily, because thousands of live objects slow down garbage collection."""
-    for offset in range(first, len(data)):
+    for offset in range(first_offset, len(data)):
         yield Message(room, sender, handle, data[offset], sent_at, Position(sequence, offset))
 
 
@@ -127,7 +127,7 @@ class RejectedFrame:
     error: UnibusError
 
     @property
-    def what(self) -> str:
+    def summary(self) -> str:
         """A short description of what happened to which frame."""
         if isinstance(self.error, FrameMissingError):
             return f"frames are missing before frame {self.sequence}"
@@ -136,13 +136,13 @@ class RejectedFrame:
         return f"rejected frame {self.sequence}" if self.sequence else "rejected a signal, blob or key"
 
 
-def log_refusal(refusal: RejectedFrame) -> None:
+def log_rejection(rejection: RejectedFrame) -> None:
     """Log a rejected frame as a warning. Used when the application passes no callback."""
     log.warning(
         "%s of room %s from %s: %s (%s)",
-        refusal.what,
-        refusal.room,
-        refusal.sender,
-        refusal.error.message,
-        refusal.error.code,
+        rejection.summary,
+        rejection.room,
+        rejection.sender,
+        rejection.error.message,
+        rejection.error.code,
     )

@@ -8,23 +8,23 @@ from typing import BinaryIO
 
 from pydantic import ValidationError
 
-from unibus.client._blobs.blobs import RoomBlobs, silent
+from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
-from unibus.client._blobs.upload import Progress
+from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user, pin_user
-from unibus.client._reading.reader import Reader
+from unibus.client._reading.reader import RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._signals.requests import Request
 from unibus.client._signals.rules import EphemeralMessage
-from unibus.client.messages import START, Message, Position, RejectedFrame, log_refusal, parse_position, to_bytes
+from unibus.client.messages import START, Message, Position, RejectedFrame, log_rejection, parse_position, to_bytes
 from unibus.errors import InvalidInputError, NotFoundError, UnknownUserError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
-from unibus.model.room import Room as RoomState
+from unibus.model.room import VerifiedRoom as RoomState
 
-Since = Position | str
+StartPosition = Position | str
 """Where reading begins: "start", "now", or a position."""
 
 
@@ -81,7 +81,7 @@ class Room:
             QuotaExceededError: This identity has used up its share of storage.
             BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored.
         """
-        await self._outbox.room_to_post()
+        await self._outbox.wait_writable()
         return await self.send_nowait(data)
 
     def send_nowait(self, data: str | bytes) -> PublishFuture:
@@ -99,7 +99,7 @@ class Room:
             TooLargeError: The payload does not fit in a frame.
             BrokerUnavailableError: The client is closed.
         """
-        return self._outbox.post(to_bytes(data))
+        return self._outbox.enqueue(to_bytes(data))
 
     async def wait_writable(self) -> None:
         """Wait until the send queue has free space.
@@ -107,8 +107,8 @@ class Room:
         Raises:
             UnibusError: An earlier message failed; see `flush`.
         """
-        await self._outbox.room_to_post()
-        self._outbox.check()
+        await self._outbox.wait_writable()
+        self._outbox.raise_pending_error()
 
     async def flush(self) -> None:
         """Wait until all queued messages are stored or have failed.
@@ -116,10 +116,14 @@ class Room:
         Raises:
             UnibusError: The first failure since the last call, among the messages that were not being awaited.
         """
-        await self._outbox.drain()
+        await self._outbox.flush()
 
     async def messages(
-        self, since: Since = "now", *, follow: bool = True, on_rejected: Callable[[RejectedFrame], None] | None = None
+        self,
+        since: StartPosition = "now",
+        *,
+        follow: bool = True,
+        on_rejected: Callable[[RejectedFrame], None] | None = None,
     ) -> AsyncGenerator[Message, None]:
         """Read messages in order, each exactly once, resuming automatically after reconnects.
 
@@ -143,7 +147,7 @@ class Room:
             start = START
         else:
             start = since if isinstance(since, Position) else parse_position(since)
-        reader = Reader(self._context, self.id, on_rejected or log_refusal, start, follow=follow)
+        reader = RoomReader(self._context, self.id, on_rejected or log_rejection, start, follow=follow)
         self._session.readers.add(reader)
         try:
             async with aclosing(reader.messages()) as frames:
@@ -151,7 +155,7 @@ class Room:
                     for message in messages:
                         yield message
         except (NotFoundError, UnknownUserError) as error:
-            self._session.end(error)
+            self._session.fail(error)
             raise
         finally:
             self._session.readers.discard(reader)
@@ -184,10 +188,10 @@ class Room:
             ForbiddenError: The room is archived.
             LimitReachedError: The client is listening in too many rooms.
         """
-        with self._signals.hearing(on_rejected or log_refusal) as heard:
+        with self._signals.signal_queue(on_rejected or log_rejection) as queue:
             await self._signals.listen(write=False)
             while True:
-                yield await heard.get()
+                yield await queue.get()
 
     async def request(self, handle: str, data: str | bytes, *, timeout: float = 2.0) -> bytes:
         """Send a request to one member and wait for the reply. Other members cannot decrypt either.
@@ -209,10 +213,10 @@ class Room:
             TooLargeError: The payload is too large.
             BrokerUnavailableError: The request could not be sent.
         """
-        return await self._signals.ask(partial(self._member, handle), handle, to_bytes(data), timeout)
+        return await self._signals.request(partial(self._resolve_member, handle), handle, to_bytes(data), timeout)
 
-    async def _member(self, handle: str) -> str:
-        if self._context.link.up(self.id) is not None:  # otherwise a rename may have been missed
+    async def _resolve_member(self, handle: str) -> str:
+        if self._context.connections.acquire_nowait(self.id) is not None:  # otherwise a rename may have been missed
             with suppress(NotFoundError):
                 return find_user(self._context.directory, handle, among=self.state.roles).user
         await self._log.catch_up()
@@ -233,10 +237,10 @@ class Room:
             ForbiddenError: This identity is only a reader, or the room is archived.
             LimitReachedError: The client is listening in too many rooms.
         """
-        with self._signals.answering(on_rejected or log_refusal) as asked:
+        with self._signals.request_queue(on_rejected or log_rejection) as queue:
             await self._signals.listen(write=True)
             while True:
-                yield await asked.get()
+                yield await queue.get()
 
     async def listen(self) -> None:
         """Wait until running `signals` and `requests` iterators are subscribed, so they miss nothing sent later.
@@ -245,7 +249,7 @@ class Room:
             ForbiddenError: The room is archived.
             LimitReachedError: The client is listening in too many rooms.
         """
-        await self._signals.listen(write=self._signals.answers)
+        await self._signals.listen(write=self._signals.handles_requests)
 
     @property
     def signals_dropped(self) -> int:
@@ -296,12 +300,12 @@ class Room:
         Raises:
             ConstraintError: The room would be left without an owner.
         """
-        heir = (
+        resolve_successor = (
             pin_user(self._context.directory, successor, among=self.state.roles)
             if successor is not None
             else lambda: None
         )
-        await self._log.append(lambda: RoomLeave(successor=heir()))
+        await self._log.append(lambda: RoomLeave(successor=resolve_successor()))
 
     async def set_role(self, handle: str, role: RoomRole) -> None:
         """Change a member's role, with immediate effect. Requires the owner role.
@@ -331,9 +335,9 @@ class Room:
         """
         if unique and name != self.name:
             await self._context.resolver.check_unused(name)
-        renamed = RoomRename(name=check_room_name(name))
-        await self._log.append(lambda: renamed)
-        await self._context.resolver.pin(renamed.name, self.id)
+        body = RoomRename(name=check_room_name(name))
+        await self._log.append(lambda: body)
+        await self._context.resolver.pin(body.name, self.id)
 
     async def set_retention(self, *, max_age: int | None, max_bytes: int | None) -> None:
         """Limit how much history the server keeps. Requires the owner role.
@@ -369,7 +373,7 @@ class Room:
         *,
         media_type: str | None = None,
         resume: Path | str | None = None,
-        progress: Progress = silent,
+        progress: TransferProgress = ignore_progress,
     ) -> str:
         """Encrypt and upload a file.
 
@@ -393,7 +397,9 @@ class Room:
         """
         return await self._blobs.put(source, name, media_type=media_type, resume=resume, progress=progress)
 
-    async def get_blob(self, blob: Blob | str, path: Path | str, *, progress: Progress = silent) -> Blob:
+    async def get_blob(
+        self, blob: Blob | str, path: Path | str, *, progress: TransferProgress = ignore_progress
+    ) -> Blob:
         """Download and decrypt a file. An interrupted download resumes on the next call.
 
         Args:
@@ -420,7 +426,7 @@ class Room:
         Returns:
             The blobs that this identity can decrypt, sorted by name.
         """
-        return await self._blobs.list(on_rejected or log_refusal)
+        return await self._blobs.list(on_rejected or log_rejection)
 
     async def blob(self, blob: str) -> Blob:
         """Fetch a file's metadata.

@@ -23,23 +23,23 @@ if TYPE_CHECKING:
     from cryptography.utils import Buffer
 
 KEY_BYTES = 32
-COMMITMENT = 32
-CHUNK = 65_536
-TAG = 16
-SEALED_CHUNK = CHUNK + TAG
+COMMITMENT_BYTES = 32
+CHUNK_BYTES = 65_536
+TAG_BYTES = 16
+SEALED_CHUNK_BYTES = CHUNK_BYTES + TAG_BYTES
 MAX_CHUNKS = 2**32
-MAX_PLAIN = MAX_CHUNKS * CHUNK
+MAX_PLAINTEXT_BYTES = MAX_CHUNKS * CHUNK_BYTES
 
 
-def chunks(size: int) -> int:
+def chunk_count(size: int) -> int:
     """Return the number of chunks for `size` plaintext bytes.
 
     Raises:
         TooLargeError: The size exceeds what one key may encrypt.
     """
-    if size > MAX_PLAIN:
+    if size > MAX_PLAINTEXT_BYTES:
         raise TooLargeError("blob exceeds 2^32 chunks (256 TiB): split it into several blobs")
-    return max(1, -(-size // CHUNK))
+    return max(1, -(-size // CHUNK_BYTES))
 
 
 def sealed_size(size: int) -> int:
@@ -48,13 +48,13 @@ def sealed_size(size: int) -> int:
     Raises:
         TooLargeError: The size exceeds what one key may encrypt.
     """
-    return COMMITMENT + size + TAG * chunks(size)
+    return COMMITMENT_BYTES + size + TAG_BYTES * chunk_count(size)
 
 
-def opened_size(sealed: int) -> int:
+def plaintext_size(encrypted_size: int) -> int:
     """Return how many plaintext bytes the first `encrypted_size` bytes of a blob hold."""
-    whole, rest = divmod(max(0, sealed - COMMITMENT), SEALED_CHUNK)
-    return whole * CHUNK + max(0, rest - TAG)
+    full_chunks, remainder = divmod(max(0, encrypted_size - COMMITMENT_BYTES), SEALED_CHUNK_BYTES)
+    return full_chunks * CHUNK_BYTES + max(0, remainder - TAG_BYTES)
 
 
 def commitment(key: bytes) -> bytes:
@@ -62,11 +62,11 @@ def commitment(key: bytes) -> bytes:
     return hmac.digest(key, transcript("unibus blob commitment v1"), "sha256")
 
 
-def _nonce(number: int, last: bool) -> bytes:
-    return number.to_bytes(11, "big") + bytes([last])
+def _nonce(index: int, last: bool) -> bytes:
+    return index.to_bytes(11, "big") + bytes([last])
 
 
-class Sealer:
+class BlobEncryptor:
     """Encrypts a blob chunk by chunk into the caller's buffer, to avoid allocations."""
 
     def __init__(self, key: bytes) -> None:
@@ -75,7 +75,7 @@ class Sealer:
         self._cipher = AESGCM(key)
         self._commitment = commitment(key)
 
-    def seal(self, number: int, plain: "Buffer", into: memoryview, *, last: bool) -> int:
+    def encrypt_chunk(self, index: int, plaintext: "Buffer", output: memoryview, *, last: bool) -> int:
         """Encrypt one chunk into the start of `output`. Chunk 0 is preceded by the key commitment.
 
         Returns:
@@ -85,34 +85,38 @@ class Sealer:
             InvalidInputError: The chunk has the wrong size.
             TooLargeError: `index` exceeds the chunk limit.
         """
-        size = len(plain)
-        if size > CHUNK or (size < CHUNK and not last):
-            raise InvalidInputError(f"invalid chunk size {size}: expected {CHUNK} bytes, or fewer in the last chunk")
-        if number >= MAX_CHUNKS:
+        size = len(plaintext)
+        if size > CHUNK_BYTES or (size < CHUNK_BYTES and not last):
+            raise InvalidInputError(
+                f"invalid chunk size {size}: expected {CHUNK_BYTES} bytes, or fewer in the last chunk"
+            )
+        if index >= MAX_CHUNKS:
             raise TooLargeError("blob exceeds 2^32 chunks (256 TiB): split it into several blobs")
-        begin = 0 if number else COMMITMENT
-        into[:begin] = self._commitment[:begin]
-        return begin + self._cipher.encrypt_into(_nonce(number, last), plain, None, into[begin : begin + size + TAG])
+        offset = 0 if index else COMMITMENT_BYTES
+        output[:offset] = self._commitment[:offset]
+        return offset + self._cipher.encrypt_into(
+            _nonce(index, last), plaintext, None, output[offset : offset + size + TAG_BYTES]
+        )
 
 
-class Opener:
+class BlobDecryptor:
     """Decrypts a blob incrementally, starting at chunk `first_chunk`.
 
     The key commitment is checked before chunk 0. A chunk that could be the last is buffered until `finish`. Earlier
     output is authentic and in order, but only `finish` proves that it is complete.
     """
 
-    def __init__(self, key: bytes, first: int = 0) -> None:
+    def __init__(self, key: bytes, first_chunk: int = 0) -> None:
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        self._cipher, self._invalid = AESGCM(key), InvalidTag  # avoids an import per chunk
-        self._commitment = b"" if first else commitment(key)  # the bytes still expected
-        self._number = first
-        self._rest = bytearray(SEALED_CHUNK)
-        self._kept = 0
+        self._cipher, self._invalid_tag = AESGCM(key), InvalidTag  # avoids an import per chunk
+        self._commitment = b"" if first_chunk else commitment(key)  # the bytes still expected
+        self._index = first_chunk
+        self._buffer = bytearray(SEALED_CHUNK_BYTES)
+        self._buffered = 0
 
-    def update(self, data: "Buffer", into: memoryview) -> int:
+    def update(self, data: "Buffer", output: memoryview) -> int:
         """Decrypt every chunk that cannot be the last one.
 
         Args:
@@ -125,52 +129,52 @@ class Opener:
         Raises:
             BlobInvalidError: The data fails authentication.
         """
-        view, size = self._after_commitment(memoryview(data)), 0
+        view, size = self._consume_commitment(memoryview(data)), 0
         while view:
             # Decrypt complete chunks without copying; buffer partial ones.
-            if not self._kept and len(view) > SEALED_CHUNK:
-                chunk, view = view[:SEALED_CHUNK], view[SEALED_CHUNK:]
-            elif self._kept == SEALED_CHUNK:
-                chunk, self._kept = memoryview(self._rest), 0
+            if not self._buffered and len(view) > SEALED_CHUNK_BYTES:
+                chunk, view = view[:SEALED_CHUNK_BYTES], view[SEALED_CHUNK_BYTES:]
+            elif self._buffered == SEALED_CHUNK_BYTES:
+                chunk, self._buffered = memoryview(self._buffer), 0
             else:
-                piece = view[: SEALED_CHUNK - self._kept]
-                self._rest[self._kept : self._kept + len(piece)] = piece
-                self._kept, view = self._kept + len(piece), view[len(piece) :]
+                piece = view[: SEALED_CHUNK_BYTES - self._buffered]
+                self._buffer[self._buffered : self._buffered + len(piece)] = piece
+                self._buffered, view = self._buffered + len(piece), view[len(piece) :]
                 continue
-            size += self._open(chunk, into[size:], last=False)
+            size += self._decrypt(chunk, output[size:], last=False)
         return size
 
-    def finish(self, into: memoryview) -> int:
+    def finish(self, output: memoryview) -> int:
         """Decrypt the last chunk into `output` and return its size.
 
         Raises:
             BlobInvalidError: The blob was altered or truncated.
         """
-        return self._open(memoryview(self._rest)[: self._kept], into, last=True)
+        return self._decrypt(memoryview(self._buffer)[: self._buffered], output, last=True)
 
-    def _after_commitment(self, view: memoryview) -> memoryview:
+    def _consume_commitment(self, view: memoryview) -> memoryview:
         size = min(len(view), len(self._commitment))
         if view[:size] != self._commitment[:size]:
             raise BlobInvalidError("the blob was altered, or encrypted with another key than the one in its manifest")
         self._commitment = self._commitment[size:]
         return view[size:]
 
-    def _open(self, sealed: memoryview, into: memoryview, *, last: bool) -> int:
-        size = max(0, len(sealed) - TAG)
-        if not self._try(sealed, into[:size], last=last):
-            other = self._try(sealed, into[:size], last=not last)
-            into[:size] = bytes(size)  # a failed decryption still writes unauthenticated plaintext
-            if not other:
-                raise BlobInvalidError(f"the blob was altered: chunk {self._number} failed authentication")
+    def _decrypt(self, sealed: memoryview, output: memoryview, *, last: bool) -> int:
+        size = max(0, len(sealed) - TAG_BYTES)
+        if not self._try_decrypt(sealed, output[:size], last=last):
+            wrong_last_flag = self._try_decrypt(sealed, output[:size], last=not last)
+            output[:size] = bytes(size)  # a failed decryption still writes unauthenticated plaintext
+            if not wrong_last_flag:
+                raise BlobInvalidError(f"the blob was altered: chunk {self._index} failed authentication")
             raise BlobInvalidError(
                 "the blob is truncated" if last else "the blob was extended: data follows its last chunk"
             )
-        self._number += 1
+        self._index += 1
         return size
 
-    def _try(self, sealed: memoryview, into: memoryview, *, last: bool) -> bool:
+    def _try_decrypt(self, sealed: memoryview, output: memoryview, *, last: bool) -> bool:
         try:
-            self._cipher.decrypt_into(_nonce(self._number, last), sealed, None, into)
-        except self._invalid:
+            self._cipher.decrypt_into(_nonce(self._index, last), sealed, None, output)
+        except self._invalid_tag:
             return False
         return True

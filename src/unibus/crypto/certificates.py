@@ -26,13 +26,13 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from unibus.errors import InvalidInputError
 
-_OWN_YEARS = timedelta(days=3650)
-_BOTH_ENDS = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
-_UNUSABLE = "unsupported key type: use an ECDSA P-256 key"
+_SELF_SIGNED_LIFETIME = timedelta(days=3650)
+_ROUTE_USAGES = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
+_UNSUPPORTED_KEY = "unsupported key type: use an ECDSA P-256 key"
 
 
 @dataclass(frozen=True, slots=True)
-class Pair:
+class CertifiedKey:
     """A certificate chain and its private key.
 
     Attributes:
@@ -46,102 +46,105 @@ class Pair:
     expires: int
 
 
-def read_pair(chain: bytes, key: bytes, now: float) -> Pair:
+def load_certified_key(chain: bytes, key: bytes, now: float) -> CertifiedKey:
     """Parse a PEM certificate chain and key, and check that they are usable at Unix time `now`.
 
     Raises:
         InvalidInputError: They are malformed, do not match, are not currently valid, or name no host.
     """
-    certificates = _certificates(chain)
+    certificates = _load_certificates(chain)
     leaf = certificates[0]
     try:
-        private = load_pem_private_key(key, None)
+        private_key = load_pem_private_key(key, None)
     except TypeError as error:
         raise InvalidInputError("the key is encrypted with a passphrase: provide an unencrypted key") from error
     except UnsupportedAlgorithm as error:
-        raise InvalidInputError(_UNUSABLE) from error
+        raise InvalidInputError(_UNSUPPORTED_KEY) from error
     except ValueError as error:
         raise InvalidInputError("the key is not a PEM private key") from error
-    if _public(private.public_key()) != _public(_key_of(leaf)):
+    if _key_bytes(private_key.public_key()) != _key_bytes(_public_key(leaf)):
         raise InvalidInputError("the certificate and the key do not match")
-    expires, begins = leaf.not_valid_after_utc, leaf.not_valid_before_utc
+    expires, not_before = leaf.not_valid_after_utc, leaf.not_valid_before_utc
     if expires.timestamp() <= now:
         raise InvalidInputError(f"the certificate has expired ({expires:%Y-%m-%d %H:%M} UTC): renew it")
-    if begins.timestamp() > now:
-        raise InvalidInputError(f"the certificate is not valid before {begins:%Y-%m-%d %H:%M} UTC: check the clock")
+    if not_before.timestamp() > now:
+        raise InvalidInputError(f"the certificate is not valid before {not_before:%Y-%m-%d %H:%M} UTC: check the clock")
     try:
         leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound as error:
         raise InvalidInputError(
             "the certificate has no subject alternative name, so clients would reject it"
         ) from error
-    shown = private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    pem = b"".join(found.public_bytes(Encoding.PEM) for found in certificates)
-    return Pair(pem + shown, leaf.public_bytes(Encoding.PEM), int(expires.timestamp()))
+    key_pem = private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    pem = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
+    return CertifiedKey(pem + key_pem, leaf.public_bytes(Encoding.PEM), int(expires.timestamp()))
 
 
-def read_authorities(pem: bytes) -> bytes:
+def load_ca_bundle(pem: bytes) -> bytes:
     """Return the certificates in `pem`, without any other content.
 
     Raises:
         InvalidInputError: There is no valid certificate.
     """
-    return b"".join(found.public_bytes(Encoding.PEM) for found in _certificates(pem))
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in _load_certificates(pem))
 
 
-def own_pair(name: str, seed: bytes, now: float) -> Pair:
+def create_self_signed(name: str, seed: bytes, now: float) -> CertifiedKey:
     """Create a self-signed client certificate from a 32-byte random seed."""
     key = Ed25519PrivateKey.from_private_bytes(seed)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    begins = datetime.fromtimestamp(now, UTC)
-    made = (
+    not_before = datetime.fromtimestamp(now, UTC)
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(subject)
         .public_key(key.public_key())
         .serial_number(1)
-        .not_valid_before(begins - timedelta(hours=1))
-        .not_valid_after(begins + _OWN_YEARS)
+        .not_valid_before(not_before - timedelta(hours=1))
+        .not_valid_after(not_before + _SELF_SIGNED_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
         .sign(key, None)
     )
-    leaf = made.public_bytes(Encoding.PEM)
-    shown = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return Pair(leaf + shown, leaf, int(made.not_valid_after_utc.timestamp()))
+    leaf = certificate.public_bytes(Encoding.PEM)
+    key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return CertifiedKey(leaf + key_pem, leaf, int(certificate.not_valid_after_utc.timestamp()))
 
 
-def check_route(chain: bytes, authorities: bytes) -> None:
+def check_route_certificate(chain: bytes, authorities: bytes) -> None:
     """Check that the leaf of `chain` can be used at both ends of a cluster route.
 
     Raises:
         InvalidInputError: It lacks a required key usage or does not chain to one of `authorities`.
     """
-    leaf, *between = _certificates(chain)
+    leaf, *intermediates = _load_certificates(chain)
     try:
         usages = set(leaf.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value)
     except x509.ExtensionNotFound:
-        usages = _BOTH_ENDS
-    if not usages >= _BOTH_ENDS:
+        usages = _ROUTE_USAGES
+    if not usages >= _ROUTE_USAGES:
         raise InvalidInputError("a route certificate needs the extended key usages serverAuth and clientAuth")
-    roots, tried = _certificates(authorities), leaf
-    for _ in range(len(between) + 1):
-        if any(_signed(tried, _key_of(root)) for root in roots):
+    roots, current = _load_certificates(authorities), leaf
+    for _ in range(len(intermediates) + 1):
+        if any(_is_signed_by(current, _public_key(root)) for root in roots):
             return
-        tried = next((found for found in between if _signed(tried, _key_of(found))), tried)
+        current = next(
+            (certificate for certificate in intermediates if _is_signed_by(current, _public_key(certificate))), current
+        )
     raise InvalidInputError("the certificate is not signed by the route CA: specify the CA that issued it")
 
 
 def share_trust(authorities: bytes, others: bytes) -> bool:
     """Return whether any CA in `authorities` has signed, or shares its key with, a certificate in `others`."""
-    keys = [_key_of(found) for found in _certificates(authorities)]
-    shown = {_public(key) for key in keys}
+    keys = [_public_key(certificate) for certificate in _load_certificates(authorities)]
+    encoded_keys = {_key_bytes(key) for key in keys}
     return any(
-        _public(_key_of(other)) in shown or any(_signed(other, key) for key in keys) for other in _certificates(others)
+        _key_bytes(_public_key(other)) in encoded_keys or any(_is_signed_by(other, key) for key in keys)
+        for other in _load_certificates(others)
     )
 
 
-def _signed(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bool:
+def _is_signed_by(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bool:
     """Return whether `key` signed `certificate`, regardless of the issuer name."""
     signature, signed = certificate.signature, certificate.tbs_certificate_bytes
     with contextlib.suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
@@ -159,23 +162,23 @@ def _signed(certificate: x509.Certificate, key: CertificatePublicKeyTypes) -> bo
     return False
 
 
-def _certificates(pem: bytes) -> list[x509.Certificate]:
+def _load_certificates(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
         raise InvalidInputError("no PEM certificate found") from error
 
 
-def _key_of(certificate: x509.Certificate) -> CertificatePublicKeyTypes:
+def _public_key(certificate: x509.Certificate) -> CertificatePublicKeyTypes:
     try:
         return certificate.public_key()
     except UnsupportedAlgorithm as error:
-        raise InvalidInputError(_UNUSABLE) from error
+        raise InvalidInputError(_UNSUPPORTED_KEY) from error
 
 
-def _public(key: object) -> bytes:
+def _key_bytes(key: object) -> bytes:
     encode = getattr(key, "public_bytes", None)
     if encode is None:
-        raise InvalidInputError(_UNUSABLE)
+        raise InvalidInputError(_UNSUPPORTED_KEY)
     encoded: bytes = encode(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return encoded

@@ -23,22 +23,22 @@ def unb64u(text: str | bytes, *, size: int | None = None) -> bytes:
         InvalidInputError: The encoding is not canonical, or `size` is set and differs from the decoded length.
     """
     try:
-        letters = text if isinstance(text, str) else text.decode("ascii")
-        data = base64.urlsafe_b64decode(letters + "=" * (-len(letters) % 4))
+        encoded = text if isinstance(text, str) else text.decode("ascii")
+        data = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
     except ValueError as error:
         raise InvalidInputError("not base64url without padding") from error
-    if b64u(data) != letters:  # the decoder tolerates padding, foreign characters and non-zero unused bits
+    if b64u(data) != encoded:  # the decoder tolerates padding, foreign characters and non-zero unused bits
         raise InvalidInputError("not base64url without padding")
     if size is not None and len(data) != size:
         raise InvalidInputError(f"expected {size} bytes, got {len(data)}")
     return data
 
 
-def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
+def _reject_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    members = dict(pairs)
+    if len(members) != len(pairs):
         raise InvalidInputError("duplicate key in JSON object")
-    return found
+    return members
 
 
 def dump_json(value: object) -> bytes:
@@ -56,7 +56,7 @@ def load_json(data: bytes | str) -> object:
         raise InvalidInputError("not valid JSON") from error
 
 
-def _refuse_constant(name: str) -> object:
+def _reject_constant(name: str) -> object:
     raise InvalidInputError(f"{name} is not JSON")
 
 
@@ -69,11 +69,11 @@ def _finite_float(text: str) -> float:
 
 _ENCODER = json.JSONEncoder(separators=(",", ":"), sort_keys=True, ensure_ascii=False, allow_nan=False)
 _DECODER = json.JSONDecoder(
-    object_pairs_hook=_no_duplicates, parse_constant=_refuse_constant, parse_float=_finite_float
+    object_pairs_hook=_reject_duplicates, parse_constant=_reject_constant, parse_float=_finite_float
 )
 
 
-_length = struct.Struct(">I").pack
+_pack_length = struct.Struct(">I").pack
 
 
 def transcript(label: str, *parts: bytes | str | int) -> bytes:
@@ -85,10 +85,10 @@ def transcript(label: str, *parts: bytes | str | int) -> bytes:
     encoded: list[bytes] = []
     for part in (label, *parts):
         data = part.encode() if isinstance(part, str) else part if isinstance(part, bytes) else part.to_bytes(8, "big")
-        encoded += _length(len(data)), data
+        encoded += _pack_length(len(data)), data
     return b"".join(encoded)
 
 
-def further(data: bytes) -> bytes:
+def transcript_part(data: bytes) -> bytes:
     """Encode one more part, to append to a cached transcript prefix."""
-    return _length(len(data)) + data
+    return _pack_length(len(data)) + data

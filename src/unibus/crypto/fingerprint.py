@@ -14,8 +14,8 @@ LABEL = "unibus fingerprint v1"
 GROUPS = 12
 
 
-def fingerprint(user: str, sealing: bytes) -> tuple[str, ...]:
+def fingerprint(user: str, sealing_key: bytes) -> tuple[str, ...]:
     """Compute the twelve five-digit groups for a public nkey and a public sealing key."""
-    digest = hashlib.sha512(transcript(LABEL, user, SUITE, sealing)).digest()
-    chunks = (digest[at : at + 5] for at in range(0, 5 * GROUPS, 5))
+    digest = hashlib.sha512(transcript(LABEL, user, SUITE, sealing_key)).digest()
+    chunks = (digest[offset : offset + 5] for offset in range(0, 5 * GROUPS, 5))
     return tuple(f"{int.from_bytes(chunk, 'big') % 100_000:05}" for chunk in chunks)

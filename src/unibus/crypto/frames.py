@@ -25,7 +25,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from unibus.crypto import nkeys
-from unibus.crypto.encoding import further, transcript
+from unibus.crypto.encoding import transcript, transcript_part
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError, TooLargeError
@@ -34,14 +34,14 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 VERSION = 1
-MAX_FRAME = 1_000_000
+MAX_FRAME_BYTES = 1_000_000
 MAX_COUNTER = 2**32
-SESSION_BYTES = 2**40
+MAX_SESSION_BYTES = 2**40
 """Frame bytes after which a sender starts a new session, and so a new key."""
 _HEADER = struct.Struct(">BI32s16sQ")
-_INNER = struct.Struct(">QI32sI32sI")
-OVERHEAD = _HEADER.size + _INNER.size + 16 + 64
-PER_MESSAGE = 4
+_METADATA = struct.Struct(">QI32sI32sI")
+FRAME_OVERHEAD = _HEADER.size + _METADATA.size + 16 + 64
+MESSAGE_OVERHEAD = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,34 +54,34 @@ class Purpose:
     """
 
     name: str
-    about: str | None = None
+    context: str | None = None
 
-    def bind(self, epoch: EpochRef, header: bytes) -> bytes:
+    def associated_data(self, epoch: EpochRef, header: bytes) -> bytes:
         """Build the AEAD associated data."""
-        bound = _begun(f"unibus {self.name} v1", epoch.bus, epoch.room) + further(header)
-        return bound if self.about is None else bound + further(self.about.encode())
+        aad = _cached_transcript(f"unibus {self.name} v1", epoch.bus, epoch.room) + transcript_part(header)
+        return aad if self.context is None else aad + transcript_part(self.context.encode())
 
-    def signed(self, bound: bytes, sealed: bytes | memoryview) -> bytes:
+    def signing_input(self, aad: bytes, ciphertext: bytes | memoryview) -> bytes:
         """Build the bytes to sign. The input is prehashed because Ed25519 would otherwise hash it twice."""
-        digest = sha256(bound)
-        digest.update(sealed)
-        return _begun(f"unibus {self.name} signature v1") + further(digest.digest())
+        digest = sha256(aad)
+        digest.update(ciphertext)
+        return _cached_transcript(f"unibus {self.name} signature v1") + transcript_part(digest.digest())
 
 
-_begun = lru_cache(maxsize=4096)(transcript)
+_cached_transcript = lru_cache(maxsize=4096)(transcript)
 
 
-class OtherKey(FrameInvalidError):
+class FrameDecryptionError(FrameInvalidError):
     """A frame has a valid signature but cannot be decrypted with the room key."""
 
 
-MESSAGES = Purpose("frame")
+MESSAGE_PURPOSE = Purpose("frame")
 
 
 @lru_cache(maxsize=4096)
-def signal_purpose(to: str) -> Purpose:
+def signal_purpose(recipient: str) -> Purpose:
     """Return the purpose that binds a signal to its recipient, which is a user or `all`."""
-    return Purpose("signal", to)
+    return Purpose("signal", recipient)
 
 
 class Envelope(NamedTuple):
@@ -93,7 +93,7 @@ class Envelope(NamedTuple):
     counter: int
 
 
-class Content(NamedTuple):
+class FrameContent(NamedTuple):
     """The encrypted part: when it was sent (Unix milliseconds), the heads that the sender knew, and the messages."""
 
     sent_at: int
@@ -118,8 +118,8 @@ def seal_frame(
     epoch: EpochRef,
     session: bytes,
     counter: int,
-    content: Content,
-    purpose: Purpose = MESSAGES,
+    content: FrameContent,
+    purpose: Purpose = MESSAGE_PURPOSE,
 ) -> bytes:
     """Encrypt and sign a frame.
 
@@ -141,7 +141,7 @@ def seal_frame(
     if counter >= MAX_COUNTER:
         raise TooLargeError("session limit of 2^32 frames reached: start a new session")
     messages = content.messages
-    facts = _INNER.pack(
+    metadata = _METADATA.pack(
         content.sent_at,
         content.room_head.sequence,
         content.room_head.digest,
@@ -149,14 +149,14 @@ def seal_frame(
         content.directory_head.digest,
         len(messages),
     )
-    inner = b"".join((facts, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
-    if len(inner) + _HEADER.size + 80 > MAX_FRAME:
-        raise TooLargeError(f"a frame may be at most {MAX_FRAME} bytes: send a smaller batch")
+    plaintext = b"".join((metadata, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
+    if len(plaintext) + _HEADER.size + 80 > MAX_FRAME_BYTES:
+        raise TooLargeError(f"a frame may be at most {MAX_FRAME_BYTES} bytes: send a smaller batch")
     header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
-    bound = purpose.bind(epoch, header)
+    aad = purpose.associated_data(epoch, header)
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
-    sealed = cipher.encrypt(counter.to_bytes(12, "big"), inner, bound)
-    return b"".join((header, sealed, key.sign(purpose.signed(bound, sealed))))
+    ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, aad)
+    return b"".join((header, ciphertext, key.sign(purpose.signing_input(aad, ciphertext))))
 
 
 def read_envelope(frame: bytes) -> Envelope:
@@ -165,39 +165,39 @@ def read_envelope(frame: bytes) -> Envelope:
     Raises:
         FrameInvalidError: The length or version is invalid.
     """
-    if not OVERHEAD <= len(frame) <= MAX_FRAME:
+    if not FRAME_OVERHEAD <= len(frame) <= MAX_FRAME_BYTES:
         raise FrameInvalidError(f"invalid frame length: {len(frame)} bytes")
     version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
         raise FrameInvalidError(f"unsupported frame version {version}: a newer unibus may be required")
-    return Envelope(epoch, _sender_text(sender), session, counter)
+    return Envelope(epoch, _sender_nkey(sender), session, counter)
 
 
 @lru_cache(maxsize=4096)
-def _sender_text(sender: bytes) -> str:
+def _sender_nkey(sender: bytes) -> str:
     return nkeys.encode_public("U", sender)
 
 
-def _sealed(frame: bytes) -> memoryview:
+def _ciphertext(frame: bytes) -> memoryview:
     return memoryview(frame)[_HEADER.size : -64]
 
 
-def verify_frame(frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGES) -> bytes:
+def verify_frame(frame: bytes, envelope: Envelope, epoch: EpochRef, purpose: Purpose = MESSAGE_PURPOSE) -> bytes:
     """Verify a frame's signature and return its associated data. This does not need the room key.
 
     Raises:
         FrameInvalidError: The signature is invalid for this epoch and purpose.
     """
-    bound = purpose.bind(epoch, frame[: _HEADER.size])
-    signed = purpose.signed(bound, _sealed(frame))
-    if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signed, frame[-64:]):
+    aad = purpose.associated_data(epoch, frame[: _HEADER.size])
+    signing_input = purpose.signing_input(aad, _ciphertext(frame))
+    if envelope.epoch != epoch.number or not nkeys.verify(envelope.sender, signing_input, frame[-64:]):
         raise FrameInvalidError("invalid frame signature: the frame was altered or belongs to another room")
-    return bound
+    return aad
 
 
 def open_frame(
-    frame: bytes, envelope: Envelope, room_key: bytes, epoch: EpochRef, purpose: Purpose = MESSAGES
-) -> Content:
+    frame: bytes, envelope: Envelope, room_key: bytes, epoch: EpochRef, purpose: Purpose = MESSAGE_PURPOSE
+) -> FrameContent:
     """Verify, decrypt and parse a frame whose `envelope` came from `read_envelope`.
 
     Raises:
@@ -206,26 +206,26 @@ def open_frame(
     """
     from cryptography.exceptions import InvalidTag
 
-    bound = verify_frame(frame, envelope, epoch, purpose)
+    aad = verify_frame(frame, envelope, epoch, purpose)
     if envelope.counter >= MAX_COUNTER:
         raise FrameInvalidError(
             f"frame counter {envelope.counter} exceeds 32 bits: invalid, or in a pre-release format"
         )
     cipher = _cipher(room_key, epoch, envelope.sender, envelope.session, purpose.name)
     try:
-        inner = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _sealed(frame), bound)
+        plaintext = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _ciphertext(frame), aad)
     except InvalidTag as error:
-        raise OtherKey("cannot decrypt the frame with the room key") from error
-    return _take_apart(inner)
+        raise FrameDecryptionError("cannot decrypt the frame with the room key") from error
+    return _parse_content(plaintext)
 
 
-def _take_apart(inner: bytes) -> Content:
-    sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _INNER.unpack_from(inner)
-    start = _INNER.size + PER_MESSAGE * count
-    if count == 0 or start > len(inner):
+def _parse_content(plaintext: bytes) -> FrameContent:
+    sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _METADATA.unpack_from(plaintext)
+    start = _METADATA.size + MESSAGE_OVERHEAD * count
+    if count == 0 or start > len(plaintext):
         raise FrameInvalidError(f"invalid number of messages in frame: {count}")
-    lengths = struct.unpack_from(f">{count}I", inner, _INNER.size)
-    if start + sum(lengths) != len(inner):
+    lengths = struct.unpack_from(f">{count}I", plaintext, _METADATA.size)
+    if start + sum(lengths) != len(plaintext):
         raise FrameInvalidError("message lengths do not add up to the frame size")
-    messages = tuple([inner[start : (start := start + length)] for length in lengths])
-    return Content(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)
+    messages = tuple([plaintext[start : (start := start + length)] for length in lengths])
+    return FrameContent(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)

@@ -18,7 +18,7 @@ class Head(NamedTuple):
         return b64u(self.digest)
 
 
-EMPTY = Head(0, bytes(32))
+EMPTY_HEAD = Head(0, bytes(32))
 
 
 def digest(record: bytes) -> bytes:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from unibus.crypto import nkeys
 from unibus.errors import SignatureInvalidError, SignatureStaleError
 
-WINDOW = 60
+MAX_CLOCK_SKEW = 60
 """Maximum difference, in seconds, between `created` and the verifier's clock."""
 NONCE_HEADER = "Unibus-Nonce"
 """Response header carrying a nonce that only the issuing node accepts (as in RFC 9449 section 8)."""
@@ -35,14 +35,14 @@ _DIGEST = re.compile(r"sha-256=:[A-Za-z0-9+/]{43}=:")
 _TARGET = re.compile(r"https?://[!-~]+/[!-~]*")
 _METHOD = re.compile(r"[A-Z]{1,20}")
 
-_FORM = (
+_MALFORMED_HEADERS = (
     "malformed signature headers: "
     'sign as `unibus=("@method" "@target-uri");created=…;nonce="…";alg="ed25519";keyid="U…";tag="unibus:<bus>"`, '
     'with "content-digest" as the third component if there is a body'
 )
 
 
-class Signed(NamedTuple):
+class RequestSignature(NamedTuple):
     """Parsed but unverified signature headers.
 
     Attributes:
@@ -77,7 +77,7 @@ def digest_header(digest: bytes) -> str:
     return f"sha-256=:{b64encode(digest).decode('ascii')}:"
 
 
-def _base(method: str, target_uri: str, digest: str | None, params: str) -> bytes:
+def _signature_base(method: str, target_uri: str, digest: str | None, params: str) -> bytes:
     """Build the signature base (RFC 9421 section 2.5), rejecting input that could inject a line."""
     if not (_METHOD.fullmatch(method) and _TARGET.fullmatch(target_uri)):
         raise SignatureInvalidError("only upper-case methods and absolute ASCII http(s) URLs can be signed")
@@ -116,11 +116,13 @@ def sign(
     """
     digest = content_digest(body) if body else None
     components = '"@method" "@target-uri"' + (' "content-digest"' if digest else "")
-    both = nonce if server_nonce is None else f"{nonce}.{server_nonce}"
-    params = f'({components});created={created};nonce="{both}";alg="ed25519";keyid="{key.public}";tag="unibus:{bus}"'
+    full_nonce = nonce if server_nonce is None else f"{nonce}.{server_nonce}"
+    params = (
+        f'({components});created={created};nonce="{full_nonce}";alg="ed25519";keyid="{key.public}";tag="unibus:{bus}"'
+    )
     if not _INPUT.fullmatch(f"unibus={params}"):
         raise SignatureInvalidError("cannot sign the request: malformed bus id, time or nonce")
-    signature = key.sign(_base(method, target_uri, digest, params))
+    signature = key.sign(_signature_base(method, target_uri, digest, params))
     headers = {
         "Signature-Input": f"unibus={params}",
         "Signature": f"unibus=:{b64encode(signature).decode('ascii')}:",
@@ -128,24 +130,26 @@ def sign(
     return headers if digest is None else {"Content-Digest": digest, **headers}
 
 
-def parse(signature_input: str, signature: str, digest: str | None) -> Signed:
+def parse(signature_input: str, signature: str, digest: str | None) -> RequestSignature:
     """Parse the Signature-Input, Signature and optional Content-Digest header values.
 
     Raises:
         SignatureInvalidError: They are outside the profile, or the digest is sent but not covered, or vice versa.
     """
-    found = _INPUT.fullmatch(signature_input)
-    value = _SIGNATURE.fullmatch(signature)
-    if found is None or value is None:
-        raise SignatureInvalidError(_FORM)
-    params, covered, created, nonce, server_nonce, alg, user, bus = found.groups()
+    input_match = _INPUT.fullmatch(signature_input)
+    signature_match = _SIGNATURE.fullmatch(signature)
+    if input_match is None or signature_match is None:
+        raise SignatureInvalidError(_MALFORMED_HEADERS)
+    params, covered, created, nonce, server_nonce, alg, user, bus = input_match.groups()
     if created is None or nonce is None or alg is None or user is None or bus is None:
-        raise SignatureInvalidError(_FORM)
+        raise SignatureInvalidError(_MALFORMED_HEADERS)
     if (covered is None) != (digest is None):
         raise SignatureInvalidError("content-digest must be sent and signed if and only if there is a body")
     if digest is not None and not _DIGEST.fullmatch(digest):
         raise SignatureInvalidError("content-digest must be `sha-256=:…:` and nothing else")
-    return Signed(user, int(created), nonce, bus, digest, params, a2b_base64(value[1]), server_nonce)
+    return RequestSignature(
+        user, int(created), nonce, bus, digest, params, a2b_base64(signature_match[1]), server_nonce
+    )
 
 
 def check_fresh(created: int, now: float) -> None:
@@ -154,16 +158,16 @@ def check_fresh(created: int, now: float) -> None:
     Raises:
         SignatureStaleError: They differ by more than `MAX_CLOCK_SKEW`.
     """
-    if abs(now - created) > WINDOW:
-        when = "ago" if created < now else "in the future"
-        off = abs(int(now) - created)
+    if abs(now - created) > MAX_CLOCK_SKEW:
+        direction = "ago" if created < now else "in the future"
+        skew = abs(int(now) - created)
         raise SignatureStaleError(
-            f"by the node's clock the request was signed {off} s {when}: synchronize the client and node clocks",
+            f"by the node's clock the request was signed {skew} s {direction}: synchronize the client and node clocks",
             server_time=int(now),
         )
 
 
-def verify(signed: Signed, method: str, target_uri: str) -> None:
+def verify(signed: RequestSignature, method: str, target_uri: str) -> None:
     """Verify that the key named in `signed` signed this request.
 
     The caller must still check the time, nonce, bus and body, and that the key belongs to a user.
@@ -171,7 +175,7 @@ def verify(signed: Signed, method: str, target_uri: str) -> None:
     Raises:
         SignatureInvalidError: The signature does not match.
     """
-    base = _base(method, target_uri, signed.digest, signed.params)
+    base = _signature_base(method, target_uri, signed.digest, signed.params)
     if not nkeys.verify(signed.user, base, signed.signature):
         raise SignatureInvalidError(
             "the signature does not match: sign the URL exactly as it is sent, with the key in keyid"

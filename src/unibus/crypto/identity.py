@@ -51,8 +51,8 @@ class Identity:
         Returns:
             The identity.
         """
-        derive = HKDF(SHA256(), length=32, salt=None, info=b"unibus sealing key v1")
-        return cls(nkeys.SigningKey.from_seed(secret), sealing.SealingKey.from_seed(derive.derive(secret)))
+        kdf = HKDF(SHA256(), length=32, salt=None, info=b"unibus sealing key v1")
+        return cls(nkeys.SigningKey.from_seed(secret), sealing.SealingKey.from_seed(kdf.derive(secret)))
 
     @classmethod
     def from_seed(cls, text: str) -> "Identity":

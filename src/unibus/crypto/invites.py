@@ -43,7 +43,7 @@ class InviteToken:
         Returns:
             The signature in base64url.
         """
-        return b64u(self.key.sign(_claim(self.bus, self.key.public, user)))
+        return b64u(self.key.sign(_proof_transcript(self.bus, self.key.public, user)))
 
 
 def read_token(text: str) -> InviteToken:
@@ -70,14 +70,14 @@ def read_token(text: str) -> InviteToken:
     return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url)
 
 
-def proves(bus: str, invite: str, user: str, proof: str) -> bool:
+def verify_invite_proof(bus: str, invite: str, user: str, proof: str) -> bool:
     """Return whether `proof` was signed with the key of `invite`, for `user` on `bus`."""
     try:
         signature = unb64u(proof, size=64)
     except InvalidInputError:
         return False
-    return nkeys.verify(invite, _claim(bus, invite, user), signature)
+    return nkeys.verify(invite, _proof_transcript(bus, invite, user), signature)
 
 
-def _claim(bus: str, invite: str, user: str) -> bytes:
+def _proof_transcript(bus: str, invite: str, user: str) -> bytes:
     return transcript("unibus invite proof v1", bus, invite, user)

@@ -13,10 +13,10 @@ from unibus.crypto.nkeys import SigningKey, verify
 from unibus.errors import InvalidInputError, MalformedRecordError
 
 MAX_BYTES = 65_536
-_REMEMBERED = 256  # a normal header has 140 characters, but whitespace could inflate it
+_MAX_CACHED_HEADER = 256  # a normal header has 140 characters, but whitespace could inflate it
 
 
-class Compact(NamedTuple):
+class VerifiedJws(NamedTuple):
     """A verified JWS: the signer's public nkey and the payload."""
 
     signer: str
@@ -26,11 +26,11 @@ class Compact(NamedTuple):
 def sign(key: SigningKey, typ: str, payload: bytes) -> bytes:
     """Sign `payload` and return the compact JWS."""
     header = dump_json({"alg": "EdDSA", "kid": key.public, "typ": typ})
-    signed = f"{b64u(header)}.{b64u(payload)}".encode("ascii")
-    return signed + b"." + b64u(key.sign(signed)).encode("ascii")
+    signing_input = f"{b64u(header)}.{b64u(payload)}".encode("ascii")
+    return signing_input + b"." + b64u(key.sign(signing_input)).encode("ascii")
 
 
-def verify_compact(token: bytes, typ: str) -> Compact:
+def verify_compact(token: bytes, typ: str) -> VerifiedJws:
     """Verify `token` with the key named in its header. The caller must authorize that key.
 
     Raises:
@@ -38,22 +38,22 @@ def verify_compact(token: bytes, typ: str) -> Compact:
     """
     if len(token) > MAX_BYTES:
         raise MalformedRecordError(f"a signed record may be at most {MAX_BYTES} bytes")
-    signed, _, tail = token.rpartition(b".")
-    head, dot, body = signed.partition(b".")
+    signing_input, _, encoded_signature = token.rpartition(b".")
+    encoded_header, dot, encoded_payload = signing_input.partition(b".")
     if not dot:
         raise MalformedRecordError("a compact JWS must have three parts")
     try:
-        signer = (_known_signer if len(head) <= _REMEMBERED else _signer)(head, typ)
-        payload, signature = unb64u(body), unb64u(tail, size=64)
+        signer = (_cached_signer if len(encoded_header) <= _MAX_CACHED_HEADER else _parse_signer)(encoded_header, typ)
+        payload, signature = unb64u(encoded_payload), unb64u(encoded_signature, size=64)
     except InvalidInputError as error:
         raise MalformedRecordError(f"not a compact JWS: {error}") from error
-    if not verify(signer, signed, signature):
+    if not verify(signer, signing_input, signature):
         raise MalformedRecordError("invalid signature")
-    return Compact(signer, payload)
+    return VerifiedJws(signer, payload)
 
 
-def _signer(head: bytes, typ: str) -> str:
-    raw = unb64u(head)
+def _parse_signer(encoded_header: bytes, typ: str) -> str:
+    raw = unb64u(encoded_header)
     header = load_json(raw) if raw.count(b",") == 2 else None  # avoid parsing huge headers
     if not isinstance(header, dict) or set(header) != {"alg", "kid", "typ"}:
         raise MalformedRecordError("the JWS header must have exactly alg, kid and typ")
@@ -63,4 +63,4 @@ def _signer(head: bytes, typ: str) -> str:
     return signer
 
 
-_known_signer = lru_cache(maxsize=4096)(_signer)  # each signer always uses the same header
+_cached_signer = lru_cache(maxsize=4096)(_parse_signer)  # each signer always uses the same header

@@ -21,12 +21,12 @@ from unibus.errors import InvalidInputError
 USER, ACCOUNT, SERVER, CURVE, SEED = 20 << 3, 0, 13 << 3, 23 << 3, 18 << 3
 # nats-server sends 11 random bytes in base64url.
 _NONCE = re.compile(rb"[A-Za-z0-9_-]{1,64}")
-_LETTERS = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}
+_PREFIXES = {"U": USER, "A": ACCOUNT, "N": SERVER, "X": CURVE}
 
 
 def _pack(payload: bytes) -> str:
-    checked = payload + binascii.crc_hqx(payload, 0).to_bytes(2, "little")
-    return base64.b32encode(checked).rstrip(b"=").decode("ascii")
+    with_checksum = payload + binascii.crc_hqx(payload, 0).to_bytes(2, "little")
+    return base64.b32encode(with_checksum).rstrip(b"=").decode("ascii")
 
 
 def _unpack(text: str) -> bytes:
@@ -41,7 +41,7 @@ def _unpack(text: str) -> bytes:
 
 def encode_public(kind: str, key: bytes) -> str:
     """Encode a 32-byte public key as an nkey of `kind` (U, A, N or X)."""
-    return _pack(bytes([_LETTERS[kind]]) + key)
+    return _pack(bytes([_PREFIXES[kind]]) + key)
 
 
 @lru_cache(maxsize=65_536)
@@ -52,14 +52,14 @@ def decode_public(text: str, kind: str = "U") -> bytes:
         InvalidInputError: The text is not a public nkey of `kind`.
     """
     payload = _unpack(text)
-    if len(payload) != 33 or payload[0] != _LETTERS[kind]:
+    if len(payload) != 33 or payload[0] != _PREFIXES[kind]:
         raise InvalidInputError(f"not a public nkey that starts with {kind}")
     return payload[1:]
 
 
 def encode_seed(kind: str, seed: bytes) -> str:
-    """Encode a 32-byte seed as text that starts with `S` and `kind`."""
-    prefix = _LETTERS[kind]
+    """Encode a 32-byte seed as text that starts with `STREAM` and `kind`."""
+    prefix = _PREFIXES[kind]
     return _pack(bytes([SEED | (prefix >> 5), (prefix & 31) << 3]) + seed)
 
 
@@ -70,7 +70,7 @@ def decode_seed(text: str, kind: str = "U") -> bytes:
         InvalidInputError: The text is not a seed of `kind`. The message never quotes it.
     """
     payload = _unpack(text)
-    prefix = _LETTERS[kind]
+    prefix = _PREFIXES[kind]
     if len(payload) != 34 or payload[:2] != bytes([SEED | (prefix >> 5), (prefix & 31) << 3]):
         raise InvalidInputError(f"not an nkey seed that starts with S{kind}")
     return payload[2:]

@@ -25,13 +25,13 @@ from unibus.errors import InvalidInputError
 
 SALT_BYTES, IV_BYTES = 16, 16
 # OWASP's 16 MiB parameters: as strong as N = 2^17, p = 1, and within openssl's default memory limit.
-COST, BLOCK, LANES = 2**14, 8, 5
-SHORTEST, LONGEST = 8, 1024
+SCRYPT_N, SCRYPT_R, SCRYPT_P = 2**14, 8, 5
+MIN_PASSPHRASE_BYTES, MAX_PASSPHRASE_BYTES = 8, 1024
 _PBES2, _SCRYPT, _AES256_CBC = (
     bytes.fromhex(text) for text in ("2a864886f70d01050d", "2b06010401da47040b", "60864801650304012a")
 )
 _SEQUENCE, _INTEGER, _OCTETS, _OID = 0x30, 0x02, 0x04, 0x06
-_NAMED = re.compile(rb"^unibus identity (\S{1,64})$", re.MULTILINE)
+_IDENTITY_LINE = re.compile(rb"^unibus identity (\S{1,64})$", re.MULTILINE)
 _BEGIN, _END = b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n", b"-----END ENCRYPTED PRIVATE KEY-----\n"
 
 
@@ -47,29 +47,33 @@ def passphrase_bytes(text: str) -> bytes:
         raise InvalidInputError("the passphrase is not valid UTF-8") from error
 
 
-def seal_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
+def encrypt_seed(seed: bytes, passphrase: bytes, salt: bytes, iv: bytes) -> bytes:
     """Encrypt a 32-byte seed to PEM. `salt` and `iv` must each be 16 fresh random bytes.
 
     Raises:
         InvalidInputError: The passphrase is too short or too long.
     """
-    if not SHORTEST <= len(passphrase) <= LONGEST:
-        raise InvalidInputError(f"the passphrase must be {SHORTEST} to {LONGEST} bytes: use a few random words")
+    if not MIN_PASSPHRASE_BYTES <= len(passphrase) <= MAX_PASSPHRASE_BYTES:
+        raise InvalidInputError(
+            f"the passphrase must be {MIN_PASSPHRASE_BYTES} to {MAX_PASSPHRASE_BYTES} bytes: use a few random words"
+        )
     key = Ed25519PrivateKey.from_private_bytes(seed)
     padder = PKCS7(128).padder()
-    clear = padder.update(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())) + padder.finalize()
-    secret = Scrypt(salt, 32, n=COST, r=BLOCK, p=LANES).derive(passphrase)
-    encryptor = Cipher(AES256(secret), CBC(iv)).encryptor()
-    numbers = (_der(_INTEGER, number.to_bytes(2, "big").lstrip(b"\0")) for number in (COST, BLOCK, LANES))
-    scrypt = _der(_SEQUENCE, _der(_OID, _SCRYPT), _der(_SEQUENCE, _der(_OCTETS, salt), *numbers))
+    plaintext = padder.update(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())) + padder.finalize()
+    aes_key = Scrypt(salt, 32, n=SCRYPT_N, r=SCRYPT_R, p=SCRYPT_P).derive(passphrase)
+    encryptor = Cipher(AES256(aes_key), CBC(iv)).encryptor()
+    parameters = (_der(_INTEGER, number.to_bytes(2, "big").lstrip(b"\0")) for number in (SCRYPT_N, SCRYPT_R, SCRYPT_P))
+    scrypt = _der(_SEQUENCE, _der(_OID, _SCRYPT), _der(_SEQUENCE, _der(_OCTETS, salt), *parameters))
     aes = _der(_SEQUENCE, _der(_OID, _AES256_CBC), _der(_OCTETS, iv))
     algorithm = _der(_SEQUENCE, _der(_OID, _PBES2), _der(_SEQUENCE, scrypt, aes))
-    text = base64.b64encode(_der(_SEQUENCE, algorithm, _der(_OCTETS, encryptor.update(clear) + encryptor.finalize())))
-    lines = (text[at : at + 64] + b"\n" for at in range(0, len(text), 64))
+    text = base64.b64encode(
+        _der(_SEQUENCE, algorithm, _der(_OCTETS, encryptor.update(plaintext) + encryptor.finalize()))
+    )
+    lines = (text[offset : offset + 64] + b"\n" for offset in range(0, len(text), 64))
     return b"unibus identity " + SigningKey.from_seed(seed).public.encode() + b"\n" + _BEGIN + b"".join(lines) + _END
 
 
-def open_seed(pem: bytes, passphrase: bytes) -> bytes:
+def decrypt_seed(pem: bytes, passphrase: bytes) -> bytes:
     """Decrypt the 32-byte seed in a PEM key that uses any variant of PBES2.
 
     Raises:
@@ -90,8 +94,8 @@ def open_seed(pem: bytes, passphrase: bytes) -> bytes:
     if not isinstance(key, Ed25519PrivateKey):
         raise InvalidInputError("wrong key type: an identity must be an Ed25519 key")
     seed = key.private_bytes_raw()
-    named = _NAMED.search(pem)
-    if named is not None and named[1] != SigningKey.from_seed(seed).public.encode():
+    identity_line = _IDENTITY_LINE.search(pem)
+    if identity_line is not None and identity_line[1] != SigningKey.from_seed(seed).public.encode():
         raise InvalidInputError("the file is damaged: the decrypted key does not match the identity in its header")
     return seed
 

@@ -15,7 +15,7 @@ from unibus.crypto.sealing import seal
 from unibus.errors import SealedKeyInvalidError
 
 KEY_BYTES = 32
-_ONCE = bytes(12)  # safe because each link key encrypts exactly one message
+_ZERO_NONCE = bytes(12)  # safe because each link key encrypts exactly one message
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +26,9 @@ class EpochRef:
     room: str
     number: int
 
-    def bind(self, label: str, *more: str) -> bytes:
+    def bind(self, label: str, *parts: str) -> bytes:
         """Build a transcript of `label`, this epoch and any extra parts."""
-        return transcript(label, self.bus, self.room, self.number, *more)
+        return transcript(label, self.bus, self.room, self.number, *parts)
 
 
 def commitment(key: bytes, epoch: EpochRef) -> bytes:
@@ -36,36 +36,36 @@ def commitment(key: bytes, epoch: EpochRef) -> bytes:
     return hmac.digest(key, epoch.bind("unibus epoch commitment v1"), "sha256")
 
 
-def seal_to(key: bytes, epoch: EpochRef, user: str, public: bytes) -> bytes:
+def seal_to(key: bytes, epoch: EpochRef, user: str, public_key: bytes) -> bytes:
     """Seal a room key to `user`, whose public sealing key is `public_key`."""
-    return seal(public, key, epoch.bind("unibus sealed key v1", user))
+    return seal(public_key, key, epoch.bind("unibus sealed key v1", user))
 
 
-def open_sealed(identity: Identity, sealed: bytes, epoch: EpochRef, committed: bytes) -> bytes:
+def open_sealed(identity: Identity, sealed: bytes, epoch: EpochRef, expected_commitment: bytes) -> bytes:
     """Decrypt a sealed room key and check it against the record's commitment.
 
     Raises:
         SealedKeyInvalidError: Decryption fails or the key does not match.
     """
     key = identity.sealing.open(sealed, epoch.bind("unibus sealed key v1", identity.user))
-    if not hmac.compare_digest(commitment(key, epoch), committed):
+    if not hmac.compare_digest(commitment(key, epoch), expected_commitment):
         raise SealedKeyInvalidError(f"the sealed key of epoch {epoch.number} does not match the record's commitment")
     return key
 
 
-def pair_key(key: bytes, identity: Identity, public: bytes) -> bytes:
+def derive_pairwise_key(key: bytes, identity: Identity, public_key: bytes) -> bytes:
     """Derive from a room key the pairwise key that only `identity` and the owner of `public_key` can compute."""
-    return hmac.digest(key, transcript("unibus pair key v1", identity.sealing.agree(public)), "sha256")
+    return hmac.digest(key, transcript("unibus pair key v1", identity.sealing.exchange(public_key)), "sha256")
 
 
 def link(key: bytes, epoch: EpochRef, previous: bytes) -> bytes:
     """Encrypt the previous epoch's key under `key`, which gives its holders access to earlier history."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    return AESGCM(_link_key(key, epoch)).encrypt(_ONCE, previous, None)
+    return AESGCM(_link_key(key, epoch)).encrypt(_ZERO_NONCE, previous, None)
 
 
-def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) -> bytes:
+def follow_link(key: bytes, epoch: EpochRef, ciphertext: bytes, expected_commitment: bytes) -> bytes:
     """Decrypt the previous epoch's key and check it against that epoch's commitment.
 
     Raises:
@@ -74,12 +74,12 @@ def follow_link(key: bytes, epoch: EpochRef, linked: bytes, committed: bytes) ->
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    before = EpochRef(epoch.bus, epoch.room, epoch.number - 1)
+    previous_epoch = EpochRef(epoch.bus, epoch.room, epoch.number - 1)
     try:
-        previous = AESGCM(_link_key(key, epoch)).decrypt(_ONCE, linked, None)
+        previous = AESGCM(_link_key(key, epoch)).decrypt(_ZERO_NONCE, ciphertext, None)
     except (InvalidTag, ValueError) as error:
         raise SealedKeyInvalidError(f"cannot decrypt the link from epoch {epoch.number} to the previous key") from error
-    if not hmac.compare_digest(commitment(previous, before), committed):
+    if not hmac.compare_digest(commitment(previous, previous_epoch), expected_commitment):
         raise SealedKeyInvalidError(f"the key linked from epoch {epoch.number} does not match the record's commitment")
     return previous
 

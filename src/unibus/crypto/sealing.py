@@ -30,7 +30,7 @@ _HEADER = bytes([1]) + bytes.fromhex("647a00010002")
 
 # Every record that adds a user needs a key check, and big-integer arithmetic is 20 times faster than constructing the
 # library's key objects. These masks select every other 12-bit ML-KEM coefficient, leaving space for a carry bit.
-_EVERY_OTHER = sum(1 << 24 * place for place in range(384))
+_EVERY_OTHER = sum(1 << 24 * index for index in range(384))
 _COEFFICIENTS, _CARRIES = 0xFFF * _EVERY_OTHER, 0x1000 * _EVERY_OTHER
 _CARRY_FROM_Q = (0x1000 - 3329) * _EVERY_OTHER
 _PRIME = 2**255 - 19
@@ -91,7 +91,7 @@ class SealingKey:
         except (InvalidTag, ValueError) as error:
             raise SealedKeyInvalidError("cannot decrypt the sealed room key") from error
 
-    def agree(self, public: bytes) -> bytes:
+    def exchange(self, public: bytes) -> bytes:
         """Compute the X25519 (RFC 7748) shared secret with a key that has passed `check_public`."""
         from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PublicKey
 
@@ -114,9 +114,9 @@ def check_public(public: bytes) -> bytes:
         raise InvalidInputError(f"a sealing key must be {PUBLIC_BYTES} bytes, not {len(public)}")
     coefficients = int.from_bytes(public[:1152], "little")
     even, odd = coefficients & _COEFFICIENTS, (coefficients >> 12) & _COEFFICIENTS
-    beyond = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
+    out_of_range = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
     # RFC 7748 section 5: the highest bit of a point is ignored.
-    if beyond or int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
+    if out_of_range or int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
         raise InvalidInputError("not a sealing key")
     return public
 

@@ -8,19 +8,19 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from unibus.deploy import certificates
-from unibus.deploy.layout import AUTHORITIES, CLIENT_AUTHORITY, KINDS, ROUTE_AUTHORITY, Kind, PairPlace, pair
-from unibus.deploy.nodes import Cluster, ClusterNode, Ip
+from unibus.deploy.layout import AUTHORITIES, CLIENT_CA, KINDS, ROUTE_CA, CertificateKind, PairPaths, pair_paths
+from unibus.deploy.nodes import ClusterSpec, IpAddress, NodeSpec
 from unibus.deploy.staging import NewFile
 from unibus.errors import InvalidInputError
 
-ENDS_SOON = 45 * 86_400
+EXPIRY_WARNING_SECONDS = 45 * 86_400
 """Report a certificate this many seconds before it expires."""
 
-Found = Mapping[str, bytes]
+FileContents = Mapping[str, bytes]
 """The contents of the existing files, by their names in `layout`."""
 
 
-class How(StrEnum):
+class RenewalMode(StrEnum):
     """What to do with existing certificates."""
 
     KEEP = "keep"
@@ -29,21 +29,23 @@ class How(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class CertificateCheck:
     """One check result. `expires` is a Unix timestamp, if known; `problem` is empty if the check passed."""
 
-    what: str
-    ends: int | None
-    trouble: str
+    name: str
+    expires: int | None
+    problem: str
 
 
-def places(cluster: Cluster) -> Iterator[PairPlace]:
+def certificate_paths(cluster: ClusterSpec) -> Iterator[PairPaths]:
     """Yield the paths of every certificate and key of the cluster."""
-    yield from (CLIENT_AUTHORITY, ROUTE_AUTHORITY)
-    yield from (pair(node.name, kind) for node in cluster.nodes for kind in KINDS)
+    yield from (CLIENT_CA, ROUTE_CA)
+    yield from (pair_paths(node.name, kind) for node in cluster.nodes for kind in KINDS)
 
 
-def make(cluster: Cluster, found: Found, how: How, now: float, random: certificates.Random) -> dict[str, NewFile]:
+def plan_certificates(
+    cluster: ClusterSpec, existing: FileContents, mode: RenewalMode, now: float, random: certificates.RandomBytes
+) -> dict[str, NewFile]:
     """Generate the certificates and keys that are missing or that `mode` replaces.
 
     Args:
@@ -59,143 +61,152 @@ def make(cluster: Cluster, found: Found, how: How, now: float, random: certifica
     Raises:
         InvalidInputError: An existing file is unusable and `mode` does not allow replacing it.
     """
-    made: dict[str, NewFile] = {}
-    client = _authority(f"{cluster.name} client authority", CLIENT_AUTHORITY, found, made, now, random)
-    known = {} if how is How.FORCE else found
-    route = _authority(f"{cluster.name} route authority", ROUTE_AUTHORITY, known, made, now, random)
-    if certificates.public(client.certificate) == certificates.public(route.certificate):
+    new_files: dict[str, NewFile] = {}
+    client_ca = _load_or_create_ca(f"{cluster.name} client authority", CLIENT_CA, existing, new_files, now, random)
+    reusable = {} if mode is RenewalMode.FORCE else existing
+    route_ca = _load_or_create_ca(f"{cluster.name} route authority", ROUTE_CA, reusable, new_files, now, random)
+    if certificates.public_key_bytes(client_ca.certificate) == certificates.public_key_bytes(route_ca.certificate):
         raise InvalidInputError(
-            f"{ROUTE_AUTHORITY.certificate} has the same key as {CLIENT_AUTHORITY.certificate}, so anyone with a "
+            f"{ROUTE_CA.certificate} has the same key as {CLIENT_CA.certificate}, so anyone with a "
             "client certificate could join as a node: use --force to create a separate route CA"
         )
-    authorities = {"route": route, "server": client}
+    authorities = {"route": route_ca, "server": client_ca}
     for node in cluster.nodes:
         for kind in KINDS:
-            place, by = pair(node.name, kind), authorities[kind]
-            key = _key(place, known, how)
-            if how is How.KEEP and key is not None:
-                if trouble := _trouble(node, kind, place, {**found, **_contents(made)}, now):
-                    raise InvalidInputError(f"{place.certificate} {trouble}: use --renew to reissue it")
+            paths, issuer = pair_paths(node.name, kind), authorities[kind]
+            key = _reusable_key(paths, reusable, mode)
+            if mode is RenewalMode.KEEP and key is not None:
+                if problem := _check_leaf(node, kind, paths, {**existing, **_contents(new_files)}, now):
+                    raise InvalidInputError(f"{paths.certificate} {problem}: use --renew to reissue it")
                 continue
             try:
-                new = certificates.leaf(
-                    kind, node.name, hosts(node), key or certificates.new_key(random), by, now, random
+                key_pair = certificates.issue_leaf(
+                    kind, node.name, node_hosts(node), key or certificates.generate_key(random), issuer, now, random
                 )
             except InvalidInputError as error:  # the CAs were validated above, so the node's key is at fault
-                raise InvalidInputError(f"{place.key}: {error.message}") from error
-            made |= _files(place, new)
-    return {name: file for name, file in made.items() if found.get(name) != file.content}
+                raise InvalidInputError(f"{paths.key}: {error.message}") from error
+            new_files |= _to_files(paths, key_pair)
+    return {name: file for name, file in new_files.items() if existing.get(name) != file.content}
 
 
-def hosts(node: ClusterNode) -> list[Ip | str]:
+def node_hosts(node: NodeSpec) -> list[IpAddress | str]:
     """Return the subject alternative names for a node's certificates."""
     return [node.public, node.wireguard, node.name]
 
 
-def table(cluster: Cluster, found: Found, now: float) -> list[Row]:
+def check_certificates(cluster: ClusterSpec, existing: FileContents, now: float) -> list[CertificateCheck]:
     """Check every certificate, and that the two CAs have different keys."""
-    troubles = {place.certificate: _authority_trouble(place, found, now) for place in AUTHORITIES.values()}
+    problems = {paths.certificate: _check_ca(paths, existing, now) for paths in AUTHORITIES.values()}
     for node in cluster.nodes:
         for kind in KINDS:
-            place = pair(node.name, kind)
-            troubles[place.certificate] = _trouble(node, kind, place, found, now)
-    rows = [_row(what, trouble, found, now) for what, trouble in troubles.items()]
-    roots = [
-        certificates.public(found[name]) for place in AUTHORITIES.values() if _whole(name := place.certificate, found)
+            paths = pair_paths(node.name, kind)
+            problems[paths.certificate] = _check_leaf(node, kind, paths, existing, now)
+    rows = [_build_check(path, problem, existing, now) for path, problem in problems.items()]
+    ca_keys = [
+        certificates.public_key_bytes(existing[name])
+        for paths in AUTHORITIES.values()
+        if _is_parsable(name := paths.certificate, existing)
     ]
-    apart = "a CA is missing" if len(roots) < 2 else "" if len(set(roots)) == 2 else "both CAs use the same key"
-    return [*rows, Row("distinct CA keys", None, apart)]
+    ca_problem = (
+        "a CA is missing" if len(ca_keys) < 2 else "" if len(set(ca_keys)) == 2 else "both CAs use the same key"
+    )
+    return [*rows, CertificateCheck("distinct CA keys", None, ca_problem)]
 
 
-def unfit(cluster: Cluster, found: Found, now: float) -> list[str]:
+def find_node_problems(cluster: ClusterSpec, existing: FileContents, now: float) -> list[str]:
     """List the problems with node certificates that would keep a node from starting or being trusted."""
-    troubles = (
-        (place.certificate, _trouble(node, kind, place, found, now))
+    problems = (
+        (paths.certificate, _check_leaf(node, kind, paths, existing, now))
         for node in cluster.nodes
         for kind in KINDS
-        for place in [pair(node.name, kind)]
+        for paths in [pair_paths(node.name, kind)]
     )
-    return [f"{name} {trouble}" for name, trouble in troubles if trouble]
+    return [f"{name} {problem}" for name, problem in problems if problem]
 
 
-def _authority(
-    name: str, place: PairPlace, found: Found, made: dict[str, NewFile], now: float, random: certificates.Random
-) -> certificates.Made:
-    if place.certificate not in found and place.key not in found:
-        new = certificates.authority(name, certificates.new_key(random), now, random)
-        made |= _files(place, new)
-        return new
-    if trouble := _authority_trouble(place, found, now):
+def _load_or_create_ca(
+    name: str,
+    paths: PairPaths,
+    existing: FileContents,
+    new_files: dict[str, NewFile],
+    now: float,
+    random: certificates.RandomBytes,
+) -> certificates.PemPair:
+    if paths.certificate not in existing and paths.key not in existing:
+        key_pair = certificates.create_ca(name, certificates.generate_key(random), now, random)
+        new_files |= _to_files(paths, key_pair)
+        return key_pair
+    if problem := _check_ca(paths, existing, now):
         raise InvalidInputError(
-            f"{place.certificate} {trouble}: restore the certificate and key, or remove both to create a new CA"
+            f"{paths.certificate} {problem}: restore the certificate and key, or remove both to create a new CA"
         )
-    return certificates.Made(found[place.certificate], found[place.key])
+    return certificates.PemPair(existing[paths.certificate], existing[paths.key])
 
 
-def _authority_trouble(place: PairPlace, found: Found, now: float) -> str:
-    if trouble := _damage(place, found):
-        return trouble
-    if not certificates.is_authority(found[place.certificate]):
+def _check_ca(paths: PairPaths, existing: FileContents, now: float) -> str:
+    if problem := _check_readable(paths, existing):
+        return problem
+    if not certificates.is_ca(existing[paths.certificate]):
         return "is not a CA certificate"
-    if not certificates.fits(found[place.certificate], found[place.key]):
-        return f"does not match {place.key}"
-    return "has expired" if certificates.ends(found[place.certificate]) <= now else ""
+    if not certificates.matches_key(existing[paths.certificate], existing[paths.key]):
+        return f"does not match {paths.key}"
+    return "has expired" if certificates.expires_at(existing[paths.certificate]) <= now else ""
 
 
-def _damage(place: PairPlace, found: Found) -> str:
-    certificate, key = found.get(place.certificate), found.get(place.key)
+def _check_readable(paths: PairPaths, existing: FileContents) -> str:
+    certificate, key = existing.get(paths.certificate), existing.get(paths.key)
     if certificate is None:
         return "is missing"
     if key is None:
-        return f"is missing its key {place.key}"
+        return f"is missing its key {paths.key}"
     try:
-        certificates.fits(certificate, key)
+        certificates.matches_key(certificate, key)
     except InvalidInputError as error:
-        return f"or {place.key} is damaged: {error.message}"
+        return f"or {paths.key} is damaged: {error.message}"
     return ""
 
 
-def _key(place: PairPlace, known: Found, how: How) -> bytes | None:
+def _reusable_key(paths: PairPaths, reusable: FileContents, mode: RenewalMode) -> bytes | None:
     """Return the existing key to reuse, if any."""
-    if place.certificate in known and place.key not in known:
+    if paths.certificate in reusable and paths.key not in reusable:
         raise InvalidInputError(
-            f"{place.certificate} is missing its key {place.key}: restore it, or use --force to regenerate all"
+            f"{paths.certificate} is missing its key {paths.key}: restore it, or use --force to regenerate all"
         )
-    if place.key in known and place.certificate not in known and how is How.KEEP:
-        raise InvalidInputError(f"{place.key} is missing its certificate {place.certificate}: use --renew to issue one")
-    return known.get(place.key)
+    if paths.key in reusable and paths.certificate not in reusable and mode is RenewalMode.KEEP:
+        raise InvalidInputError(f"{paths.key} is missing its certificate {paths.certificate}: use --renew to issue one")
+    return reusable.get(paths.key)
 
 
-def _trouble(node: ClusterNode, kind: Kind, place: PairPlace, found: Found, now: float) -> str:
-    if trouble := _damage(place, found):
-        return trouble
-    certificate, issuer = found[place.certificate], found.get(AUTHORITIES[kind].certificate)
-    if not certificates.fits(certificate, found[place.key]):
-        return f"does not match {place.key}"
-    if issuer is None or not certificates.signed_by(certificate, issuer):
+def _check_leaf(node: NodeSpec, kind: CertificateKind, paths: PairPaths, existing: FileContents, now: float) -> str:
+    if problem := _check_readable(paths, existing):
+        return problem
+    certificate, issuer = existing[paths.certificate], existing.get(AUTHORITIES[kind].certificate)
+    if not certificates.matches_key(certificate, existing[paths.key]):
+        return f"does not match {paths.key}"
+    if issuer is None or not certificates.is_signed_by(certificate, issuer):
         return f"is not signed by {AUTHORITIES[kind].certificate}"
-    if lost := sorted({str(host) for host in hosts(node)} - certificates.hosts_of(certificate)):
-        return f"is not valid for {', '.join(lost)}"
-    return "has expired" if certificates.ends(certificate) <= now else ""
+    if missing := sorted({str(host) for host in node_hosts(node)} - certificates.subject_alt_names(certificate)):
+        return f"is not valid for {', '.join(missing)}"
+    return "has expired" if certificates.expires_at(certificate) <= now else ""
 
 
-def _row(what: str, trouble: str, found: Found, now: float) -> Row:
-    ends = certificates.ends(found[what]) if _whole(what, found) else None
-    if not trouble and ends is not None and ends - now < ENDS_SOON:
-        trouble = "expires soon: renew it"
-    return Row(what, ends, trouble)
+def _build_check(name: str, problem: str, existing: FileContents, now: float) -> CertificateCheck:
+    expires = certificates.expires_at(existing[name]) if _is_parsable(name, existing) else None
+    if not problem and expires is not None and expires - now < EXPIRY_WARNING_SECONDS:
+        problem = "expires soon: renew it"
+    return CertificateCheck(name, expires, problem)
 
 
-def _whole(certificate: str, found: Found) -> bool:
-    return certificate in found and certificates.is_certificate(found[certificate])
+def _is_parsable(certificate: str, existing: FileContents) -> bool:
+    return certificate in existing and certificates.is_certificate(existing[certificate])
 
 
-def _files(place: PairPlace, made: certificates.Made) -> dict[str, NewFile]:
+def _to_files(paths: PairPaths, key_pair: certificates.PemPair) -> dict[str, NewFile]:
     return {
-        place.certificate: NewFile(made.certificate, secret=False),
-        place.key: NewFile(made.key, secret=True),
+        paths.certificate: NewFile(key_pair.certificate, secret=False),
+        paths.key: NewFile(key_pair.key, secret=True),
     }
 
 
-def _contents(made: Mapping[str, NewFile]) -> Found:
-    return {name: file.content for name, file in made.items()}
+def _contents(new_files: Mapping[str, NewFile]) -> FileContents:
+    return {name: file.content for name, file in new_files.items()}

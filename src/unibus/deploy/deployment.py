@@ -7,14 +7,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from unibus.deploy.bundle import PYTHONS
-from unibus.deploy.health import NodeHealth, can_lose, damage_refusal
-from unibus.deploy.hosts import HostFacts
-from unibus.deploy.nodes import Cluster, ClusterNode
+from unibus.deploy.bundle import PYTHON_VERSIONS
+from unibus.deploy.health import NodeHealth, can_lose, describe_damage
+from unibus.deploy.host_facts import HostFacts
+from unibus.deploy.nodes import ClusterSpec, NodeSpec
 from unibus.errors import ForbiddenError
 
 
-class What(StrEnum):
+class StepKind(StrEnum):
     """The kind of a deployment step."""
 
     SEND_BUNDLE = "upload bundle"
@@ -23,31 +23,31 @@ class What(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class DeployStep:
     """One step on one node. `names` are the files to send."""
 
-    node: ClusterNode
-    what: What
+    node: NodeSpec
+    kind: StepKind
     names: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Local:
+class DesiredState:
     """What should be installed: the bundle's id, and for each node the SHA-256 digests of its files, by name."""
 
     bundle: str
-    sums: Mapping[str, Mapping[str, str]]
+    digests: Mapping[str, Mapping[str, str]]
 
 
 def plan(
-    cluster: Cluster,
-    local: Local,
+    cluster: ClusterSpec,
+    desired: DesiredState,
     remote: Mapping[str, HostFacts],
     health: Mapping[str, NodeHealth],
     *,
     only: Collection[str] = (),
     stopped: bool = False,
-) -> list[Step]:
+) -> list[DeployStep]:
     """Plan the steps that bring the nodes up to date.
 
     Args:
@@ -64,72 +64,74 @@ def plan(
     Raises:
         ForbiddenError: Deploying is unsafe or impossible. The message lists every reason.
     """
-    steps: list[Step] = []
+    steps: list[DeployStep] = []
     reasons: list[str] = []
-    guarded = False
+    blocked = False
     for node in cluster.nodes:
         if only and node.name not in only:
             continue
         if node.name not in remote:
             reasons.append(f"{node.name} is unreachable over ssh: fix it, or select the other nodes with --node")
             continue
-        wanted = _steps(node, local, remote[node.name])
-        if wanted:
-            reasons += _unfit(node, remote[node.name])
-            if why := _guard(cluster, node, remote, health, stopped=stopped):
-                reasons.append(f"{node.name}: {why}")
-                guarded = True
-        steps += wanted
-    if guarded and not stopped:
-        reasons += _without_quorum(cluster, health)
+        node_steps = _plan_node(node, desired, remote[node.name])
+        if node_steps:
+            reasons += _check_requirements(node, remote[node.name])
+            if reason := _check_safe_to_change(cluster, node, remote, health, stopped=stopped):
+                reasons.append(f"{node.name}: {reason}")
+                blocked = True
+        steps += node_steps
+    if blocked and not stopped:
+        reasons += _explain_missing_quorum(cluster, health)
     if reasons:
         raise ForbiddenError("; ".join(reasons))
     return steps
 
 
-def _steps(node: ClusterNode, local: Local, facts: HostFacts) -> list[Step]:
+def _plan_node(node: NodeSpec, desired: DesiredState, facts: HostFacts) -> list[DeployStep]:
     steps = []
-    if facts.release != local.bundle:
-        steps.append(Step(node, What.SEND_BUNDLE))
-    changed = tuple(name for name, digest in local.sums[node.name].items() if facts.sums.get(name) != digest)
+    if facts.release != desired.bundle:
+        steps.append(DeployStep(node, StepKind.SEND_BUNDLE))
+    changed = tuple(name for name, digest in desired.digests[node.name].items() if facts.digests.get(name) != digest)
     if not steps and not changed:
         return []
-    return [*steps, Step(node, What.SEND_FILES, changed), Step(node, What.INSTALL)]
+    return [*steps, DeployStep(node, StepKind.SEND_FILES, changed), DeployStep(node, StepKind.INSTALL)]
 
 
-def _unfit(node: ClusterNode, facts: HostFacts) -> list[str]:
-    found = []
+def _check_requirements(node: NodeSpec, facts: HostFacts) -> list[str]:
+    problems = []
     if facts.machine != "x86_64":
-        found.append(f"{node.name} has architecture {facts.machine or 'unknown'}: the bundle is for x86_64")
-    if facts.python not in PYTHONS:
-        found.append(f"{node.name} has python {facts.python or 'none'}: it needs one of {', '.join(PYTHONS)}")
+        problems.append(f"{node.name} has architecture {facts.machine or 'unknown'}: the bundle is for x86_64")
+    if facts.python not in PYTHON_VERSIONS:
+        problems.append(
+            f"{node.name} has python {facts.python or 'none'}: it needs one of {', '.join(PYTHON_VERSIONS)}"
+        )
     if not facts.venv:
-        found.append(f"{node.name} cannot create virtual environments: install python3-venv there")
-    return found
+        problems.append(f"{node.name} cannot create virtual environments: install python3-venv there")
+    return problems
 
 
-def _without_quorum(cluster: Cluster, health: Mapping[str, NodeHealth]) -> list[str]:
+def _explain_missing_quorum(cluster: ClusterSpec, health: Mapping[str, NodeHealth]) -> list[str]:
     """Explain each node's lack of quorum. The cause may be a bad certificate rather than an outage."""
-    found = {node.name: health.get(node.name, NodeHealth()) for node in cluster.nodes}
-    return [f"{name}: {', '.join(one.reasons)}" for name, one in found.items() if one.reasons and not one.quorum]
+    states = {node.name: health.get(node.name, NodeHealth()) for node in cluster.nodes}
+    return [f"{name}: {', '.join(peer.reasons)}" for name, peer in states.items() if peer.reasons and not peer.quorum]
 
 
-def _guard(
-    cluster: Cluster,
-    node: ClusterNode,
+def _check_safe_to_change(
+    cluster: ClusterSpec,
+    node: NodeSpec,
     remote: Mapping[str, HostFacts],
     health: Mapping[str, NodeHealth],
     *,
     stopped: bool,
 ) -> str:
     """Return why the node must not be changed now, or "" if it is safe."""
-    answering = sorted(name for name, one in health.items() if one.reachable)
+    reachable = sorted(name for name, peer in health.items() if peer.reachable)
     if stopped:
-        return f"the cluster is not stopped: {', '.join(answering)} still responding" if answering else ""
-    if refusal := damage_refusal(health, ignore=node.name):
-        return refusal
-    never_ran = all(one.name in remote and not remote[one.name].data for one in cluster.nodes)
-    if (never_ran and not answering) or can_lose(cluster, [node.name], health):
+        return f"the cluster is not stopped: {', '.join(reachable)} still responding" if reachable else ""
+    if reason := describe_damage(health, ignore=node.name):
+        return reason
+    never_ran = all(peer.name in remote and not remote[peer.name].has_data for peer in cluster.nodes)
+    if (never_ran and not reachable) or can_lose(cluster, [node.name], health):
         return ""
     return (
         "the cluster lacks quorum without it: bring the other nodes up first, "

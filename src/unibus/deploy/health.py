@@ -13,15 +13,15 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from unibus.crypto.trust import trusting
-from unibus.deploy.nodes import Cluster, ClusterNode, bracketed
+from unibus.crypto.trust import create_client_context
+from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.errors import InvalidInputError
-from unibus.model.health import Health
-from unibus.model.replicas import ReplicaStatus
+from unibus.model.api.health import Health
+from unibus.model.api.replicas import ReplicaStatus
 
-DEADLINE = 5.0
-_LARGEST = 1 << 20
-_AT_ANY_TIME = 0x200000  # OpenSSL flag that the ssl module does not export
+HEALTH_TIMEOUT = 5.0
+_MAX_RESPONSE_BYTES = 1 << 20
+_X509_V_FLAG_NO_CHECK_TIME = 0x200000  # OpenSSL flag that the ssl module does not export
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class NodeHealth:
     damaged: tuple[ReplicaStatus, ...] = ()
 
 
-def judge(status: int, body: bytes) -> NodeHealth:
+def parse_health(status: int, body: bytes) -> NodeHealth:
     """Interpret a response to `GET /healthz`."""
     try:
         health = Health.model_validate_json(body)
@@ -58,33 +58,35 @@ def judge(status: int, body: bytes) -> NodeHealth:
     )
 
 
-def ask(cluster: Cluster, node: ClusterNode, authority: Path, deadline: float = DEADLINE) -> NodeHealth:
+def fetch_node_health(
+    cluster: ClusterSpec, node: NodeSpec, ca_file: Path, timeout: float = HEALTH_TIMEOUT
+) -> NodeHealth:
     """Fetch a node's health from its public address. Connection failures are reported in the result.
 
     Raises:
         InvalidInputError: `ca_file` cannot be loaded.
     """
     try:
-        context = trusting(authority)
+        context = create_client_context(ca_file)
     except OSError as error:
         raise InvalidInputError(
-            f"cannot load {authority}: it must contain the CA that signed the nodes' server certificates"
+            f"cannot load {ca_file}: it must contain the CA that signed the nodes' server certificates"
         ) from error
-    context.verify_flags |= ssl.VerifyFlags(_AT_ANY_TIME)
+    context.verify_flags |= ssl.VerifyFlags(_X509_V_FLAG_NO_CHECK_TIME)
     host = str(node.public)
-    connection = http.client.HTTPSConnection(host, cluster.http_port, timeout=deadline, context=context)
+    connection = http.client.HTTPSConnection(host, cluster.http_port, timeout=timeout, context=context)
     try:
         connection.request("GET", "/healthz")
-        answer = connection.getresponse()
-        return judge(answer.status, answer.read(_LARGEST))
+        response = connection.getresponse()
+        return parse_health(response.status, response.read(_MAX_RESPONSE_BYTES))
     except (OSError, http.client.HTTPException) as error:
-        where = f"{bracketed(node.public)}:{cluster.http_port}"
-        return NodeHealth(reasons=(f"{where} is unreachable: {str(error) or type(error).__name__}",))
+        address = f"{format_host(node.public)}:{cluster.http_port}"
+        return NodeHealth(reasons=(f"{address} is unreachable: {str(error) or type(error).__name__}",))
     finally:
         connection.close()
 
 
-def damage_refusal(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str:
+def describe_damage(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str:
     """Explain why no node may be stopped, or return "" if no replica is damaged except on the node `ignore`."""
     for node in health.values():
         for replica in node.damaged:
@@ -93,10 +95,10 @@ def damage_refusal(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str
     return ""
 
 
-def can_lose(cluster: Cluster, names: Iterable[str], health: Mapping[str, NodeHealth]) -> bool:
+def can_lose(cluster: ClusterSpec, names: Iterable[str], health: Mapping[str, NodeHealth]) -> bool:
     """Return whether the cluster keeps its quorum without the nodes in `names`, according to the other nodes."""
-    leaving = set(names)
-    others = [node.name for node in cluster.nodes if node.name not in leaving]
-    holding = [name for name in others if health.get(name, NodeHealth()).quorum]
+    excluded = set(names)
+    others = [node.name for node in cluster.nodes if node.name not in excluded]
+    with_quorum = [name for name in others if health.get(name, NodeHealth()).quorum]
     # A two-node cluster cannot lose either node, so only require that the other one has quorum.
-    return len(holding) >= min(cluster.majority, len(others))
+    return len(with_quorum) >= min(cluster.majority, len(others))

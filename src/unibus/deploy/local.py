@@ -10,15 +10,15 @@ from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 
 from unibus.deploy import certificate_plan, layout
-from unibus.deploy.certificates import Random
-from unibus.deploy.material import found_files, new_settings
-from unibus.deploy.nodes import MOST_NODES, Cluster, ClusterNode
-from unibus.deploy.staging import holding, write
+from unibus.deploy.certificates import RandomBytes
+from unibus.deploy.nodes import MAX_NODES, ClusterSpec, NodeSpec
+from unibus.deploy.staging import lock_directory, write
+from unibus.deploy.workspace import plan_settings, read_certificates
 from unibus.errors import InvalidInputError
 
-NAME = "local"
-LEAST_NODES = 3
-APART = 10
+CLUSTER_NAME = "local"
+MIN_NODES = 3
+PORT_STRIDE = 10
 """Offset between the ports of consecutive nodes."""
 LOOPBACK = "127.0.0.1"
 
@@ -39,23 +39,23 @@ class LocalNode:
         return f"https://{self.host}:{self.http_port}"
 
 
-def lay_out(count: int, base_port: int) -> tuple[LocalNode, ...]:
+def assign_ports(count: int, base_port: int) -> tuple[LocalNode, ...]:
     """Assign three consecutive ports to each of `count` nodes, `PORT_STRIDE` apart.
 
     Raises:
         InvalidInputError: `count` or `base_port` is out of range.
     """
-    if not LEAST_NODES <= count <= MOST_NODES:
-        raise InvalidInputError(f"a cluster must have {LEAST_NODES} to {MOST_NODES} nodes, not {count}")
-    if not 0 < base_port <= 65535 - APART * count:
-        raise InvalidInputError(f"--base-port must be between 1 and {65535 - APART * count}, not {base_port}")
-    firsts = range(base_port, base_port + count * APART, APART)
-    return tuple(LocalNode(f"n{number}", port, port + 1, port + 2) for number, port in enumerate(firsts, 1))
+    if not MIN_NODES <= count <= MAX_NODES:
+        raise InvalidInputError(f"a cluster must have {MIN_NODES} to {MAX_NODES} nodes, not {count}")
+    if not 0 < base_port <= 65535 - PORT_STRIDE * count:
+        raise InvalidInputError(f"--base-port must be between 1 and {65535 - PORT_STRIDE * count}, not {base_port}")
+    first_ports = range(base_port, base_port + count * PORT_STRIDE, PORT_STRIDE)
+    return tuple(LocalNode(f"n{number}", port, port + 1, port + 2) for number, port in enumerate(first_ports, 1))
 
 
-def authority(base: Path) -> Path:
+def client_ca_path(base: Path) -> Path:
     """Return the path of the CA certificate that clients must trust."""
-    return base / layout.CLIENT_AUTHORITY.certificate
+    return base / layout.CLIENT_CA.certificate
 
 
 def data_dir(base: Path, node: LocalNode) -> Path:
@@ -65,10 +65,10 @@ def data_dir(base: Path, node: LocalNode) -> Path:
 
 def environment(base: Path, nodes: Sequence[LocalNode], node: LocalNode) -> Mapping[str, str]:
     """Return the daemon's environment variables for `node`. Secrets are referenced by path only."""
-    route, server = layout.pair(node.name, "route"), layout.pair(node.name, "server")
+    route, server = layout.pair_paths(node.name, "route"), layout.pair_paths(node.name, "server")
     values = {
         "NODE_NAME": node.name,
-        "CLUSTER_NAME": NAME,
+        "CLUSTER_NAME": CLUSTER_NAME,
         "DATA_DIR": data_dir(base, node),
         "HTTP_BIND": f"{node.host}:{node.http_port}",
         "NATS_BIND": f"{node.host}:{node.nats_port}",
@@ -77,39 +77,41 @@ def environment(base: Path, nodes: Sequence[LocalNode], node: LocalNode) -> Mapp
         "STORE": "kv",
         "CLUSTER_BIND": f"{node.host}:{node.route_port}",
         "ROUTES": ",".join(f"nats://{other.host}:{other.route_port}" for other in nodes if other != node),
-        "CLUSTER_PASS_FILE": base / layout.PASS,
+        "CLUSTER_PASS_FILE": base / layout.CLUSTER_SECRET,
         "ROUTE_TLS_CERT": base / route.certificate,
         "ROUTE_TLS_KEY": base / route.key,
-        "ROUTE_TLS_CA": base / layout.ROUTE_AUTHORITY.certificate,
+        "ROUTE_TLS_CA": base / layout.ROUTE_CA.certificate,
         "TLS_CERT": base / server.certificate,
         "TLS_KEY": base / server.key,
     }
     return {f"UNIBUS_{name}": str(value) for name, value in values.items()}
 
 
-def prepare(base: Path, nodes: Sequence[LocalNode], *, now: float, random: Random) -> None:
+def prepare(base: Path, nodes: Sequence[LocalNode], *, now: float, random: RandomBytes) -> None:
     """Create any missing CAs, certificates, cluster secret and node settings in `base`.
 
     Raises:
         InvalidInputError: `base` contains a different cluster.
         KeyStoreError: A secret has unsafe permissions, or another process holds the lock.
     """
-    left_out = sorted(path.name for path in base.glob("n[0-9]") if path.name not in {node.name for node in nodes})
-    if left_out:
-        raise InvalidInputError(f"{base} also contains {', '.join(left_out)}: pass the --nodes it was created with")
-    cluster = _cluster(nodes)
-    with holding(base, base / layout.SECRETS):
-        files = certificate_plan.make(cluster, found_files(base, cluster), certificate_plan.How.KEEP, now, random)
-        texts = {node.name: _exports(environment(base, nodes, node)) for node in nodes}
-        files |= new_settings(base, texts, new_secret=False, random=random)
+    extra_nodes = sorted(path.name for path in base.glob("n[0-9]") if path.name not in {node.name for node in nodes})
+    if extra_nodes:
+        raise InvalidInputError(f"{base} also contains {', '.join(extra_nodes)}: pass the --nodes it was created with")
+    cluster = _to_cluster(nodes)
+    with lock_directory(base, base / layout.SECRETS):
+        files = certificate_plan.plan_certificates(
+            cluster, read_certificates(base, cluster), certificate_plan.RenewalMode.KEEP, now, random
+        )
+        texts = {node.name: _render_exports(environment(base, nodes, node)) for node in nodes}
+        files |= plan_settings(base, texts, new_secret=False, random=random)
         write(base, base / layout.SECRETS, files)
 
 
-def _exports(values: Mapping[str, str]) -> str:
+def _render_exports(values: Mapping[str, str]) -> str:
     return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in values.items())
 
 
-def _cluster(nodes: Sequence[LocalNode]) -> Cluster:
+def _to_cluster(nodes: Sequence[LocalNode]) -> ClusterSpec:
     """Describe the nodes for certificate generation, which ignores the ports."""
-    hosts = [ClusterNode(node.name, "localhost", ip_address(node.host), "", PurePosixPath("/")) for node in nodes]
-    return Cluster(NAME, 0, 0, 0, LEAST_NODES, tuple(hosts), ())
+    hosts = [NodeSpec(node.name, "localhost", ip_address(node.host), "", PurePosixPath("/")) for node in nodes]
+    return ClusterSpec(CLUSTER_NAME, 0, 0, 0, MIN_NODES, tuple(hosts), ())

@@ -11,41 +11,41 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import PurePosixPath
 
-from unibus.deploy.hosts import STATE_PATH
+from unibus.deploy.host_facts import STATE_PATH
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
 
-Ip = IPv4Address | IPv6Address
+IpAddress = IPv4Address | IPv6Address
 
-MOST_NODES = 9
+MAX_NODES = 9
 _USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 _HOST = re.compile(r"(?=.{1,253}\Z)(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _PATH = re.compile(r"(?:/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}")
-_SYSTEM = frozenset(
+_SYSTEM_DIRS = frozenset(
     {"bin", "boot", "dev", "etc", "home", "lib", "lib64", "proc", "root", "run", "sbin", "sys", "tmp", "usr"}
 )
 """Top-level directories not to install into. The service's sandbox also hides `home` and `tmp`."""
-_NOT_BELOW = (STATE_PATH, "/var/tmp")  # noqa: S108 - a deny list
+_FORBIDDEN_PARENTS = (STATE_PATH, "/var/tmp")  # noqa: S108 - a deny list
 """The service could replace programs that root runs in the first, and cannot see the second."""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
-_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
-_SINGLE = frozenset({"CLUSTER_NAME", "KV_REPLICAS", *_PORTS})
+_DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
+_SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", *_DEFAULT_PORTS})
 _COLUMNS = ("name", "public address", "wireguard address", "user", "path")
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterNode:
+class NodeSpec:
     """A NODE row. `public` is an IP address or host name, `user` the ssh login, `path` the installation path."""
 
     name: str
-    public: Ip | str
-    wireguard: Ip
+    public: IpAddress | str
+    wireguard: IpAddress
     user: str
     path: PurePosixPath
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterSpec:
     """A validated `nodes.env`, with any non-fatal warnings."""
 
     name: str
@@ -53,7 +53,7 @@ class Cluster:
     nats_port: int
     route_port: int
     replicas: int
-    nodes: tuple[ClusterNode, ...]
+    nodes: tuple[NodeSpec, ...]
     warnings: tuple[str, ...]
 
     @property
@@ -61,17 +61,17 @@ class Cluster:
         """The number of nodes needed for quorum."""
         return len(self.nodes) // 2 + 1
 
-    def others(self, name: str) -> tuple[ClusterNode, ...]:
+    def others(self, name: str) -> tuple[NodeSpec, ...]:
         """Return all nodes except `name`."""
         return tuple(node for node in self.nodes if node.name != name)
 
 
-def bracketed(host: Ip | str) -> str:
+def format_host(host: IpAddress | str) -> str:
     """Format a host for use before a port, with brackets around IPv6 addresses (RFC 3986, section 3.2.2)."""
     return f"[{host}]" if isinstance(host, IPv6Address) else str(host)
 
 
-def parse(text: str) -> Cluster:
+def parse(text: str) -> ClusterSpec:
     """Parse the contents of a `nodes.env` file.
 
     Raises:
@@ -79,108 +79,108 @@ def parse(text: str) -> Cluster:
     """
     lines = [(number, line.strip()) for number, line in enumerate(text.splitlines(), 1)]
     lines = [(number, line) for number, line in lines if line and not line.startswith("#")]
-    if placeholders := dict.fromkeys(found for _, line in lines for found in _PLACEHOLDER.findall(line)):
+    if placeholders := dict.fromkeys(match for _, line in lines for match in _PLACEHOLDER.findall(line)):
         raise InvalidInputError(f"replace these placeholders with real values: {', '.join(placeholders)}")
-    given, rows, wrong = _split(lines)
-    ports = {key: _port(given.get(key, str(usual)), key, wrong) for key, usual in _PORTS.items()}
-    nodes = [node for number, row in rows if (node := _row(number, row, wrong)) is not None]
-    name = given.get("CLUSTER_NAME", "")
+    settings, rows, errors = _split_lines(lines)
+    ports = {key: _parse_port(settings.get(key, str(default)), key, errors) for key, default in _DEFAULT_PORTS.items()}
+    nodes = [node for number, row in rows if (node := _parse_row(number, row, errors)) is not None]
+    name = settings.get("CLUSTER_NAME", "")
     if not NODE.fullmatch(name):
-        wrong.append(f"CLUSTER_NAME must be 1 to 63 characters (a-z, 0-9, -) starting with a letter, not {name!r}")
+        errors.append(f"CLUSTER_NAME must be 1 to 63 characters (a-z, 0-9, -) starting with a letter, not {name!r}")
     if not rows:
-        wrong.append("at least one NODE row is required")
-    elif len(rows) > MOST_NODES:
-        wrong.append(f"a cluster can have at most {MOST_NODES} nodes, not {len(rows)}")
+        errors.append("at least one NODE row is required")
+    elif len(rows) > MAX_NODES:
+        errors.append(f"a cluster can have at most {MAX_NODES} nodes, not {len(rows)}")
     if len(set(ports.values())) < len(ports):
-        wrong.append("HTTP_PORT, NATS_PORT and ROUTE_PORT must differ")
-    wrong += _twice(nodes)
-    text_replicas = given.get("KV_REPLICAS", "1" if len(rows) < 3 else "3")
-    if text_replicas not in {"1", "3", "5"} or int(text_replicas) > max(len(rows), 1):
-        wrong.append(f"KV_REPLICAS must be 1, 3 or 5 and at most the number of nodes, not {text_replicas!r}")
-    if wrong:
-        raise InvalidInputError("; ".join(wrong))
-    return Cluster(
+        errors.append("HTTP_PORT, NATS_PORT and ROUTE_PORT must differ")
+    errors += _find_duplicates(nodes)
+    replicas_text = settings.get("KV_REPLICAS", "1" if len(rows) < 3 else "3")
+    if replicas_text not in {"1", "3", "5"} or int(replicas_text) > max(len(rows), 1):
+        errors.append(f"KV_REPLICAS must be 1, 3 or 5 and at most the number of nodes, not {replicas_text!r}")
+    if errors:
+        raise InvalidInputError("; ".join(errors))
+    return ClusterSpec(
         name,
         ports["HTTP_PORT"],
         ports["NATS_PORT"],
         ports["ROUTE_PORT"],
-        int(text_replicas),
+        int(replicas_text),
         tuple(nodes),
-        tuple(_warnings(nodes, int(text_replicas))),
+        tuple(_find_warnings(nodes, int(replicas_text))),
     )
 
 
-def _split(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[tuple[int, str]], list[str]]:
-    given: dict[str, str] = {}
+def _split_lines(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[tuple[int, str]], list[str]]:
+    settings: dict[str, str] = {}
     rows: list[tuple[int, str]] = []
-    wrong: list[str] = []
+    errors: list[str] = []
     for number, line in lines:
         key, equals, value = line.partition("=")
         if equals and key == "NODE":
             rows.append((number, value))
-        elif not equals or key not in _SINGLE:
-            wrong.append(f"line {number}: {key!r} is not a known setting (NODE, {', '.join(sorted(_SINGLE))})")
-        elif key in given:
-            wrong.append(f"line {number}: {key} is set twice")
+        elif not equals or key not in _SETTINGS:
+            errors.append(f"line {number}: {key!r} is not a known setting (NODE, {', '.join(sorted(_SETTINGS))})")
+        elif key in settings:
+            errors.append(f"line {number}: {key} is set twice")
         else:
-            given[key] = value
-    return given, rows, wrong
+            settings[key] = value
+    return settings, rows, errors
 
 
-def _port(text: str, key: str, wrong: list[str]) -> int:
+def _parse_port(text: str, key: str, errors: list[str]) -> int:
     if text.isascii() and text.isdigit() and len(text) < 6 and 0 < int(text) < 65536:
         return int(text)
-    wrong.append(f"{key} must be a port from 1 to 65535, not {text!r}")
+    errors.append(f"{key} must be a port from 1 to 65535, not {text!r}")
     return 0
 
 
-def _row(number: int, row: str, wrong: list[str]) -> ClusterNode | None:
+def _parse_row(number: int, row: str, errors: list[str]) -> NodeSpec | None:
     cells = row.split()
     if len(cells) != len(_COLUMNS):
-        wrong.append(f"line {number}: a NODE row needs {', '.join(_COLUMNS)}, not {len(cells)} values")
+        errors.append(f"line {number}: a NODE row needs {', '.join(_COLUMNS)}, not {len(cells)} values")
         return None
     name, public, wireguard, user, path = cells
-    mistakes = [
-        f"line {number}: {value!r} is not a valid {what}"
-        for what, value, good in (
+    row_errors = [
+        f"line {number}: {value!r} is not a valid {label}"
+        for label, value, valid in (
             ("name (1 to 63 characters of a-z, 0-9 and -, starting with a letter)", name, NODE.fullmatch(name)),
-            ("IP address or host name", public, _address(public) or _HOST.fullmatch(public)),
-            ("IP address", wireguard, _address(wireguard)),
+            ("IP address or host name", public, _parse_address(public) or _HOST.fullmatch(public)),
+            ("IP address", wireguard, _parse_address(wireguard)),
             ("user", user, _USER.fullmatch(user)),
-            ("path (use a dedicated directory such as /opt/unibus)", path, _own_path(path)),
+            ("path (use a dedicated directory such as /opt/unibus)", path, _is_dedicated_path(path)),
         )
-        if not good
+        if not valid
     ]
-    wrong += mistakes
-    if mistakes:
+    errors += row_errors
+    if row_errors:
         return None
-    return ClusterNode(name, _address(public) or public, ip_address(wireguard), user, PurePosixPath(path))
+    return NodeSpec(name, _parse_address(public) or public, ip_address(wireguard), user, PurePosixPath(path))
 
 
-def _address(text: str) -> Ip | None:
+def _parse_address(text: str) -> IpAddress | None:
     """Parse a unicast address that other hosts can connect to, or return None."""
     try:
-        found = ip_address(text)
+        address = ip_address(text)
     except ValueError:
         return None
-    scoped = isinstance(found, IPv6Address) and found.scope_id is not None
-    return None if found.is_unspecified or found.is_multicast or found.is_reserved or scoped else found
+    scoped = isinstance(address, IPv6Address) and address.scope_id is not None
+    return None if address.is_unspecified or address.is_multicast or address.is_reserved or scoped else address
 
 
-def _own_path(path: str) -> bool:
-    if not _PATH.fullmatch(path) or path.split("/")[1] in _SYSTEM:
+def _is_dedicated_path(path: str) -> bool:
+    if not _PATH.fullmatch(path) or path.split("/")[1] in _SYSTEM_DIRS:
         return False
-    return not any(PurePosixPath(path).is_relative_to(other) for other in _NOT_BELOW)
+    return not any(PurePosixPath(path).is_relative_to(other) for other in _FORBIDDEN_PARENTS)
 
 
-def _twice(nodes: list[ClusterNode]) -> Iterator[str]:
+def _find_duplicates(nodes: list[NodeSpec]) -> Iterator[str]:
     names = Counter(node.name for node in nodes)
     addresses = Counter(str(address) for node in nodes for address in (node.public, node.wireguard))
     yield from (f"the name {name} appears {count} times" for name, count in names.items() if count > 1)
-    yield from (f"the address {it} appears {count} times" for it, count in addresses.items() if count > 1)
+    yield from (f"the address {ip} appears {count} times" for ip, count in addresses.items() if count > 1)
 
 
-def _warnings(nodes: list[ClusterNode], replicas: int) -> Iterator[str]:
+def _find_warnings(nodes: list[NodeSpec], replicas: int) -> Iterator[str]:
     count = len(nodes)
     if count % 2 == 0:
         yield f"{count} nodes tolerate no more failures than {count - 1}: use an odd number"

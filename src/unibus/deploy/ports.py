@@ -15,44 +15,47 @@ from pathlib import Path
 
 from unibus.deploy.local import LOOPBACK, LocalNode
 
-_OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
-_FIRST, _LAST = 10_000, 32_768  # Linux's ephemeral range starts at 32768 by default
-_BLOCK = 128
+_EPHEMERAL_RANGE_FILE = Path("/proc/sys/net/ipv4/ip_local_port_range")
+_MIN_PORT, _MAX_PORT = 10_000, 32_768  # Linux's ephemeral range starts at 32768 by default
+_BLOCK_SIZE = 128
 
 
 def free_ports(count: int) -> list[int]:
     """Return `count` distinct unused loopback ports."""
-    ports = _block()
-    found: list[int] = []
-    with ExitStack() as held:
-        while len(found) < count:
+    ports = _reserve_block()
+    available: list[int] = []
+    with ExitStack() as listeners:
+        while len(available) < count:
             port = next(ports)
             with contextlib.suppress(OSError):
-                held.enter_context(socket.create_server((LOOPBACK, port)))
-                found.append(port)
-    return found
+                listeners.enter_context(socket.create_server((LOOPBACK, port)))
+                available.append(port)
+    return available
 
 
 @cache
-def _block() -> Iterator[int]:
+def _reserve_block() -> Iterator[int]:
     """Reserve a block and cycle through it. A UDP socket on its first port is the lock, held until exit."""
-    below = _LAST
+    limit = _MAX_PORT
     with contextlib.suppress(OSError, ValueError, IndexError):
-        below = int(_OUTGOING.read_text().split()[0])
-    below = below if below > 2 * _FIRST else _LAST
+        limit = int(_EPHEMERAL_RANGE_FILE.read_text().split()[0])
+    limit = limit if limit > 2 * _MIN_PORT else _MAX_PORT
     while True:
-        first = random.randrange(_FIRST, below - _BLOCK, _BLOCK)  # noqa: S311 - not security relevant
-        claim = socket.socket(type=socket.SOCK_DGRAM)
+        first = random.randrange(_MIN_PORT, limit - _BLOCK_SIZE, _BLOCK_SIZE)  # noqa: S311 - not security relevant
+        lock = socket.socket(type=socket.SOCK_DGRAM)
         try:
-            claim.bind((LOOPBACK, first))
+            lock.bind((LOOPBACK, first))
         except OSError:
-            claim.close()
+            lock.close()
         else:
-            claim.detach()
-            return cycle(range(first, first + _BLOCK))
+            lock.detach()
+            return cycle(range(first, first + _BLOCK_SIZE))
 
 
 def free_nodes(count: int = 3) -> list[LocalNode]:
     """Return `count` local nodes with unused ports."""
     ports = iter(free_ports(3 * count))
-    return [LocalNode(f"n{number}", *places) for number, places in enumerate(zip(ports, ports, ports, strict=True), 1)]
+    return [
+        LocalNode(f"n{number}", *node_ports)
+        for number, node_ports in enumerate(zip(ports, ports, ports, strict=True), 1)
+    ]

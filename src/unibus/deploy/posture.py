@@ -4,11 +4,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from unibus.model.health import Health
+from unibus.model.api.health import Health
 
-HEAD = ("node", "status", "auth", "acl", "tls", "routes", "store", "replicas", "leader", "quorum", "lag", "version")
+HEADER = ("node", "status", "auth", "acl", "tls", "routes", "store", "replicas", "leader", "quorum", "lag", "version")
 
-_SAME: dict[str, Callable[[Health], object]] = {
+_MUST_MATCH: dict[str, Callable[[Health], object]] = {
     "version": lambda health: health.version,
     "auth": lambda health: health.bus_auth,
     "acl": lambda health: health.acl,
@@ -24,12 +24,12 @@ _SAME: dict[str, Callable[[Health], object]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class NodeReport:
     """The health of the node at `url`, or the error that occurred while fetching it."""
 
     url: str
     health: Health | None
-    silence: str = ""
+    error: str = ""
 
     @property
     def name(self) -> str:
@@ -37,79 +37,81 @@ class Asked:
         return self.health.node if self.health and self.health.node else self.url
 
 
-def row(asked: Asked) -> tuple[str, ...]:
+def format_row(report: NodeReport) -> tuple[str, ...]:
     """Return a node's table cells, in the order of `HEADER`."""
-    found = asked.health
-    if found is None:
-        return (asked.name, "unreachable", *["-"] * (len(HEAD) - 2))
+    health = report.health
+    if health is None:
+        return (report.name, "unreachable", *["-"] * (len(HEADER) - 2))
     return (
-        asked.name,
-        found.status,
-        found.bus_auth,
-        _word(found.acl),
-        _word(found.tls),
-        _word(found.route_tls),
-        _word(found.store.engine),
-        _word(found.store.replicas),
-        _word(found.store.leader),
-        _word(found.store.quorum),
-        _word(found.store.lag),
-        _word(found.version),
+        report.name,
+        health.status,
+        health.bus_auth,
+        _format_value(health.acl),
+        _format_value(health.tls),
+        _format_value(health.route_tls),
+        _format_value(health.store.engine),
+        _format_value(health.store.replicas),
+        _format_value(health.store.leader),
+        _format_value(health.store.quorum),
+        _format_value(health.store.lag),
+        _format_value(health.version),
     )
 
 
-def faults(nodes: Sequence[Asked]) -> list[str]:
+def find_faults(nodes: Sequence[NodeReport]) -> list[str]:
     """List all faults. The list is empty if the nodes are healthy, secure and configured alike."""
-    return [*(fault for node in nodes for fault in _own_faults(node)), *_differences(nodes), *_namesakes(nodes)]
+    return [*(fault for node in nodes for fault in _node_faults(node)), *_differences(nodes), *_duplicate_names(nodes)]
 
 
-def _own_faults(asked: Asked) -> Iterator[str]:
-    found, name = asked.health, asked.name
-    if found is None:
-        yield f"{name}: {asked.silence}"
+def _node_faults(report: NodeReport) -> Iterator[str]:
+    health, name = report.health, report.name
+    if health is None:
+        yield f"{name}: {report.error}"
         return
-    if _serves(found):
-        if found.bus_auth != "enforce":
-            yield f"{name}: bus auth is {found.bus_auth}, not enforce"
-        if not found.acl:
+    if _is_serving(health):
+        if health.bus_auth != "enforce":
+            yield f"{name}: bus auth is {health.bus_auth}, not enforce"
+        if not health.acl:
             yield f"{name}: subjects are not limited to members (acl)"
-        if not found.tls:
+        if not health.tls:
             yield f"{name}: clients are not served over TLS"
-    if found.store.engine == "kv":
-        if found.cluster and not found.route_tls:
+    if health.store.engine == "kv":
+        if health.cluster and not health.route_tls:
             yield f"{name}: cluster routes do not use mutual TLS"
-        if not found.store.quorum:
+        if not health.store.quorum:
             yield f"{name}: no quorum"
-    yield from (f"{name}: {reason}" for reason in found.reasons)
-    if found.status != "ok" and not found.reasons:
-        yield f"{name}: {found.status}, no reason given"
+    yield from (f"{name}: {reason}" for reason in health.reasons)
+    if health.status != "ok" and not health.reasons:
+        yield f"{name}: {health.status}, no reason given"
 
 
-def _differences(nodes: Sequence[Asked]) -> Iterator[str]:
-    there = [node for node in nodes if node.health is not None and _serves(node.health)]
-    for what, read in _SAME.items():
-        values = {node.name: _word(read(node.health)) for node in there if node.health}
-        counted = Counter(values.values())
-        if len(counted) < 2:
+def _differences(nodes: Sequence[NodeReport]) -> Iterator[str]:
+    serving = [node for node in nodes if node.health is not None and _is_serving(node.health)]
+    for setting, getter in _MUST_MATCH.items():
+        values = {node.name: _format_value(getter(node.health)) for node in serving if node.health}
+        counts = Counter(values.values())
+        if len(counts) < 2:
             continue
-        usual, times = counted.most_common(1)[0]
-        if times * 2 > len(there):
+        most_common, count = counts.most_common(1)[0]
+        if count * 2 > len(serving):
             yield from (
-                f"{name}: {what} is {it}, but most nodes have {usual}" for name, it in values.items() if it != usual
+                f"{name}: {setting} is {value}, but most nodes have {most_common}"
+                for name, value in values.items()
+                if value != most_common
             )
         else:
-            yield f"the nodes differ in {what}: {', '.join(f'{name} {it}' for name, it in values.items())}"
+            yield f"the nodes differ in {setting}: {', '.join(f'{name} {value}' for name, value in values.items())}"
 
 
-def _namesakes(nodes: Sequence[Asked]) -> Iterator[str]:
+def _duplicate_names(nodes: Sequence[NodeReport]) -> Iterator[str]:
     names = Counter(node.name for node in nodes if node.health is not None)
     yield from (f"{count} addresses report the node name {name}" for name, count in names.items() if count > 1)
 
 
-def _serves(found: Health) -> bool:
+def _is_serving(health: Health) -> bool:
     """Return whether nats-server is up. Otherwise the posture is unknown, and the node reports its own reason."""
-    return found.broker.up or found.status == "ok"
+    return health.broker.up or health.status == "ok"
 
 
-def _word(value: object) -> str:
+def _format_value(value: object) -> str:
     return {True: "yes", False: "no", None: "-"}[value] if value is None or isinstance(value, bool) else str(value)

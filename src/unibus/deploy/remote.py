@@ -14,18 +14,18 @@ from hashlib import sha256
 from pathlib import Path
 
 from unibus.deploy import layout
-from unibus.deploy.bundle import current
-from unibus.deploy.deployment import Local, Step, What
-from unibus.deploy.hosts import FACTS, SERVICE, UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.material import read_pieces
-from unibus.deploy.nodes import Cluster, ClusterNode, bracketed
+from unibus.deploy.bundle import current_bundle_id
+from unibus.deploy.deployment import DeployStep, DesiredState, StepKind
+from unibus.deploy.host_facts import FACTS_SCRIPT, SERVICE, UNIT_PATH, HostFacts, parse_facts
+from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.deploy.rollout import Restart, Start
-from unibus.deploy.settings import unit_for
-from unibus.deploy.staging import SENDING
-from unibus.errors import InvalidInputError, UnreachableError, reason_of
+from unibus.deploy.settings import render_unit
+from unibus.deploy.staging import UPLOAD_PREFIX
+from unibus.deploy.workspace import read_node_files
+from unibus.errors import InvalidInputError, UnreachableError, describe_os_error
 from unibus.files import write_new
 
-Run = Callable[[list[str], str], str]
+CommandRunner = Callable[[list[str], str], str]
 """The signature of `run`."""
 
 _UNIT_NAME = Path(UNIT_PATH).name
@@ -38,116 +38,130 @@ class Ssh:
 
     config: Path | None = None
 
-    def words(self) -> list[str]:
+    def base_command(self) -> list[str]:
         """Return the ssh command and its options. Password prompts are disabled."""
         config = [] if self.config is None else ["-F", str(self.config)]
         return ["ssh", *config, "-o", "BatchMode=yes", "-o", "ConnectTimeout=10"]
 
-    def on(self, node: ClusterNode, *command: str) -> list[str]:
+    def root_command(self, node: NodeSpec, *command: str) -> list[str]:
         """Return the ssh command that runs `command` on the node as root."""
-        return [*self.words(), f"{node.user}@{node.public}", shlex.join([*_root(node), *command])]
+        return [*self.base_command(), f"{node.user}@{node.public}", shlex.join([*_sudo_prefix(node), *command])]
 
-    def copy(self, source: Path, node: ClusterNode, target: str) -> list[str]:
+    def copy_command(self, source: Path, node: NodeSpec, target: str) -> list[str]:
         """Return the rsync command that copies the directory `source` to `target` under the installation path."""
-        there = f"{node.user}@{bracketed(node.public)}:{node.path}/{target}/"
-        as_root = [f"--rsync-path={shlex.join([*_root(node), 'rsync'])}"] if _root(node) else []
-        how = ["--recursive", "--checksum", "--delete", "--mkpath", _MODES, *as_root, "-e", shlex.join(self.words())]
+        destination = f"{node.user}@{format_host(node.public)}:{node.path}/{target}/"
+        as_root = [f"--rsync-path={shlex.join([*_sudo_prefix(node), 'rsync'])}"] if _sudo_prefix(node) else []
+        options = [
+            "--recursive",
+            "--checksum",
+            "--delete",
+            "--mkpath",
+            _MODES,
+            *as_root,
+            "-e",
+            shlex.join(self.base_command()),
+        ]
         # rsync would treat a relative path with a colon as a host, and one with a leading dash as an option.
         local = source.absolute() if ":" in str(source) or str(source).startswith("-") else source
-        return ["rsync", *how, f"{local}/", there]
+        return ["rsync", *options, f"{local}/", destination]
 
 
-def run(command: list[str], given: str) -> str:
+def run(command: list[str], stdin: str) -> str:
     """Run a command and return its standard output.
 
     Raises:
         UnreachableError: The command failed.
     """
     # A login banner may use any encoding, so decoding must not fail.
-    outcome = subprocess.run(  # noqa: S603 - built from validated values
-        command, input=given, capture_output=True, encoding="utf-8", errors="replace", check=False
+    result = subprocess.run(  # noqa: S603 - built from validated values
+        command, input=stdin, capture_output=True, encoding="utf-8", errors="replace", check=False
     )
-    if outcome.returncode:
-        said = " ".join(outcome.stderr.split())[-300:] or f"status {outcome.returncode}"
-        raise UnreachableError(f"{command[0]} failed: {said}")
-    return outcome.stdout
+    if result.returncode:
+        reason = " ".join(result.stderr.split())[-300:] or f"status {result.returncode}"
+        raise UnreachableError(f"{command[0]} failed: {reason}")
+    return result.stdout
 
 
-def look(cluster: Cluster, ssh: Ssh, run: Run) -> tuple[dict[str, HostFacts], dict[str, str]]:
+def collect_facts(cluster: ClusterSpec, ssh: Ssh, run: CommandRunner) -> tuple[dict[str, HostFacts], dict[str, str]]:
     """Collect facts from all hosts without changing them.
 
     Returns:
         The facts of the hosts that responded and the errors of those that did not, both by node name.
     """
-    found: dict[str, HostFacts] = {}
-    silent: dict[str, str] = {}
+    facts: dict[str, HostFacts] = {}
+    errors: dict[str, str] = {}
     for node in cluster.nodes:
-        names = [piece.remote for piece in layout.pieces(node.name)]
+        names = [file.remote for file in layout.node_files(node.name)]
         try:
-            found[node.name] = parse_facts(run(ssh.on(node, "sh", "-s", "--", str(node.path), *names), FACTS))
+            facts[node.name] = parse_facts(
+                run(ssh.root_command(node, "sh", "-s", "--", str(node.path), *names), FACTS_SCRIPT)
+            )
         except (UnreachableError, InvalidInputError) as error:
-            silent[node.name] = error.message
-    return found, silent
+            errors[node.name] = error.message
+    return facts, errors
 
 
-def local(base: Path, cluster: Cluster) -> Local:
+def desired_state(base: Path, cluster: ClusterSpec) -> DesiredState:
     """Return what should be installed on the nodes.
 
     Raises:
         InvalidInputError: The bundle or a node's file has not been generated yet.
         KeyStoreError: A secret has unsafe permissions.
     """
-    bundle = current(base / layout.BUNDLE)
+    bundle = current_bundle_id(base / layout.BUNDLE)
     if bundle is None:
         raise InvalidInputError("the bundle has not been built: run unibus cluster bundle")
-    return Local(bundle, {node.name: _sums(files(base, node)) for node in cluster.nodes})
+    return DesiredState(bundle, {node.name: _digests(read_upload_files(base, node)) for node in cluster.nodes})
 
 
-def files(base: Path, node: ClusterNode) -> dict[str, bytes]:
+def read_upload_files(base: Path, node: NodeSpec) -> dict[str, bytes]:
     """Return a node's generated files and systemd unit, keyed by their remote paths."""
     try:
         unit = (base / layout.UNIT).read_text("utf-8")
     except OSError as error:
-        raise InvalidInputError(f"cannot read {base / layout.UNIT}: {reason_of(error)}") from error
-    return {**read_pieces(base, node.name), UNIT_PATH: unit_for(node, unit).encode()}
+        raise InvalidInputError(f"cannot read {base / layout.UNIT}: {describe_os_error(error)}") from error
+    return {**read_node_files(base, node.name), UNIT_PATH: render_unit(node, unit).encode()}
 
 
-def commands(step: Step, base: Path, bundle: str, files_at: Path, ssh: Ssh) -> list[str]:
+def step_command(step: DeployStep, base: Path, bundle: str, upload_dir: Path, ssh: Ssh) -> list[str]:
     """Return the command for a step. `upload_dir` comes from `stage_upload`."""
     path = str(step.node.path)
-    match step.what:
-        case What.SEND_BUNDLE:
-            return ssh.copy(base / layout.BUNDLE, step.node, "incoming/bundle")
-        case What.SEND_FILES:
-            return ssh.copy(files_at, step.node, "incoming/files")
-        case What.INSTALL:
-            return ssh.on(step.node, "sh", f"{path}/incoming/files/install-node", path, bundle)
+    match step.kind:
+        case StepKind.SEND_BUNDLE:
+            return ssh.copy_command(base / layout.BUNDLE, step.node, "incoming/bundle")
+        case StepKind.SEND_FILES:
+            return ssh.copy_command(upload_dir, step.node, "incoming/files")
+        case StepKind.INSTALL:
+            return ssh.root_command(step.node, "sh", f"{path}/incoming/files/install-node", path, bundle)
 
 
-def service(action: Start | Restart, node: ClusterNode, ssh: Ssh) -> list[str]:
+def service_command(action: Start | Restart, node: NodeSpec, ssh: Ssh) -> list[str]:
     """Return the command that starts or restarts a node's service."""
     verb = ["enable", "--now"] if isinstance(action, Start) else ["restart"]
-    return ssh.on(node, "systemctl", *verb, SERVICE)
+    return ssh.root_command(node, "systemctl", *verb, SERVICE)
 
 
 @contextmanager
-def gathered(base: Path, node: ClusterNode) -> Iterator[Path]:
+def stage_upload(base: Path, node: NodeSpec) -> Iterator[Path]:
     """Yield a private temporary directory with a node's files and the installer."""
-    with tempfile.TemporaryDirectory(dir=base / layout.SECRETS, prefix=SENDING) as name:
+    with tempfile.TemporaryDirectory(dir=base / layout.SECRETS, prefix=UPLOAD_PREFIX) as name:
         directory = Path(name)
-        sent: Mapping[str, bytes] = {
-            **{_UNIT_NAME if at == UNIT_PATH else at: content for at, content in files(base, node).items()},
+        contents: Mapping[str, bytes] = {
+            **{
+                _UNIT_NAME if path == UNIT_PATH else path: content
+                for path, content in read_upload_files(base, node).items()
+            },
             "install-node": (base / layout.INSTALLER).read_bytes(),
         }
-        for at, content in sent.items():
-            (directory / at).parent.mkdir(exist_ok=True)
-            write_new(directory / at, content)
+        for path, content in contents.items():
+            (directory / path).parent.mkdir(exist_ok=True)
+            write_new(directory / path, content)
         yield directory
 
 
-def _root(node: ClusterNode) -> list[str]:
+def _sudo_prefix(node: NodeSpec) -> list[str]:
     return [] if node.user == "root" else ["sudo", "-n"]
 
 
-def _sums(contents: Mapping[str, bytes]) -> dict[str, str]:
+def _digests(contents: Mapping[str, bytes]) -> dict[str, str]:
     return {name: sha256(content).hexdigest() for name, content in contents.items()}

@@ -5,31 +5,31 @@
 
 from ipaddress import IPv6Address
 
-from unibus.deploy.certificates import Random
-from unibus.deploy.nodes import Cluster, ClusterNode, bracketed
+from unibus.deploy.certificates import RandomBytes
+from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 
 SECRET_BYTES = 32
 
 
-def new_secret(random: Random) -> bytes:
+def generate_secret(random: RandomBytes) -> bytes:
     """Return the contents of a new secret file: 256 random bits in hexadecimal."""
     return random(SECRET_BYTES).hex().encode() + b"\n"
 
 
-def render(cluster: Cluster, node: ClusterNode) -> str:
+def render(cluster: ClusterSpec, node: NodeSpec) -> str:
     """Render a node's `cluster.env` in the format of EnvironmentFile= (systemd.exec(5))."""
     any_host = "[::]" if IPv6Address in {type(node.public), type(node.wireguard)} else "0.0.0.0"  # noqa: S104 - HTTP and NATS are public
-    routes = (f"nats://{bracketed(other.wireguard)}:{cluster.route_port}" for other in cluster.others(node.name))
+    routes = (f"nats://{format_host(other.wireguard)}:{cluster.route_port}" for other in cluster.others(node.name))
     values = {
         "NODE_NAME": node.name,
         "CLUSTER_NAME": cluster.name,
         "HTTP_BIND": f"{any_host}:{cluster.http_port}",
         "NATS_BIND": f"{any_host}:{cluster.nats_port}",
-        "PUBLIC_URL": f"https://{bracketed(node.public)}:{cluster.http_port}",
+        "PUBLIC_URL": f"https://{format_host(node.public)}:{cluster.http_port}",
         "BUS_AUTH": "enforce",
         "STORE": "kv",
         "KV_REPLICAS": cluster.replicas,
-        "CLUSTER_BIND": f"{bracketed(node.wireguard)}:{cluster.route_port}",
+        "CLUSTER_BIND": f"{format_host(node.wireguard)}:{cluster.route_port}",
         "ROUTES": ",".join(routes),
         "CLUSTER_PASS_FILE": node.path / "cluster.pass",
         "ROUTE_TLS_CERT": node.path / "tls/route.crt",
@@ -38,10 +38,10 @@ def render(cluster: Cluster, node: ClusterNode) -> str:
         "TLS_CERT": node.path / "tls/server.crt",
         "TLS_KEY": node.path / "tls/server.key",
     }
-    head = f"# {node.name} of cluster {cluster.name}: generated from nodes.env by generate-cluster-env; do not edit\n"
-    return head + "".join(f"UNIBUS_{name}={value}\n" for name, value in values.items())
+    header = f"# {node.name} of cluster {cluster.name}: generated from nodes.env by generate-cluster-env; do not edit\n"
+    return header + "".join(f"UNIBUS_{name}={value}\n" for name, value in values.items())
 
 
-def unit_for(node: ClusterNode, unit: str) -> str:
+def render_unit(node: NodeSpec, unit: str) -> str:
     """Substitute the node's installation path into the systemd unit."""
     return unit.replace("/opt/unibus", str(node.path))

@@ -17,9 +17,9 @@ from unibus.errors import KeyStoreError
 from unibus.files import shell_quote, sync, sync_tree, write_new
 
 _STAGED, _READY, _LOCK = ".staged", ".ready", ".lock"
-SENDING = "sending-"
+UPLOAD_PREFIX = "sending-"
 """Prefix of the temporary directories that are uploaded to nodes."""
-LARGEST = 1 << 20
+MAX_FILE_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,20 +31,20 @@ class NewFile:
 
 
 @contextlib.contextmanager
-def holding(base: Path, secrets: Path) -> Iterator[None]:
+def lock_directory(base: Path, secrets: Path) -> Iterator[None]:
     """Lock the files under `base` and recover from any earlier crash.
 
     Raises:
         KeyStoreError: `secrets` is not private, or another process holds the lock.
     """
     secrets.mkdir(mode=0o700, parents=True, exist_ok=True)
-    facts = secrets.lstat()
-    if not stat.S_ISDIR(facts.st_mode) or facts.st_uid != os.geteuid() or facts.st_mode & 0o077:
+    info = secrets.lstat()
+    if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.geteuid() or info.st_mode & 0o077:
         raise KeyStoreError(f"{secrets} must be a private directory that you own: run chmod 700 {shell_quote(secrets)}")
     lock = os.open(secrets / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        settle(base, secrets)
+        finish_pending(base, secrets)
         yield
     except BlockingIOError as error:
         raise KeyStoreError(f"{secrets} is locked by another process: wait for it to finish") from error
@@ -68,13 +68,13 @@ def write(base: Path, secrets: Path, files: Mapping[str, NewFile]) -> None:
         raise
     staged.rename(secrets / _READY)
     sync(secrets)
-    settle(base, secrets)
+    finish_pending(base, secrets)
 
 
-def settle(base: Path, secrets: Path) -> None:
+def finish_pending(base: Path, secrets: Path) -> None:
     """Move a ready set into place, and delete incomplete sets and leftover uploads. Idempotent."""
-    for left in (*secrets.glob(_STAGED), *secrets.glob(f"{SENDING}*")):
-        shutil.rmtree(left)
+    for leftover in (*secrets.glob(_STAGED), *secrets.glob(f"{UPLOAD_PREFIX}*")):
+        shutil.rmtree(leftover)
     ready = secrets / _READY
     if not ready.exists():
         return
@@ -95,11 +95,11 @@ def read(path: Path, *, secret: bool = False) -> bytes | None:
         OSError: The file is unreadable or a symbolic link.
     """
     try:
-        handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
     except FileNotFoundError:
         return None
-    with os.fdopen(handle, "rb") as file:
-        facts = os.fstat(handle)
-        if secret and (not stat.S_ISREG(facts.st_mode) or facts.st_mode & 0o077 or facts.st_uid != os.geteuid()):
+    with os.fdopen(descriptor, "rb") as file:
+        info = os.fstat(descriptor)
+        if secret and (not stat.S_ISREG(info.st_mode) or info.st_mode & 0o077 or info.st_uid != os.geteuid()):
             raise KeyStoreError(f"{path} must be a file that only you can read: run chmod 600 {shell_quote(path)}")
-        return file.read(LARGEST)
+        return file.read(MAX_FILE_BYTES)

@@ -13,9 +13,9 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def reached_at(bound: str) -> str:
+def connect_host(bind_host: str) -> str:
     """Return the host for connecting to a local listener, mapping wildcard addresses to loopback."""
-    return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(bound, bound)  # noqa: S104 - compared, not bound
+    return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(bind_host, bind_host)  # noqa: S104 - compared, not bound
 
 
 def host_port(host: str, port: int) -> str:

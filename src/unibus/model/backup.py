@@ -18,23 +18,23 @@ from unibus.crypto import jws
 from unibus.crypto.encoding import b64u, dump_json, load_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BackupInvalidError, InvalidInputError, MalformedRecordError
-from unibus.model.blobs import MAX_MANIFEST, MAX_SIZE
-from unibus.model.bodies import Digest, Strict, UserText
+from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
+from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering
 
-BLOCK = 512
+TAR_BLOCK_BYTES = 512
 """Tar members are padded to a multiple of this size (POSIX.1-1988, ustar)."""
-END = bytes(2 * BLOCK)
+TAR_TRAILER = bytes(2 * TAR_BLOCK_BYTES)
 MANIFEST, SIGNATURE = "manifest.jsonl", "signature.jws"
-MAX_LINE = 16_384
-MAX_SEAL = 4096
+MAX_LINE_BYTES = 16_384
+MAX_SIGNATURE_BYTES = 4096
 TYP = "unibus-backup+jws"
 Count = Annotated[int, Field(ge=0, le=MAX_SIZE)]
 RoomId = Annotated[str, Field(pattern=r"^[a-z2-7]{26}$")]
 Jumps = Annotated[list[list[int]], AfterValidator(lambda jumps: Numbering.from_json(jumps).to_json())]
 
 
-class Header(Strict):
+class BackupHeader(StrictModel):
     """The manifest's first line. `at` is the backup's start time in Unix seconds, by the clock of `node`."""
 
     kind: Literal["backup"] = "backup"
@@ -44,7 +44,7 @@ class Header(Strict):
     node: Annotated[str, Field(max_length=256)]
 
 
-class Messages(Strict):
+class MessagesPart(StrictModel):
     """Manifest line for the stream snapshot: `messages` frames, with stream sequences `first` to `last`."""
 
     kind: Literal["messages"] = "messages"
@@ -62,7 +62,7 @@ class Messages(Strict):
         return "stream.snapshot"
 
 
-class StoredBlob(Strict):
+class BlobPart(StrictModel):
     """Manifest line for a blob. `id` is its hash, `note` its encrypted manifest, `stored_at` in Unix seconds."""
 
     kind: Literal["blob"] = "blob"
@@ -70,7 +70,7 @@ class StoredBlob(Strict):
     id: Digest
     size: Count
     owner: UserText
-    note: Annotated[str, Field(max_length=MAX_MANIFEST * 4 // 3 + 1)]
+    note: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
     stored_at: Count
 
     @property
@@ -79,7 +79,7 @@ class StoredBlob(Strict):
         return f"blobs/{self.room}/{self.id}"
 
 
-class Records(Strict):
+class RecordsPart(StrictModel):
     """Manifest line for the record store snapshot."""
 
     kind: Literal["store"] = "store"
@@ -92,7 +92,7 @@ class Records(Strict):
         return "store.sqlite3"
 
 
-class LogHead(Strict):
+class LogHead(StrictModel):
     """Manifest line for the head of one log."""
 
     kind: Literal["head"] = "head"
@@ -101,12 +101,12 @@ class LogHead(Strict):
     hash: Digest
 
 
-Part = Messages | StoredBlob | Records
-Line = Header | Part | LogHead
-_LINE: TypeAdapter[Line] = TypeAdapter(Annotated[Line, Field(discriminator="kind")])
+BackupPart = MessagesPart | BlobPart | RecordsPart
+ManifestLine = BackupHeader | BackupPart | LogHead
+_LINE: TypeAdapter[ManifestLine] = TypeAdapter(Annotated[ManifestLine, Field(discriminator="kind")])
 
 
-class Seal(Strict):
+class BackupSignature(StrictModel):
     """The payload that an admin signs after downloading a backup. `at` is Unix seconds by the admin's clock."""
 
     v: Literal[1] = 1
@@ -115,12 +115,12 @@ class Seal(Strict):
     sha256: Digest
 
 
-def write_line(line: Line) -> bytes:
+def write_line(line: ManifestLine) -> bytes:
     """Serialize one manifest line."""
     return dump_json(line.model_dump()) + b"\n"
 
 
-def read_line(text: bytes) -> Line:
+def read_line(text: bytes) -> ManifestLine:
     """Parse one manifest line.
 
     Raises:
@@ -132,7 +132,7 @@ def read_line(text: bytes) -> Line:
         raise BackupInvalidError("the manifest has a malformed or unsupported line") from error
 
 
-def member(name: str, size: int) -> bytes:
+def member_header(name: str, size: int) -> bytes:
     """Build the canonical tar header for a member."""
     import tarfile  # lazy: it loads the compression modules, and backups are rare
 
@@ -143,12 +143,12 @@ def member(name: str, size: int) -> bytes:
 
 def padding(size: int) -> bytes:
     """Return the padding that follows a member of `size` bytes."""
-    return bytes(-size % BLOCK)
+    return bytes(-size % TAR_BLOCK_BYTES)
 
 
-def whole(name: str, size: int) -> int:
+def archived_size(name: str, size: int) -> int:
     """Return a member's size including its header and padding."""
-    return len(member(name, size)) + size + len(padding(size))
+    return len(member_header(name, size)) + size + len(padding(size))
 
 
 def read_size(block: bytes, name: str) -> int:
@@ -161,19 +161,19 @@ def read_size(block: bytes, name: str) -> int:
 
     try:
         size = tarfile.TarInfo.frombuf(block, "ascii", "strict").size
-        if size >= 0 and member(name, size) == block:
+        if size >= 0 and member_header(name, size) == block:
             return size
     except (tarfile.HeaderError, ValueError):
         pass
     raise BackupInvalidError(f"expected the tar header of {name}")
 
 
-def write_seal(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
+def sign_backup(key: SigningKey, bus: str, at: int, digest: bytes) -> bytes:
     """Sign `digest`, the SHA-256 of every byte before the signature member, at Unix time `at`."""
-    return jws.sign(key, TYP, dump_json(Seal(bus=bus, at=at, sha256=b64u(digest)).model_dump()))
+    return jws.sign(key, TYP, dump_json(BackupSignature(bus=bus, at=at, sha256=b64u(digest)).model_dump()))
 
 
-def read_seal(token: bytes) -> tuple[str, Seal]:
+def read_signature(token: bytes) -> tuple[str, BackupSignature]:
     """Verify a backup signature and return the signer's nkey and the payload.
 
     Raises:
@@ -181,6 +181,6 @@ def read_seal(token: bytes) -> tuple[str, Seal]:
     """
     try:
         verified = jws.verify_compact(token, TYP)
-        return verified.signer, Seal.model_validate(load_json(verified.payload))
+        return verified.signer, BackupSignature.model_validate(load_json(verified.payload))
     except (MalformedRecordError, InvalidInputError, ValidationError) as error:
         raise BackupInvalidError("invalid signature") from error

@@ -10,20 +10,20 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from unibus.crypto.blobs import MAX_PLAIN
+from unibus.crypto.blobs import MAX_PLAINTEXT_BYTES
 from unibus.crypto.frames import Purpose
 from unibus.errors import InvalidInputError
-from unibus.model.bodies import Digest, Strict
+from unibus.model.bodies import Digest, StrictModel
 
-MAX_MANIFEST = 4096
-MAX_PART = 8 * 2**20
+MAX_MANIFEST_BYTES = 4096
+MAX_PART_BYTES = 8 * 2**20
 MAX_SIZE = 2**53 - 1
 """The largest integer that every JSON parser reads exactly (RFC 8259 section 6)."""
-MAX_NAME = 255  # the limit of most file systems
+MAX_NAME_BYTES = 255  # the limit of most file systems
 _UNPRINTABLE = frozenset({"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"})
 """Rejected Unicode categories. Unassigned (Cn) is allowed, because the uploader may have a newer Unicode."""
-MAX_TYPE = 127
-_TYPE = r"[\x21-\x7e]+/[\x21-\x7e]+"
+MAX_MEDIA_TYPE_LENGTH = 127
+_MEDIA_TYPE = r"[\x21-\x7e]+/[\x21-\x7e]+"
 _ID = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]")
 
 
@@ -44,10 +44,17 @@ def check_blob_name(text: str) -> str:
     Raises:
         InvalidInputError: It is not 1 to 255 bytes of printable NFC text, or it could act as a path.
     """
-    bad = any(unicodedata.category(c) in _UNPRINTABLE and c != " " for c in text) or set(text) & set("/\\")
+    has_invalid_chars = any(unicodedata.category(c) in _UNPRINTABLE and c != " " for c in text) or set(text) & set(
+        "/\\"
+    )
     size = len(text.encode("utf-8", "surrogatepass"))
-    if bad or not 0 < size <= MAX_NAME or text in {".", ".."} or text != unicodedata.normalize("NFC", text):
-        raise InvalidInputError(f"a blob name must be 1 to {MAX_NAME} bytes of printable text without / or \\")
+    if (
+        has_invalid_chars
+        or not 0 < size <= MAX_NAME_BYTES
+        or text in {".", ".."}
+        or text != unicodedata.normalize("NFC", text)
+    ):
+        raise InvalidInputError(f"a blob name must be 1 to {MAX_NAME_BYTES} bytes of printable text without / or \\")
     return text
 
 
@@ -57,12 +64,14 @@ def check_media_type(text: str) -> str:
     Raises:
         InvalidInputError: It is too long or not of the form `type/subtype`.
     """
-    if len(text) > MAX_TYPE or not re.fullmatch(_TYPE, text):
-        raise InvalidInputError(f"invalid media type {text[:MAX_TYPE]!r}: expected a value such as image/png")
+    if len(text) > MAX_MEDIA_TYPE_LENGTH or not re.fullmatch(_MEDIA_TYPE, text):
+        raise InvalidInputError(
+            f"invalid media type {text[:MAX_MEDIA_TYPE_LENGTH]!r}: expected a value such as image/png"
+        )
     return text
 
 
-def _valid_name(text: str) -> str:
+def _validate_name(text: str) -> str:
     try:
         return check_blob_name(text)
     except InvalidInputError as error:
@@ -74,10 +83,10 @@ def manifest_purpose(blob: str) -> Purpose:
     return Purpose("blob manifest", blob)
 
 
-class BlobManifest(Strict):
+class BlobManifest(StrictModel):
     """A blob's encrypted metadata. `size` is the plaintext size."""
 
-    name: Annotated[str, AfterValidator(_valid_name)]
-    size: Annotated[int, Field(ge=0, le=MAX_PLAIN)]
+    name: Annotated[str, AfterValidator(_validate_name)]
+    size: Annotated[int, Field(ge=0, le=MAX_PLAINTEXT_BYTES)]
     key: Annotated[Digest, Field(repr=False)]  # same encoding as a digest; not in repr, to keep it out of logs
-    media_type: Annotated[str, Field(max_length=MAX_TYPE, pattern=f"^{_TYPE}$")] | None = None
+    media_type: Annotated[str, Field(max_length=MAX_MEDIA_TYPE_LENGTH, pattern=f"^{_MEDIA_TYPE}$")] | None = None

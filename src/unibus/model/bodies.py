@@ -13,11 +13,11 @@ from unibus.errors import InvalidInputError
 Role = Literal["admin", "member"]
 RoomRole = Literal["owner", "member", "reader"]
 History = Literal["shared", "since-join"]
-MOST_MEMBERS = 10_000
+MAX_ROOM_MEMBERS = 10_000
 """Bounded because a new room key is sealed to every member in a single request."""
 
 
-def _whole(text: str) -> str:
+def _validate_nkey(text: str) -> str:
     try:
         decode_public(text)
     except InvalidInputError as error:
@@ -28,7 +28,7 @@ def _whole(text: str) -> str:
 UserText = Annotated[str, Field(pattern=r"^U[A-Z2-7]{55}$")]
 """A public nkey whose checksum is not verified, for values that are only compared with known keys."""
 # Verifies the checksum, so that a log never contains a key that other implementations reject.
-UserId = Annotated[UserText, AfterValidator(_whole)]
+UserId = Annotated[UserText, AfterValidator(_validate_nkey)]
 # The last base64url character of 16 or 32 bytes has unused bits. They must be zero, or a record could pass validation
 # and then fail to decode when it is applied.
 Digest = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]$")]
@@ -37,14 +37,14 @@ Handle = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,31}$")]
 CardText = Annotated[str, Field(max_length=4096)]
 
 
-class Strict(BaseModel):
+class StrictModel(BaseModel):
     """Base class for immutable, strictly validated wire models."""
 
     # A CLI command uses few models, so building them lazily saves about 60 ms at startup.
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, defer_build=True)
 
 
-class BusCreate(Strict):
+class BusCreate(StrictModel):
     """The directory's first record. Its signer becomes the first admin, and its hash is the bus ID."""
 
     handle: Handle
@@ -52,7 +52,7 @@ class BusCreate(Strict):
     salt: Salt
 
 
-class UserAdmit(Strict):
+class UserAdmit(StrictModel):
     """An admin adds the identity in `card` to the bus."""
 
     handle: Handle
@@ -60,27 +60,27 @@ class UserAdmit(Strict):
     card: CardText
 
 
-class UserRevoke(Strict):
+class UserRevoke(StrictModel):
     """An admin, or the user, permanently revokes an identity. Its handle can be reassigned."""
 
     user: UserId
 
 
-class UserRole(Strict):
+class UserRole(StrictModel):
     """An admin makes a user an admin or a plain member."""
 
     user: UserId
     role: Role
 
 
-class UserRename(Strict):
+class UserRename(StrictModel):
     """A user, or an admin, changes a user's handle."""
 
     user: UserId
     handle: Handle
 
 
-class InviteCreate(Strict):
+class InviteCreate(StrictModel):
     """An admin creates a single-use invite that is valid until `expires` (Unix seconds).
 
     `invite` is its public key; the secret is shared out of band. If `handle` is set, the invitee must use it.
@@ -92,13 +92,13 @@ class InviteCreate(Strict):
     handle: Handle | None = None
 
 
-class InviteWithdraw(Strict):
+class InviteWithdraw(StrictModel):
     """An admin revokes an unused invite."""
 
     invite: UserId
 
 
-class UserJoin(Strict):
+class UserJoin(StrictModel):
     """An invitee joins the bus with a self-signed record.
 
     `proof` is the invite key's signature over the bus and the joining identity (`crypto.invites`), so it cannot be
@@ -111,7 +111,7 @@ class UserJoin(Strict):
     proof: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{86}$")]
 
 
-class Epoch(Strict):
+class Epoch(StrictModel):
     """A new room key's number and commitment, plus the link to the previous key if history is shared."""
 
     number: Annotated[int, Field(ge=1, le=2**32 - 1)]
@@ -119,7 +119,7 @@ class Epoch(Strict):
     previous: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{64}$")] | None = None
 
 
-class RoomCreate(Strict):
+class RoomCreate(StrictModel):
     """The room's first record. Its signer becomes the owner. `salt` and signer give the room its id."""
 
     name: Annotated[str, Field(max_length=64)]
@@ -129,7 +129,7 @@ class RoomCreate(Strict):
     sealed: Digest
 
 
-class RoomAdd(Strict):
+class RoomAdd(StrictModel):
     """An owner adds a user. With `since-join` history this starts an epoch; else the current key is sealed to them."""
 
     user: UserId
@@ -138,7 +138,7 @@ class RoomAdd(Strict):
     sealed: Digest
 
 
-class RoomRemove(Strict):
+class RoomRemove(StrictModel):
     """An owner removes another member. This starts an epoch whose key is sealed to the remaining members."""
 
     user: UserId
@@ -146,14 +146,14 @@ class RoomRemove(Strict):
     sealed: Digest
 
 
-class RoomRotate(Strict):
+class RoomRotate(StrictModel):
     """A writer starts a new epoch, after a revocation or as routine key rotation."""
 
     epoch: Epoch
     sealed: Digest
 
 
-class RoomLeave(Strict):
+class RoomLeave(StrictModel):
     """A member leaves. The last owner names a `successor` among the members, who becomes owner.
 
     The departing member must not know the next key, so the next sender rotates it.
@@ -162,31 +162,31 @@ class RoomLeave(Strict):
     successor: UserId | None = None
 
 
-class RoomSetRole(Strict):
+class RoomSetRole(StrictModel):
     """An owner changes a member's role."""
 
     user: UserId
     role: RoomRole
 
 
-class RoomRename(Strict):
+class RoomRename(StrictModel):
     """An owner renames the room."""
 
     name: Annotated[str, Field(max_length=64)]
 
 
-class RoomRetention(Strict):
+class RoomRetention(StrictModel):
     """An owner limits stored messages by age (`seconds`) and total size (`bytes`). Null means unlimited."""
 
     seconds: Annotated[int, Field(ge=60, le=2**32)] | None = None
     bytes: Annotated[int, Field(ge=2**16, le=2**50)] | None = None
 
 
-class RoomArchive(Strict):
+class RoomArchive(StrictModel):
     """An owner makes the room permanently read-only."""
 
 
-DIRECTORY_TYPES: dict[str, type[Strict]] = {
+DIRECTORY_TYPES: dict[str, type[StrictModel]] = {
     "bus.create": BusCreate,
     "user.admit": UserAdmit,
     "user.revoke": UserRevoke,
@@ -196,7 +196,7 @@ DIRECTORY_TYPES: dict[str, type[Strict]] = {
     "invite.withdraw": InviteWithdraw,
     "user.join": UserJoin,
 }
-ROOM_TYPES: dict[str, type[Strict]] = {
+ROOM_TYPES: dict[str, type[StrictModel]] = {
     "room.create": RoomCreate,
     "room.add": RoomAdd,
     "room.remove": RoomRemove,

@@ -2,16 +2,16 @@
 
 from dataclasses import dataclass, field
 
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 
-_SIZE = len(EMPTY.digest)
+_DIGEST_BYTES = len(EMPTY_HEAD.digest)
 
 
 @dataclass(slots=True)
 class LogHeads:
     """The head after each record of a log. `last` is the current one."""
 
-    last: Head = EMPTY
+    last: Head = EMPTY_HEAD
     _digests: bytearray = field(default_factory=bytearray)
 
     def append(self, head: Head) -> None:
@@ -23,4 +23,4 @@ class LogHeads:
         """Return the head after record `sequence`, or None if there is no such record."""
         if not 0 < sequence <= self.last.sequence:
             return None
-        return Head(sequence, bytes(self._digests[(sequence - 1) * _SIZE : sequence * _SIZE]))
+        return Head(sequence, bytes(self._digests[(sequence - 1) * _DIGEST_BYTES : sequence * _DIGEST_BYTES]))

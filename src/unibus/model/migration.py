@@ -11,17 +11,17 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from unibus.crypto.encoding import b64u, dump_json
-from unibus.model.backup import Header, Line, Messages, Records
-from unibus.model.bodies import Digest, Strict
+from unibus.model.backup import BackupHeader, ManifestLine, MessagesPart, RecordsPart
+from unibus.model.bodies import Digest, StrictModel
 
-Number = Annotated[int, Field(ge=0)]
+NonNegative = Annotated[int, Field(ge=0)]
 
-BEING_MOVED = "a migration to this cluster is in progress: wait for migrate-to-kv to finish"
+MIGRATION_IN_PROGRESS = "a migration to this cluster is in progress: wait for migrate-to-kv to finish"
 """The readiness error during a migration. The migrating client filters it out."""
 
 
 @dataclass(frozen=True, slots=True)
-class Totals:
+class BusTotals:
     """The amount of data in a bus."""
 
     logs: int
@@ -32,7 +32,7 @@ class Totals:
     blob_bytes: int
 
 
-class MoveView(Strict):
+class MigrationStatus(StrictModel):
     """The status of a migration into this cluster.
 
     `source` is the digest of the migrated data, and `messages` is true once the messages are imported. `done` and
@@ -44,11 +44,11 @@ class MoveView(Strict):
     source: Digest | None = None
     messages: bool = False
     activity: str = ""
-    done: Number = 0
-    total: Number = 0
+    done: NonNegative = 0
+    total: NonNegative = 0
 
 
-def contents(lines: Iterable[Line]) -> str:
+def manifest_digest(lines: Iterable[ManifestLine]) -> str:
     """Hash the logical contents of a manifest.
 
     Timestamps and snapshot encodings are excluded, so every export of an unchanged bus has the same digest.
@@ -56,13 +56,13 @@ def contents(lines: Iterable[Line]) -> str:
     hasher = sha256()
     for line in lines:
         match line:
-            case Header():
-                kept = line.model_dump(include={"bus"})
-            case Messages():
-                kept = line.model_dump(exclude={"size", "sha256"})
-            case Records():
+            case BackupHeader():
+                fields = line.model_dump(include={"bus"})
+            case MessagesPart():
+                fields = line.model_dump(exclude={"size", "sha256"})
+            case RecordsPart():
                 continue
             case _:
-                kept = line.model_dump()
-        hasher.update(dump_json(kept) + b"\n")
+                fields = line.model_dump()
+        hasher.update(dump_json(fields) + b"\n")
     return b64u(hasher.digest())

@@ -52,19 +52,19 @@ def check_token(text: str) -> str:
 
 # Characters that can hide, reorder or break displayed text: controls, soft hyphen, zero-width and bidirectional marks,
 # line and paragraph separators, byte order mark, interlinear and tag characters, and surrogates.
-_UNSHOWABLE = re.compile(
+_UNSAFE_CHARACTERS = re.compile(
     "[\x00-\x1f\x7f-\x9f\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f\u2028-\u202e\u2060-\u206f\u3164"
     "\ud800-\udfff\ufe00-\ufe0f\ufeff\uffa0\ufff0-\uffff\U000e0000-\U000e0fff]"
 )
 
 
-def room_name_stands(text: str) -> bool:
+def is_valid_room_name(text: str) -> bool:
     """Return whether a record may contain this room name.
 
     Every implementation must always agree on this, so it uses a fixed list of code points instead of Unicode
     categories, which change between versions.
     """
-    return 0 < len(text) <= MAX_ROOM_NAME and text == text.strip(" ") and not _UNSHOWABLE.search(text)
+    return 0 < len(text) <= MAX_ROOM_NAME and text == text.strip(" ") and not _UNSAFE_CHARACTERS.search(text)
 
 
 def check_room_name(text: str) -> str:
@@ -76,8 +76,8 @@ def check_room_name(text: str) -> str:
     Raises:
         InvalidInputError: The name is invalid.
     """
-    bad = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
-    if not room_name_stands(text) or bad or text != unicodedata.normalize("NFC", text):
+    has_invalid_chars = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
+    if not is_valid_room_name(text) or has_invalid_chars or text != unicodedata.normalize("NFC", text):
         raise InvalidInputError(
             f"a room name must be 1 to {MAX_ROOM_NAME} printable characters without surrounding spaces"
         )

@@ -70,9 +70,9 @@ class Numbering:
             now: Unix seconds. A backup cannot know how many frames followed it, or how often it was restored.
             highest_sequence: The highest sequence known to have been used, in case the clock is behind.
         """
-        used = max([self.end(max(last_sequence, highest_sequence)), *(number for _, number in self.jumps)])
-        kept = (jump for jump in self.jumps if jump[0] < last_sequence)
-        return type(self)((*kept, (last_sequence, max(int(now * NUMBERS_PER_SECOND), used + 1))))
+        highest_number = max([self.end(max(last_sequence, highest_sequence)), *(number for _, number in self.jumps)])
+        earlier_jumps = (jump for jump in self.jumps if jump[0] < last_sequence)
+        return type(self)((*earlier_jumps, (last_sequence, max(int(now * NUMBERS_PER_SECOND), highest_number + 1))))
 
 
 NO_JUMPS = Numbering()

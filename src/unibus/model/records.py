@@ -21,7 +21,7 @@ from unibus.crypto import heads, jws
 from unibus.crypto.encoding import dump_json, load_json, transcript, unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import PublicKeyBundle, read_card
-from unibus.crypto.invites import proves
+from unibus.crypto.invites import verify_invite_proof
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
     HeadConflictError,
@@ -31,29 +31,29 @@ from unibus.errors import (
     UnibusError,
     WrongBusError,
 )
-from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES, BusCreate, Digest, Strict, UserAdmit, UserJoin
+from unibus.model.bodies import DIRECTORY_TYPES, ROOM_TYPES, BusCreate, Digest, StrictModel, UserAdmit, UserJoin
 
 TYP = "unibus-record+jws"
 DIRECTORY = "directory"
 ROOM_PREFIX = "room/"
-LONGEST_PLAIN, LONGEST_WITH_CARD = 1536, 5120
+MAX_PLAIN_BYTES, MAX_WITH_CARD_BYTES = 1536, 5120
 """Upper bounds on the size of an unpadded record, without and with a card."""
-TYPES = DIRECTORY_TYPES | ROOM_TYPES
-NAMES = frozenset({"handle", "name"})
+RECORD_TYPES = DIRECTORY_TYPES | ROOM_TYPES
+NAME_FIELDS = frozenset({"handle", "name"})
 """Body fields whose validation errors are reported as `NameInvalidError`."""
-_NEWCOMERS = (BusCreate, UserAdmit, UserJoin)
-_MOST_COMMAS = 100
+_BODIES_WITH_CARD = (BusCreate, UserAdmit, UserJoin)
+_MAX_COMMAS = 100
 """More than any valid record contains, even if the room name is all commas."""
 
 
-class DirectoryRef(Strict):
+class DirectoryRef(StrictModel):
     """The directory head that a room record references."""
 
     seq: Annotated[int, Field(ge=1)]
     hash: Digest
 
 
-class Payload(Strict):
+class Payload(StrictModel):
     """The signed payload. `body` is validated separately, according to `type`."""
 
     v: Annotated[int, Field(ge=1, le=1)]
@@ -86,9 +86,9 @@ class Record(NamedTuple):
     at: int
     directory: Head | None
     type: str
-    body: Strict
+    body: StrictModel
     card: PublicKeyBundle | None
-    invited: bool
+    has_invite_proof: bool
 
     @property
     def sequence(self) -> int:
@@ -98,10 +98,10 @@ class Record(NamedTuple):
     @property
     def padded(self) -> bool:
         """Whether the record is longer than any compactly encoded record."""
-        return len(self.raw) > (LONGEST_PLAIN if self.card is None else LONGEST_WITH_CARD)
+        return len(self.raw) > (MAX_PLAIN_BYTES if self.card is None else MAX_WITH_CARD_BYTES)
 
     @property
-    def newcomer(self) -> PublicKeyBundle:
+    def new_user(self) -> PublicKeyBundle:
         """The identity that this record adds to the bus.
 
         Raises:
@@ -128,13 +128,13 @@ def write_record(
     bus: str | None,
     log: str,
     after: Head,
-    body: Strict,
+    body: StrictModel,
     *,
     at: int,
     directory: Head | None = None,
 ) -> bytes:
     """Create and sign the record that follows the head `after`. `at` is in Unix seconds."""
-    kind = next(name for name, model in TYPES.items() if model is type(body))
+    record_type = next(name for name, model in RECORD_TYPES.items() if model is type(body))
     return jws.sign(
         key,
         TYP,
@@ -147,7 +147,7 @@ def write_record(
                 "prev": after.hash if after.sequence else None,
                 "at": at,
                 "dir": {"seq": directory.sequence, "hash": directory.hash} if directory else None,
-                "type": kind,
+                "type": record_type,
                 "body": body.model_dump(mode="json", exclude_none=True),
             }
         ),
@@ -161,7 +161,7 @@ def read_record(raw: bytes) -> Record:
         MalformedRecordError: The format or a signature is invalid.
     """
     token = jws.verify_compact(raw, TYP)
-    if token.payload.count(b",") > _MOST_COMMAS:  # collecting every validation error would be 100 times slower
+    if token.payload.count(b",") > _MAX_COMMAS:  # collecting every validation error would be 100 times slower
         raise MalformedRecordError("the record payload has too many fields")
     try:
         payload = Payload.model_validate(load_json(token.payload))
@@ -171,7 +171,7 @@ def read_record(raw: bytes) -> Record:
                 f"unknown record type {payload.type[:40]!r} for a {payload.log.partition('/')[0]} log"
             )
         body = model.model_validate(payload.body)
-        card = _card(body.card) if isinstance(body, _NEWCOMERS) else None
+        card = _read_embedded_card(body.card) if isinstance(body, _BODIES_WITH_CARD) else None
         return Record(
             raw=raw,
             signer=token.signer,
@@ -184,38 +184,38 @@ def read_record(raw: bytes) -> Record:
             type=payload.type,
             body=body,
             card=card,
-            invited=card is not None
+            has_invite_proof=card is not None
             and isinstance(body, UserJoin)
-            and proves(payload.bus or "", body.invite, card.user, body.proof),
+            and verify_invite_proof(payload.bus or "", body.invite, card.user, body.proof),
         )
     except ValidationError as error:
-        place = error.errors()[0]["loc"]
-        where = ".".join(str(part) for part in place)
-        kind = NameInvalidError if NAMES.intersection(place) else MalformedRecordError
-        raise kind(f"record field {where[:80]!r} is missing, unknown or invalid") from error
+        location = error.errors()[0]["loc"]
+        field_path = ".".join(str(part) for part in location)
+        error_type = NameInvalidError if NAME_FIELDS.intersection(location) else MalformedRecordError
+        raise error_type(f"record field {field_path[:80]!r} is missing, unknown or invalid") from error
     except InvalidInputError as error:
         raise MalformedRecordError(f"cannot parse the record payload: {error}") from error
 
 
-def read_records(raws: Sequence[bytes]) -> list[Record | UnibusError]:
+def read_records(raw_records: Sequence[bytes]) -> list[Record | UnibusError]:
     """Parse records in order. Stop at the first invalid one, and return its error as the last item."""
-    found: list[Record | UnibusError] = []
+    results: list[Record | UnibusError] = []
     try:
-        for raw in raws:
-            found.append(read_record(raw))
+        for raw in raw_records:
+            results.append(read_record(raw))
     except UnibusError as error:
-        found.append(error)
-    return found
+        results.append(error)
+    return results
 
 
-def _card(text: str) -> PublicKeyBundle:
+def _read_embedded_card(text: str) -> PublicKeyBundle:
     try:
         return read_card(text)
     except InvalidInputError as error:
         raise MalformedRecordError(f"cannot verify the record's card: {error}") from error
 
 
-def chain(record: Record, bus: str | None, log: str, head: Head) -> None:
+def check_chain(record: Record, bus: str | None, log: str, head: Head) -> None:
     """Check that `record` directly follows `head` in `log`.
 
     Raises:

@@ -13,20 +13,20 @@ def parse_size(text: str) -> int:
     Raises:
         InvalidInputError: The text is not a size.
     """
-    found = _SIZE.fullmatch(text.upper())
-    if found is None:
+    match = _SIZE.fullmatch(text.upper())
+    if match is None:
         raise InvalidInputError(f"invalid size {text!r}: expected a number with K, M, G or T, such as 500M or 10G")
-    return int(found[1]) << 10 * " KMGT".index(found[2] or " ")
+    return int(match[1]) << 10 * " KMGT".index(match[2] or " ")
 
 
-def show_size(size: int) -> str:
+def format_size(size: int) -> str:
     """Format a byte count, such as `12 bytes` or `50.7 GiB`."""
     for power in range(4, 0, -1):
         if size >= 1 << 10 * power:
             return f"{size / (1 << 10 * power):.1f}".removesuffix(".0") + f" {' KMGT'[power]}iB"
-    return count(size, "byte")
+    return pluralize(size, "byte")
 
 
-def count(number: int, thing: str) -> str:
+def pluralize(number: int, noun: str) -> str:
     """Format a count with its noun, such as `1 node` or `2 nodes`."""
-    return f"{number} {thing}" if number == 1 else f"{number} {thing}s"
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -14,36 +14,36 @@ import shutil
 from pathlib import Path
 from typing import Self
 
-from unibus.errors import StartupError, StorageUnavailableError, reason_of
+from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
 from unibus.files import sync, write_new
 from unibus.model.records import DIRECTORY
-from unibus.server.broker.stream.loss import MARK
-from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.broker.stream.loss import CHECKPOINT_FILE
+from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
 from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
 from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
-from unibus.server.store.sqlite.files import COMPANIONS
+from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
-TOKEN = "bootstrap-token"  # noqa: S105 - a file's name
-STORE, BLOBS, MESSAGES = "unibus.sqlite3", "blobs", "nats"
+TOKEN_FILE = "bootstrap-token"  # noqa: S105 - a file's name
+STORE_FILE, BLOBS_DIR, MESSAGES_DIR = "unibus.sqlite3", "blobs", "nats"
 """The data of a bus. A restore installs the store last."""
-REPLICA = "replica.sqlite3"
+REPLICA_FILE = "replica.sqlite3"
 """The local replica of a cluster's records. It can be rebuilt."""
-BACKUP = "backup"
+BACKUP_DIR = "backup"
 """Temporary copies for a backup in progress."""
-MOVING = "moving"
+MIGRATION_DIR = "moving"
 """Temporary copies for an incoming or outgoing migration."""
-MOVED = "moved"
+MIGRATION_MARKER_FILE = "moved"
 """Records where this directory's bus was migrated to."""
-RESTORING, RESTORED = "restoring", "restored"
+RESTORING_DIR, RESTORED_DIR = "restoring", "restored"
 """A restore's staging directory, before and after verification."""
-COMMITTED_BLOBS = Path(BLOBS) / "held"
-_TOGETHER = Path(MESSAGES) / "jetstream" / "SYS" / "_js_" / "_meta_"
+COMMITTED_BLOBS = Path(BLOBS_DIR) / "held"
+_CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
-_LOOK_EVERY = 1.0  # seconds
+_POLL_INTERVAL = 1.0  # seconds
 
-_REMEDIES = {
+_HINTS = {
     errno.EACCES: "chown it to this user, or ",
     errno.EPERM: "chown it to this user, or ",
     errno.EROFS: "remount its disk read-write (check dmesg), or ",
@@ -52,7 +52,7 @@ _REMEDIES = {
 }
 
 
-def make_private(path: Path) -> None:
+def ensure_private_dir(path: Path) -> None:
     """Create the directory if it is missing, and check its permissions.
 
     Raises:
@@ -60,17 +60,17 @@ def make_private(path: Path) -> None:
         OSError: It cannot be created.
     """
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
-    if why := unsafe(path, path.stat(), os.geteuid()):
-        raise StartupError(why)
+    if reason := permission_problem(path, path.stat(), os.geteuid()):
+        raise StartupError(reason)
 
 
-def unsafe(path: Path, facts: os.stat_result, user: int) -> str | None:
+def permission_problem(path: Path, stat: os.stat_result, uid: int) -> str | None:
     """Return why the directory is unsafe for `uid`, or None if it is safe."""
     # Anyone with write access could plant a bootstrap token and become the first admin.
-    if facts.st_mode & 0o022:
+    if stat.st_mode & 0o022:
         return f"{path} is writable by other users: restrict it with chown and chmod 700"
-    if facts.st_uid not in {0, user}:  # the owner's daemon could not read files created by root
-        return f"{path} belongs to another user (uid {facts.st_uid}): run this as that user"
+    if stat.st_uid not in {0, uid}:  # the owner's daemon could not read files created by root
+        return f"{path} belongs to another user (uid {stat.st_uid}): run this as that user"
     return None
 
 
@@ -83,47 +83,47 @@ class DataDir:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._lock: int | None = None
+        self._lock_fd: int | None = None
 
     def __enter__(self) -> Self:
         try:
-            make_private(self.path)
-            self._lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            ensure_private_dir(self.path)
+            self._lock_fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            remedy = _REMEDIES.get(error.errno or 0, "")
+            hint = _HINTS.get(error.errno or 0, "")
             raise StartupError(
-                f"cannot use the data directory {self.path}: {reason_of(error)}; {remedy}use another --data-dir"
+                f"cannot use the data directory {self.path}: {describe_os_error(error)}; {hint}use another --data-dir"
             ) from error
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            holder = os.read(self._lock, 32).decode(errors="replace").strip() or "unknown"
-            os.close(self._lock)
-            self._lock = None
+            holder = os.read(self._lock_fd, 32).decode(errors="replace").strip() or "unknown"
+            os.close(self._lock_fd)
+            self._lock_fd = None
             raise StartupError(
                 f"another unibus-membershipd (process {holder}) uses {self.path}: stop it, or use another --data-dir"
             ) from error
         with contextlib.suppress(OSError):  # the pid is informational; a full disk is reported elsewhere
-            os.ftruncate(self._lock, 0)
-            os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
+            os.ftruncate(self._lock_fd, 0)
+            os.pwrite(self._lock_fd, f"{os.getpid()}\n".encode(), 0)
         try:
-            self._settle()
+            self._recover()
         except OSError as error:
-            os.close(self._lock)
-            self._lock = None
-            raise StartupError(f"cannot clean up the data directory {self.path}: {reason_of(error)}") from error
+            os.close(self._lock_fd)
+            self._lock_fd = None
+            raise StartupError(f"cannot clean up the data directory {self.path}: {describe_os_error(error)}") from error
         return self
 
-    def _settle(self) -> None:
-        for left in (BACKUP, MOVING, RESTORING):
-            shutil.rmtree(self.path / left, ignore_errors=True)
-        if (self.path / RESTORED).is_dir():
-            self.move_in()
+    def _recover(self) -> None:
+        for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR):
+            shutil.rmtree(self.path / name, ignore_errors=True)
+        if (self.path / RESTORED_DIR).is_dir():
+            self.finish_restore()
 
     def __exit__(self, *_: object) -> None:
-        if self._lock is not None:
-            os.close(self._lock)
-            self._lock = None
+        if self._lock_fd is not None:
+            os.close(self._lock_fd)
+            self._lock_fd = None
 
     async def watch(self) -> None:
         """Poll until the directory disappears.
@@ -133,53 +133,53 @@ class DataDir:
         Raises:
             StorageUnavailableError: The directory was moved, replaced or deleted.
         """
-        while self._is_here():  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(_LOOK_EVERY)
+        while self._is_in_place():  # noqa: ASYNC110 - no event to wait for
+            await asyncio.sleep(_POLL_INTERVAL)
         raise StorageUnavailableError(
             f"the data directory {self.path} was moved, replaced or deleted while in use: stop the daemon first"
         )
 
-    def _is_here(self) -> bool:
-        if self._lock is None:
+    def _is_in_place(self) -> bool:
+        if self._lock_fd is None:
             return False
         try:
-            return os.path.samestat(os.fstat(self._lock), (self.path / "lock").stat())
+            return os.path.samestat(os.fstat(self._lock_fd), (self.path / "lock").stat())
         except (FileNotFoundError, NotADirectoryError):
             return False
         except OSError:  # disk errors are reported by the stores
             return True
 
     @property
-    def holds_bus(self) -> bool:
+    def has_data(self) -> bool:
         """Whether the directory contains any data of a bus."""
-        return any((self.path / name).exists() for name in (STORE, BLOBS, MESSAGES, TOKEN))
+        return any((self.path / name).exists() for name in (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE))
 
-    def commit(self) -> None:
+    def commit_restore(self) -> None:
         """Install the staged, synced restore. Once the first rename is durable, a crash no longer rolls it back."""
-        (self.path / RESTORING).rename(self.path / RESTORED)
+        (self.path / RESTORING_DIR).rename(self.path / RESTORED_DIR)
         sync(self.path)
-        self.move_in()
+        self.finish_restore()
 
-    def move_in(self) -> None:
+    def finish_restore(self) -> None:
         """Move the restored files into place. Safe to repeat after an interruption."""
-        (self.path / MARK).unlink(missing_ok=True)  # it describes the previous messages
+        (self.path / CHECKPOINT_FILE).unlink(missing_ok=True)  # it describes the previous messages
         (self.path / DAMAGE_FILE).unlink(missing_ok=True)
-        if (self.path / RESTORED / STORE).exists():
+        if (self.path / RESTORED_DIR / STORE_FILE).exists():
             # SQLite would replay a killed daemon's journal files into the restored database.
-            for companion in COMPANIONS:
-                (self.path / (STORE + companion)).unlink(missing_ok=True)
+            for suffix in SIDECAR_SUFFIXES:
+                (self.path / (STORE_FILE + suffix)).unlink(missing_ok=True)
             sync(self.path)
-        for name in (MESSAGES, BLOBS, STORE):
-            if (self.path / RESTORED / name).exists():
-                (self.path / RESTORED / name).rename(self.path / name)
+        for name in (MESSAGES_DIR, BLOBS_DIR, STORE_FILE):
+            if (self.path / RESTORED_DIR / name).exists():
+                (self.path / RESTORED_DIR / name).rename(self.path / name)
         sync(self.path)
-        shutil.rmtree(self.path / RESTORED)
+        shutil.rmtree(self.path / RESTORED_DIR)
         sync(self.path)
 
     @property
     def token_path(self) -> Path:
         """The path of the bootstrap token."""
-        return self.path / TOKEN
+        return self.path / TOKEN_FILE
 
     def bootstrap_token(self) -> str:
         """Return the one-time token that authorizes creating the bus, generating it (mode 600) if needed.
@@ -196,11 +196,11 @@ class DataDir:
             write_new(self.token_path, f"{token}\n".encode())
         except OSError as error:
             raise StorageUnavailableError(
-                f"cannot read or write the bootstrap token {self.token_path}: {reason_of(error)}"
+                f"cannot read or write the bootstrap token {self.token_path}: {describe_os_error(error)}"
             ) from error
         return token
 
-    def spend_token(self) -> None:
+    def delete_token(self) -> None:
         """Delete the bootstrap token, once the bus exists."""
         self.token_path.unlink(missing_ok=True)
 
@@ -214,17 +214,17 @@ async def open_sqlite(
         StartupError: The blob directory of an existing bus is missing.
         StorageUnavailableError: A store cannot be opened.
     """
-    store = await SqliteStore.open(data_dir / STORE)
+    store = await SqliteStore.open(data_dir / STORE_FILE)
     stack.push_async_callback(store.close)
-    held = data_dir / COMMITTED_BLOBS
-    if not held.exists() and await store.last(DIRECTORY) is not None:  # it is created before the first record
+    blobs_dir = data_dir / COMMITTED_BLOBS
+    if not blobs_dir.exists() and await store.last(DIRECTORY) is not None:  # it is created before the first record
         raise StartupError(
-            f"the blobs of this bus are not in {held.parent}: mount their disk, or put them back; "
-            f"if they are lost, create an empty directory {held} to continue without them"
+            f"the blobs of this bus are not in {blobs_dir.parent}: mount their disk, or put them back; "
+            f"if they are lost, create an empty directory {blobs_dir} to continue without them"
         )
-    return store, await FileBlobs.open(data_dir / BLOBS, damage)
+    return store, await FileBlobStore.open(data_dir / BLOBS_DIR, damage)
 
 
-def clustered(data_dir: Path) -> bool:
+def was_clustered(data_dir: Path) -> bool:
     """Return whether this directory's nats-server has ever been in a cluster."""
-    return (data_dir / _TOGETHER).exists()
+    return (data_dir / _CLUSTER_META_DIR).exists()

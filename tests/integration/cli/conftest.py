@@ -6,67 +6,67 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import Person, Town
+from tests.support.cli import CliDaemon, CliUser
 from unibus import connect
 from unibus.client.identities.identity_file import load_identity, new_identity, state_path
 
-Newcomer = Callable[[str], Person]
-ROOMS = 60
+UserFactory = Callable[[str], CliUser]
+ROOM_COUNT = 60
 
 
 @pytest.fixture(scope="session")
-def town(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Town]:
+def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliDaemon]:
     """The shared daemon."""
-    town = Town(tmp_path_factory.mktemp("daemon"))
+    daemon = CliDaemon(tmp_path_factory.mktemp("daemon"))
     try:
-        yield town
+        yield daemon
     finally:
-        assert town.end() == 0
+        assert daemon.stop() == 0
 
 
 @pytest.fixture(scope="session")
-def ada(town: Town, tmp_path_factory: pytest.TempPathFactory) -> Person:
+def ada(daemon: CliDaemon, tmp_path_factory: pytest.TempPathFactory) -> CliUser:
     """The bus's first admin."""
-    ada = Person(tmp_path_factory.mktemp("ada"), town.url)
-    ada.does("init", "ada", "--token-file", str(town.data_dir / "bootstrap-token"))
+    ada = CliUser(tmp_path_factory.mktemp("ada"), daemon.url)
+    ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
     return ada
 
 
 @pytest.fixture
-def stranger(town: Town, ada: Person, tmp_path: Path) -> Person:  # noqa: ARG001 - the bus must be initialized first
+def outsider(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> CliUser:  # noqa: ARG001 - the bus must be initialized first
     """A user who knows the daemon's URL but has no identity."""
-    return Person(tmp_path / "outsider", town.url)
+    return CliUser(tmp_path / "outsider", daemon.url)
 
 
 @pytest.fixture
-def newcomer(town: Town, ada: Person, tmp_path: Path) -> Newcomer:
+def add_user(daemon: CliDaemon, ada: CliUser, tmp_path: Path) -> UserFactory:
     """A factory that adds a user with the given handle to the bus."""
 
-    def make(handle: str) -> Person:
-        person = Person(tmp_path / handle, town.url)
-        card = new_identity(person.identity).card()
+    def create(handle: str) -> CliUser:
+        cli_user = CliUser(tmp_path / handle, daemon.url)
+        card = new_identity(cli_user.identity).card()
 
-        async def admit() -> None:
-            async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
-                await bus.add_user(handle, card)
+        async def register() -> None:
+            async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
+                await client.add_user(handle, card)
 
-        asyncio.run(admit())
-        return person
+        asyncio.run(register())
+        return cli_user
 
-    return make
+    return create
 
 
 @pytest.fixture(scope="session")
-def rooms(town: Town, ada: Person) -> list[str]:
+def rooms(daemon: CliDaemon, ada: CliUser) -> list[str]:
     """Names of rooms owned by ada, created in bulk because each CLI invocation is slow."""
-    names = [f"room-{number}" for number in range(ROOMS)]
+    names = [f"room-{number}" for number in range(ROOM_COUNT)]
 
-    async def make() -> None:
-        async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
+    async def create() -> None:
+        async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
             for name in names:
-                await bus.create_room(name)
+                await client.create_room(name)
 
-    asyncio.run(make())
+    asyncio.run(create())
     return names
 
 

@@ -19,9 +19,9 @@ from pathlib import Path
 import pytest
 
 import unibus
-from tests.integration.cli.commands import WAIT, Person, Town
+from tests.support.cli import COMMAND_TIMEOUT, CliDaemon, CliUser
 from tests.support.paths import ROOT
-from tests.support.user_manager import until
+from tests.support.user_manager import wait_until
 
 GUIDE = (ROOT / "docs" / "library.md").read_text()
 FOUND = re.findall(r'^```python\n("""(\w+\.py): .*?)^```$', GUIDE, re.MULTILINE | re.DOTALL)
@@ -29,10 +29,10 @@ PROGRAMS = {name: text for text, name in FOUND}
 COMMANDS = [line for line in GUIDE.splitlines() if line.startswith("unibus --identity")]
 
 
-class Programmer(Person):
+class Programmer(CliUser):
     """Somebody with a daemon in their home, and the guide's programs in files."""
 
-    def __init__(self, home: Path, town: Town) -> None:
+    def __init__(self, home: Path, town: CliDaemon) -> None:
         super().__init__(home, town.url)
         self.launched: Counter[str] = Counter()
         for name, text in PROGRAMS.items():
@@ -52,7 +52,7 @@ class Programmer(Person):
 
     def prints(self, name: str) -> list[str]:
         """The lines of a program that ends by itself and has nothing to remark."""
-        ran = self.end(self.launch(name))
+        ran = self.finish(self.launch(name))
         assert (ran.status, ran.err) == (0, ""), ran
         return ran.out.splitlines()
 
@@ -64,7 +64,7 @@ class Programmer(Person):
         try:
             yield iter(process.stdout)
             process.send_signal(signal.SIGINT)
-            ran = self.end(process)
+            ran = self.finish(process)
             assert (ran.status, ran.err) == (0, ""), ran
         finally:
             process.kill()
@@ -74,19 +74,19 @@ class Programmer(Person):
 @pytest.fixture
 def programmer(tmp_path: Path) -> Iterator[Programmer]:
     """At a new daemon, where the guide's commands were typed."""
-    town = Town(tmp_path)
+    town = CliDaemon(tmp_path)
     try:
         programmer = Programmer(tmp_path, town)
         for command in COMMANDS:
             words = shlex.split(command)
             to = programmer.home / words[-1] if ">" in words else None
-            said = programmer.does(*(words[1:-2] if to else words[1:]))
+            said = programmer.run_ok(*(words[1:-2] if to else words[1:]))
             if to:
                 to.write_text(said)
         yield programmer
         assert [name for name, times in programmer.launched.items() if times == 1] == []
     finally:
-        assert town.end() == 0
+        assert town.stop() == 0
 
 
 def said(line: bytes) -> str:
@@ -101,16 +101,18 @@ def test_programs_of_messages(programmer: Programmer) -> None:
     with programmer.running("hello.py") as heard:
         assert said(next(heard)) == "alice good morning"
         with programmer.running("echo.py"):
-            programmer.does(*alice, "echo one")
+            programmer.run_ok(*alice, "echo one")
             assert said(next(heard)) == "alice echo one"
             answer = next(heard).decode()
             assert answer.endswith(" bob one\n")
-            until(lambda: programmer.home.joinpath("echo.place").read_text() == answer.partition(" ")[0], "its place")
-        programmer.does(*alice, "echo two")
+            wait_until(
+                lambda: programmer.home.joinpath("echo.place").read_text() == answer.partition(" ")[0], "its place"
+            )
+        programmer.run_ok(*alice, "echo two")
         assert said(next(heard)) == "alice echo two"
         with programmer.running("echo.py"):
             assert said(next(heard)) == "bob two"  # and "one" not again
-            programmer.does(*alice, "that is all")
+            programmer.run_ok(*alice, "that is all")
             assert said(next(heard)) == "alice that is all"
         for _ in range(2):
             (line,) = programmer.prints("readings.py")
@@ -125,7 +127,7 @@ def test_programs_of_questions(programmer: Programmer) -> None:
     assert programmer.prints("ask.py") == off
     for _ in range(2):
         with programmer.running("thermometer.py"):
-            until = time.monotonic() + WAIT
+            until = time.monotonic() + COMMAND_TIMEOUT
             while (answers := programmer.prints("ask.py")) == off:  # it says to nobody when it begins to listen
                 assert time.monotonic() < until
             assert answers == ["it is 21.5", "bob declined the request: a thermometer knows one thing"]

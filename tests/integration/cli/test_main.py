@@ -13,86 +13,84 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from tests.integration.cli.commands import DAEMON, Person
-from tests.support.daemon import refused
+from tests.support.cli import DAEMON, CliUser
+from tests.support.daemon import run_until_exit
 from tests.support.paths import ROOT
 from tests.support.processes import all_exited
-from unibus.cli.demo import StepFailedError, within
+from unibus.cli.demo import StepFailedError, demo_timeout
 from unibus.cli.main import PROGRAM, group
-from unibus.cli.output import as_typed
+from unibus.cli.output import with_global_options
 
 README = ROOT / "README.md"
 
 
 @pytest.fixture
-def person(tmp_path: Path) -> Person:
-    return Person(tmp_path / "home")
+def cli_user(tmp_path: Path) -> CliUser:
+    return CliUser(tmp_path / "home")
 
 
 @pytest.mark.parametrize(
     "arguments",
     [["--help"], ["-h"], ["room", "--help"], ["user", "--help"], ["identity", "--help"], ["send", "--help"]],
 )
-def test_help_is_there_for_everything(person: Person, arguments: list[str]) -> None:
-    out = person.does(*arguments)
+def test_help(cli_user: CliUser, arguments: list[str]) -> None:
+    out = cli_user.run_ok(*arguments)
     assert out.startswith("Usage: unibus ")
 
 
-def test_every_command_has_its_line_in_the_help(person: Person) -> None:
-    out = person.does("--help")
+def test_help_lists_commands(cli_user: CliUser) -> None:
+    out = cli_user.run_ok("--help")
     for name in ("demo", "health", "identity", "init", "join", "room", "send", "tail", "user"):
         assert f"\n  {name} " in out
-        assert person.does(name, "--help").startswith(f"Usage: unibus {name}")
+        assert cli_user.run_ok(name, "--help").startswith(f"Usage: unibus {name}")
 
 
 @pytest.mark.parametrize("group", [[], ["blob"], ["cluster"], ["identity"], ["room"], ["user"]])
-def test_every_line_of_a_group_is_whole_and_in_lower_case(person: Person, group: list[str]) -> None:
-    told = person.does(*group, "--help").partition("-h, --help")[2].splitlines()[1:]
-    lines = [line for line in told if line.startswith("  ")]
+def test_command_summaries_are_not_truncated(cli_user: CliUser, group: list[str]) -> None:
+    help_lines = cli_user.run_ok(*group, "--help").partition("-h, --help")[2].splitlines()[1:]
+    lines = [line for line in help_lines if line.startswith("  ")]
     names = [line.split()[0] for line in lines]
     assert names
     assert names == sorted(names) or not group  # top-level commands are ordered by section
     for name, line in zip(names, lines, strict=True):
-        short = line.removeprefix(f"  {name}").strip()
-        assert short[0].isupper(), line
-        assert not short.endswith("..."), line
+        summary = line.removeprefix(f"  {name}").strip()
+        assert summary[0].isupper(), line
+        assert not summary.endswith("..."), line
 
 
-def _with_examples(command: click.Command, *path: str) -> Iterator[tuple[str, ...]]:
+def _commands_with_examples(command: click.Command, *path: str) -> Iterator[tuple[str, ...]]:
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
-            found = command.get_command(context, name)
-            assert found is not None
-            yield from _with_examples(found, *path, name)
+            subcommand = command.get_command(context, name)
+            assert subcommand is not None
+            yield from _commands_with_examples(subcommand, *path, name)
     elif command.epilog:
         yield path
 
 
-@pytest.mark.parametrize("path", list(_with_examples(group)), ids=" ".join)
-def test_examples_are_of_their_command_and_are_understood(
-    path: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("path", list(_commands_with_examples(group)), ids=" ".join)
+def test_help_examples_parse(path: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    told = CliRunner().invoke(group, [*path, "--help"], prog_name=PROGRAM, terminal_width=100).output
-    lines = told.partition("Examples:\n")[2].replace("\\\n", "").splitlines()
+    help_text = CliRunner().invoke(group, [*path, "--help"], prog_name=PROGRAM, terminal_width=100).output
+    lines = help_text.partition("Examples:\n")[2].replace("\\\n", "").splitlines()
     assert lines
     for line in lines:
-        (typed,) = (part for part in line.strip().split(" | ") if part.startswith(PROGRAM))
-        assert _understood(shlex.split(typed.partition(" > ")[0])[1:]) == path, line
+        (command_line,) = (part for part in line.strip().split(" | ") if part.startswith(PROGRAM))
+        assert _parse_command(shlex.split(command_line.partition(" > ")[0])[1:]) == path, line
 
 
-def _understood(arguments: list[str]) -> tuple[str, ...]:
+def _parse_command(arguments: list[str]) -> tuple[str, ...]:
     """Parse the arguments and return the command's path, ignoring errors about missing files."""
     command: click.Command = group
     path: list[str] = []
     while isinstance(command, click.Group):
         context = click.Context(command)
         _, (name, *arguments), _ = command.make_parser(context).parse_args(arguments)
-        found = command.get_command(context, name)
-        assert found is not None, name
+        subcommand = command.get_command(context, name)
+        assert subcommand is not None, name
         path.append(name)
-        command = found
+        command = subcommand
     try:
         command.make_context(path[-1], arguments)
     except click.BadParameter as error:
@@ -113,18 +111,18 @@ def _understood(arguments: list[str]) -> tuple[str, ...]:
         ["user", "ad"],
     ],
 )
-def test_wrong_usage_is_one_line_and_status_2(person: Person, arguments: list[str]) -> None:
-    said = person.refused(*arguments, status=2)
-    assert said[0].islower()
-    assert said.endswith(" --help")
-    assert "?:" not in said
+def test_usage_error_is_one_line_with_status_2(cli_user: CliUser, arguments: list[str]) -> None:
+    output = cli_user.run_error(*arguments, status=2)
+    assert output[0].islower()
+    assert output.endswith(" --help")
+    assert "?:" not in output
 
 
 @pytest.mark.parametrize("option", ["--json", "--url", "--identity", "--state", "--ca", "--client-cert"])
-def test_an_option_of_all_commands_is_shown_its_place(person: Person, option: str) -> None:
-    told = json.loads(person.run("room", "list", option).err) if option == "--json" else None
-    said = told["message"] if told else person.refused("room", "list", option, status=2)
-    assert said == f"{option} goes before the command: unibus {option} … room list"
+def test_misplaced_global_option(cli_user: CliUser, option: str) -> None:
+    payload = json.loads(cli_user.run("room", "list", option).err) if option == "--json" else None
+    output = payload["message"] if payload else cli_user.run_error("room", "list", option, status=2)
+    assert output == f"{option} goes before the command: unibus {option} … room list"
 
 
 @pytest.mark.parametrize(
@@ -144,24 +142,22 @@ def test_an_option_of_all_commands_is_shown_its_place(person: Person, option: st
         (["--url", "http://127.0.0.1:1", "health"], 1, "unreachable", "cannot reach http://127.0.0.1:1: "),
     ],
 )
-def test_errors_are_json_too_when_that_is_asked_for(
-    person: Person, arguments: list[str], status: int, code: str, message: str
-) -> None:
-    ran = person.run("--json", *arguments)
-    assert (ran.status, ran.out) == (status, "")
-    (line,) = ran.err.splitlines()
-    told = json.loads(line)
-    assert set(told) == {"error", "message"}
-    assert told["error"] == code
-    assert told["message"].startswith(message)
+def test_json_errors(cli_user: CliUser, arguments: list[str], status: int, code: str, message: str) -> None:
+    result = cli_user.run("--json", *arguments)
+    assert (result.status, result.out) == (status, "")
+    (line,) = result.err.splitlines()
+    payload = json.loads(line)
+    assert set(payload) == {"error", "message"}
+    assert payload["error"] == code
+    assert payload["message"].startswith(message)
 
 
-def test_what_stands_after_two_dashes_asks_for_nothing(person: Person) -> None:
-    assert person.refused("send", "--", "ops", "--json").startswith("there is no identity at ")
+def test_json_flag_after_double_dash_is_text(cli_user: CliUser) -> None:
+    assert cli_user.run_error("send", "--", "ops", "--json").startswith("there is no identity at ")
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "output"),
     [
         (["--nonsense"], "no such option '--nonsense'. Did you mean '--node-name'? see unibus-membershipd --help"),
         (
@@ -172,67 +168,65 @@ def test_what_stands_after_two_dashes_asks_for_nothing(person: Person) -> None:
         (["extra"], "got unexpected extra argument (extra): see unibus-membershipd --help"),
     ],
 )
-async def test_wrong_usage_of_the_daemon_is_told_in_the_same_way(
-    tmp_path: Path, arguments: list[str], said: str
-) -> None:
-    assert await refused(tmp_path / "data", *arguments) == (2, f"unibus-membershipd: {said}\n")
+async def test_daemon_usage_errors(tmp_path: Path, arguments: list[str], output: str) -> None:
+    assert await run_until_exit(tmp_path / "data", *arguments) == (2, f"unibus-membershipd: {output}\n")
 
 
 @pytest.mark.parametrize(
     "program", [[DAEMON], [sys.executable, "-m", "unibus.server.daemon"]], ids=["script", "module"]
 )
-def test_the_daemon_is_the_same_program_in_both_ways_to_start_it(person: Person, program: list[str | Path]) -> None:
-    ran = subprocess.run(
-        [*program, "--store"], cwd=person.home, env=person.environment, capture_output=True, text=True, check=False
+def test_daemon_script_and_module_are_equivalent(cli_user: CliUser, program: list[str | Path]) -> None:
+    result = subprocess.run(
+        [*program, "--store"], cwd=cli_user.home, env=cli_user.environment, capture_output=True, text=True, check=False
     )
-    said = "unibus-membershipd: option '--store' requires an argument\n"
-    assert (ran.returncode, ran.stdout, ran.stderr) == (2, "", said)
+    output = "unibus-membershipd: option '--store' requires an argument\n"
+    assert (result.returncode, result.stdout, result.stderr) == (2, "", output)
 
 
-def test_no_command_shows_the_help(person: Person) -> None:
-    ran = person.run()
-    assert ran.status == 2
-    assert ran.err.startswith("Usage: unibus ")
+def test_no_command_prints_help(cli_user: CliUser) -> None:
+    result = cli_user.run()
+    assert result.status == 2
+    assert result.err.startswith("Usage: unibus ")
 
 
-def test_the_version_is_told(person: Person) -> None:
-    assert person.does("--version").startswith("unibus, version ")
+def test_version(cli_user: CliUser) -> None:
+    assert cli_user.run_ok("--version").startswith("unibus, version ")
 
 
-def test_the_demo_holds_and_leaves_nothing(person: Person, tmp_path: Path) -> None:
+def test_demo_succeeds_and_cleans_up(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()
-    person.environment["TMPDIR"] = str(tmp)
-    steps = person.values("demo")
+    cli_user.environment["TMPDIR"] = str(tmp)
+    steps = cli_user.run_json("demo")
     assert all(step["ok"] for step in steps)
     assert [step["step"] for step in steps] == list(range(1, len(steps) + 1))
     assert steps[-1]["text"] == "the daemon and its nats-server have stopped"
-    shown = re.findall(r"^ ?\d+  ok +\d+ ms  (.+)$", README.read_text(), re.MULTILINE)
-    assert [_of_any_run(text) for text in shown] == [_of_any_run(step["text"]) for step in steps]
+    documented = re.findall(r"^ ?\d+  ok +\d+ ms  (.+)$", README.read_text(), re.MULTILINE)
+    assert [_normalize_step(text) for text in documented] == [_normalize_step(step["text"]) for step in steps]
     assert list(tmp.iterdir()) == []
-    assert list(person.home.iterdir()) == []
+    assert list(cli_user.home.iterdir()) == []
 
 
-def _of_any_run(text: str) -> str:
+def _normalize_step(text: str) -> str:
     """Mask the bus id, versions and counts in a demo step."""
     return re.sub(r"\S+…|\d[\d.]*", "#", text)
 
 
-async def test_a_demo_that_takes_too_long_says_so() -> None:
+async def test_demo_timeout() -> None:
     with pytest.raises(StepFailedError, match="the demo timed out after 0 s"):
-        async with within(0.01):
+        async with demo_timeout(0.01):
             await asyncio.sleep(1)
 
 
-def test_what_is_logged_after_a_command_has_ended_is_said_as_it_is() -> None:
-    assert as_typed("unibus init makes the first admin") == "unibus init makes the first admin"
+def test_with_global_options_outside_a_command() -> None:
+    assert with_global_options("unibus init makes the first admin") == "unibus init makes the first admin"
 
 
-def test_a_demo_that_is_killed_leaves_nobody_behind(person: Person, tmp_path: Path) -> None:
+def test_killed_demo_leaves_no_processes(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()
-    person.environment["TMPDIR"] = str(tmp)
-    process = person.start("--json", "demo")
+    cli_user.environment["TMPDIR"] = str(tmp)
+    process = cli_user.start("--json", "demo")
     assert process.stdout is not None
     assert process.stdout.readline()
     process.kill()

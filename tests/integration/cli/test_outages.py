@@ -8,53 +8,53 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import Person, Town, interrupt
-from tests.support.processes import kill_nats_server, nats_servers
+from tests.support.cli import CliDaemon, CliUser, interrupt
+from tests.support.processes import kill_nats_server, nats_server_pids
 
 
 @pytest.fixture
-def town(tmp_path: Path) -> Iterator[Town]:
+def daemon(tmp_path: Path) -> Iterator[CliDaemon]:
     """A dedicated daemon, because these tests pause it."""
-    town = Town(tmp_path, "--data-dir", str(tmp_path / "local_files"))
+    daemon = CliDaemon(tmp_path, "--data-dir", str(tmp_path / "local_files"))
     try:
-        yield town
+        yield daemon
     finally:
-        assert town.end() == 0
+        assert daemon.stop() == 0
 
 
-def test_who_waits_for_the_bus_hears_why(town: Town, tmp_path: Path) -> None:
-    ada = Person(tmp_path / "ada", town.url)
-    ada.does("init", "ada", "--token-file", str(town.data_dir / "bootstrap-token"))
-    ada.does("room", "create", "ops")
-    (server,) = nats_servers(town.data_dir)
+def test_send_reports_stall(daemon: CliDaemon, tmp_path: Path) -> None:
+    ada = CliUser(tmp_path / "ada", daemon.url)
+    ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
+    ada.run_ok("room", "create", "ops")
+    (server,) = nats_server_pids(daemon.data_dir)
     os.kill(server, signal.SIGSTOP)
-    patient, hasty = ada.start("send", "ops", "hello"), ada.start("--json", "send", "ops", "now or never")
-    assert patient.stderr is not None
-    assert hasty.stderr is not None
-    assert patient.stderr.readline().startswith(b"not stored yet, retrying: ")
-    assert json.loads(hasty.stderr.readline())["note"].startswith("not stored yet, retrying: ")
-    interrupt(hasty)
-    ran = ada.end(hasty)
-    *_, last = filter(None, ran.err.splitlines())
+    sender, interrupted_sender = ada.start("send", "ops", "hello"), ada.start("--json", "send", "ops", "now or never")
+    assert sender.stderr is not None
+    assert interrupted_sender.stderr is not None
+    assert sender.stderr.readline().startswith(b"not stored yet, retrying: ")
+    assert json.loads(interrupted_sender.stderr.readline())["note"].startswith("not stored yet, retrying: ")
+    interrupt(interrupted_sender)
+    result = ada.finish(interrupted_sender)
+    *_, last = filter(None, result.err.splitlines())
     assert json.loads(last)["note"].endswith("may not have been stored: the connection to the bus is closed")
-    assert (ran.status, ran.out) == (130, "")
-    kill_nats_server(town.data_dir)
-    assert ada.end(patient).out.startswith("sent ")
+    assert (result.status, result.out) == (130, "")
+    kill_nats_server(daemon.data_dir)
+    assert ada.finish(sender).out.startswith("sent ")
 
 
-def test_who_follows_the_audit_trail_goes_on_when_the_node_is_back(town: Town, tmp_path: Path) -> None:
-    ada = Person(tmp_path / "ada", town.url)
-    ada.does("init", "ada", "--token-file", str(town.data_dir / "bootstrap-token"))
-    following = ada.start("audit", "--follow")
-    assert following.stdout is not None
-    assert following.stderr is not None
-    assert "bus.create" in following.stdout.readline().decode()
-    os.kill(town.pid, signal.SIGSTOP)
+def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
+    ada = CliUser(tmp_path / "ada", daemon.url)
+    ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
+    follower = ada.start("audit", "--follow")
+    assert follower.stdout is not None
+    assert follower.stderr is not None
+    assert "bus.create" in follower.stdout.readline().decode()
+    os.kill(daemon.pid, signal.SIGSTOP)
     try:
-        assert following.stderr.readline().startswith(b"retrying: ")
+        assert follower.stderr.readline().startswith(b"retrying: ")
     finally:
-        os.kill(town.pid, signal.SIGCONT)
-    ada.does("room", "create", "ops")
-    assert "room.create" in following.stdout.readline().decode()
-    interrupt(following)
-    assert ada.end(following).status == 130
+        os.kill(daemon.pid, signal.SIGCONT)
+    ada.run_ok("room", "create", "ops")
+    assert "room.create" in follower.stdout.readline().decode()
+    interrupt(follower)
+    assert ada.finish(follower).status == 130

@@ -6,27 +6,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.client.hostile import DEADLINE, Server, serving, urls
-from tests.integration.client.world import World, with_history
+from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, serve_control_plane, urls
 from tests.support.builders import identity
+from tests.support.world import World, world_with_history
 from unibus import Client, connect
 
 
 @pytest.fixture
 def world() -> World:
-    return with_history()
+    return world_with_history()
 
 
 @pytest.fixture
-def plans(world: World) -> str:
+def room_id(world: World) -> str:
     """The id of the room "plans"."""
     return next(iter(world.rooms))
 
 
 @pytest.fixture
-async def server(world: World) -> AsyncIterator[Server]:
+async def server(world: World) -> AsyncIterator[FakeControlPlane]:
     """A node that is honest until a test tampers with it."""
-    async with serving(world.split()) as server:
+    async with serve_control_plane(world.fork()) as server:
         yield server
 
 
@@ -37,14 +37,14 @@ def state(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def servers(world: World) -> AsyncIterator[list[Server]]:
+async def servers(world: World) -> AsyncIterator[list[FakeControlPlane]]:
     """Three nodes, each with its own copy of the bus."""
     async with AsyncExitStack() as stack:
-        yield [await stack.enter_async_context(serving(world.split())) for _ in range(3)]
+        yield [await stack.enter_async_context(serve_control_plane(world.fork())) for _ in range(3)]
 
 
 @pytest.fixture
-async def bus(servers: list[Server]) -> AsyncIterator[Client]:
+async def client(servers: list[FakeControlPlane]) -> AsyncIterator[Client]:
     """Bob's client, configured with all three nodes."""
-    async with connect(urls(*servers), identity("bob"), timeout=DEADLINE) as bus:
-        yield bus
+    async with connect(urls(*servers), identity("bob"), timeout=SHORT_TIMEOUT) as client:
+        yield client

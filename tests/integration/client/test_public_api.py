@@ -2,7 +2,7 @@
 
 import re
 
-from tests.integration.client.hostile import Server
+from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
 from tests.support.paths import ROOT
 from unibus import connect
@@ -15,15 +15,15 @@ def documented_members(class_name: str) -> set[str]:
     return {name for row in table.splitlines() for name in re.findall(r"`(\w+)", row.split("|")[1])}
 
 
-async def test_public_members_match_the_guide(server: Server, plans: str) -> None:
-    async with connect(server.url, identity("bob")) as bus:
-        for instance in (bus, await bus.room(plans)):
+async def test_public_members_match_the_guide(server: FakeControlPlane, room_id: str) -> None:
+    async with connect(server.url, identity("bob")) as client:
+        for instance in (client, await client.room(room_id)):
             public = {name for name in dir(instance) if not name.startswith("_")}
             assert public == documented_members(type(instance).__name__)
 
 
-async def test_a_shared_room_cannot_be_closed_by_one_of_its_users(server: Server, plans: str) -> None:
-    async with connect(server.url, identity("bob")) as bus:
-        room = await bus.room(plans)
-        assert await bus.room("plans") is room
+async def test_room_is_shared_and_cannot_be_closed(server: FakeControlPlane, room_id: str) -> None:
+    async with connect(server.url, identity("bob")) as client:
+        room = await client.room(room_id)
+        assert await client.room("plans") is room
         assert not hasattr(room, "close")

@@ -6,165 +6,165 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import DEADLINE, Answer, Server, always
-from tests.integration.client.world import World
+from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, Handler, respond_with
 from tests.support.builders import identity
 from tests.support.internals import context_of, new_sealer, session_of
-from unibus.client._logs.changes import Change
+from tests.support.world import World
+from unibus.client._logs.changes import SignedChange
 from unibus.client.client import Client, connect
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.frames import open_frame, read_envelope
 from unibus.errors import RoomMissingError, VerificationError
+from unibus.model.api.schemas import AppendRequest, HeadView
 from unibus.model.records import read_record, room_log
-from unibus.model.wire import AppendRequest, HeadView
 
 
 @pytest.fixture
-async def bus(server: Server) -> AsyncIterator[Client]:
-    async with connect(server.url, identity("bob")) as bus:
-        yield bus
+async def client(server: FakeControlPlane) -> AsyncIterator[Client]:
+    async with connect(server.url, identity("bob")) as client:
+        yield client
 
 
-def taking(server: Server, plans: str) -> Answer:
+def records_handler(server: FakeControlPlane, room_id: str) -> Handler:
     """Return a handler that serves and appends the room's records."""
 
-    async def answer(request: web.Request) -> web.Response:
+    async def handler(request: web.Request) -> web.Response:
         if request.method == "GET":
-            return server.records(room_log(plans), request)
+            return server.records(room_log(room_id), request)
         body = AppendRequest.model_validate_json(await request.read())
         sealed = {user: unb64u(key) for user, key in body.sealed.items()}
-        head = server.world.take(Change(room_log(plans), body.record.encode(), sealed)).head
+        head = server.world.append(SignedChange(room_log(room_id), body.record.encode(), sealed)).head
         return web.json_response(text=HeadView(sequence=head.sequence, hash=head.hash).model_dump_json())
 
-    return answer
+    return handler
 
 
-def during_the_first_key(server: Server, bus: Client, plans: str, change: str) -> Answer:
+def racing_keys_handler(server: FakeControlPlane, client: Client, room_id: str, change: str) -> Handler:
     """Return a keys handler that makes the client see `change` before the first response arrives."""
-    left = [change]
+    pending = [change]
 
-    async def answer(request: web.Request) -> web.Response:
-        page = server.keys(room_log(plans), request)
-        while left:
-            if left.pop() == "rotation":
-                server.world.rotate(plans)
+    async def handler(request: web.Request) -> web.Response:
+        page = server.keys(room_log(room_id), request)
+        while pending:
+            if pending.pop() == "rotation":
+                server.world.rotate(room_id)
             else:
                 server.world.revoke("mallory")
-            await context_of(bus).replica.sync_directory()
-            await context_of(bus).replica.sync_room(plans)
+            await context_of(client).replica.sync_directory()
+            await context_of(client).replica.sync_room(room_id)
         return page
 
-    return answer
+    return handler
 
 
 @pytest.mark.parametrize("change", ["rotation", "revocation"])
-async def test_what_changes_while_the_key_is_on_its_way_counts(
-    server: Server, bus: Client, world: World, plans: str, change: str
+async def test_change_during_key_fetch_is_applied(
+    server: FakeControlPlane, client: Client, world: World, room_id: str, change: str
 ) -> None:
-    room = await bus.room("plans")
-    epochs = len(world.rooms[plans].epochs)
-    server.answers[f"/v1/rooms/{plans}/keys"] = during_the_first_key(server, bus, plans, change)
-    server.answers[f"/v1/rooms/{plans}/records"] = taking(server, plans)
-    frame = (await new_sealer(bus, room).ready(doubt=False))([b"after it"])
-    state = server.world.rooms[plans]
+    room = await client.room("plans")
+    epochs = len(world.rooms[room_id].epochs)
+    server.handlers[f"/v1/rooms/{room_id}/keys"] = racing_keys_handler(server, client, room_id, change)
+    server.handlers[f"/v1/rooms/{room_id}/records"] = records_handler(server, room_id)
+    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"])
+    state = server.world.rooms[room_id]
     assert len(state.epochs) == epochs + 1
     envelope = read_envelope(frame)
     assert envelope.epoch == epochs + 1
-    key = await context_of(bus).keyring.key(state, envelope.epoch)
+    key = await context_of(client).keyring.get_key(state, envelope.epoch)
     content = open_frame(frame, envelope, key, state.epoch_ref(envelope.epoch))
     assert content.messages == (b"after it",)
     assert (content.room_head, content.directory_head) == (state.head, server.world.directory.head)
-    assert read_record(server.world.logs[room_log(plans)][-1]).type == "room.rotate"
+    assert read_record(server.world.logs[room_log(room_id)][-1]).type == "room.rotate"
 
 
-async def test_a_new_key_that_the_server_only_claims_to_have_stored_ends_the_sending(
-    server: Server, bus: Client, plans: str
+async def test_falsely_acknowledged_rotation_blocks_sending(
+    server: FakeControlPlane, client: Client, room_id: str
 ) -> None:
     """Otherwise messages would continue with a key that the revoked user holds."""
-    room = await bus.room("plans")
+    room = await client.room("plans")
     server.world.revoke("mallory")
-    await context_of(bus).replica.sync_directory()
+    await context_of(client).replica.sync_directory()
 
-    async def claim(request: web.Request) -> web.Response:
+    async def fake_append(request: web.Request) -> web.Response:
         if request.method == "GET":
-            return server.records(room_log(plans), request)
+            return server.records(room_log(room_id), request)
         return web.json_response(text=HeadView(sequence=99, hash=server.world.bus).model_dump_json())
 
-    server.answers[f"/v1/rooms/{plans}/records"] = claim
+    server.handlers[f"/v1/rooms/{room_id}/records"] = fake_append
     with pytest.raises(VerificationError, match="not in its log"):
-        await new_sealer(bus, room).ready(doubt=False)
+        await new_sealer(client, room).prepare(force_sync=False)
 
 
-async def test_a_room_that_is_gone_after_its_new_key_was_stored_ends_the_sending(
-    server: Server, bus: Client, plans: str
+async def test_room_missing_after_rotation_blocks_sending(
+    server: FakeControlPlane, client: Client, room_id: str
 ) -> None:
-    room = await bus.room("plans")
+    room = await client.room("plans")
     server.world.revoke("mallory")
-    await context_of(bus).replica.sync_directory()
-    take = taking(server, plans)
-    gone = always(404, b'{"type":"urn:unibus:problem:not-found"}')
-    posted = []
+    await context_of(client).replica.sync_directory()
+    append = records_handler(server, room_id)
+    not_found = respond_with(404, b'{"type":"urn:unibus:problem:not-found"}')
+    appends = []
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         if request.method == "POST":
-            posted.append(request)
-        return await (gone if posted and request.method == "GET" else take)(request)
+            appends.append(request)
+        return await (not_found if appends and request.method == "GET" else append)(request)
 
-    server.answers[f"/v1/rooms/{plans}/records"] = answer
+    server.handlers[f"/v1/rooms/{room_id}/records"] = handler
     with pytest.raises(RoomMissingError):
-        await new_sealer(bus, room).ready(doubt=False)
-    assert len(posted) == 1
+        await new_sealer(client, room).prepare(force_sync=False)
+    assert len(appends) == 1
 
 
-async def test_an_epoch_that_another_member_was_first_to_begin_is_not_begun_again(
-    server: Server, bus: Client, plans: str
-) -> None:
+async def test_concurrent_rotation_is_not_repeated(server: FakeControlPlane, client: Client, room_id: str) -> None:
     """Otherwise every active sender would start an epoch after each departure."""
-    room = await bus.room("plans")
+    room = await client.room("plans")
     server.world.revoke("mallory")
-    await context_of(bus).replica.sync_directory()
-    posted = []
+    await context_of(client).replica.sync_directory()
+    appends = []
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         if request.method == "GET":
-            return server.records(room_log(plans), request)
-        posted.append(request)
-        server.world.rotate(plans)
-        return await always(409, b'{"type":"urn:unibus:problem:head-conflict"}')(request)
+            return server.records(room_log(room_id), request)
+        appends.append(request)
+        server.world.rotate(room_id)
+        return await respond_with(409, b'{"type":"urn:unibus:problem:head-conflict"}')(request)
 
-    server.answers[f"/v1/rooms/{plans}/records"] = answer
-    frame = (await new_sealer(bus, room).ready(doubt=False))([b"after it"])
-    assert len(posted) == 1
-    assert read_envelope(frame).epoch == server.world.rooms[plans].epoch.number
+    server.handlers[f"/v1/rooms/{room_id}/records"] = handler
+    frame = (await new_sealer(client, room).prepare(force_sync=False))([b"after it"])
+    assert len(appends) == 1
+    assert read_envelope(frame).epoch == server.world.rooms[room_id].epoch.number
 
 
-async def test_news_that_could_not_be_had_is_asked_for_before_anything_is_sent(server: Server, plans: str) -> None:
-    async with connect(server.url, identity("bob"), timeout=DEADLINE) as bus:
-        room = await bus.room("plans")
-        server.answers[f"/v1/rooms/{plans}/records"] = always(503)
-        context_of(bus).following.announced({"log": room_log(plans)})  # normally called by the connection manager
-        await asyncio.gather(*context_of(bus).following.tasks.values())  # wait without triggering a sync
-        server.answers.clear()
-        server.world.rotate(plans)
-        frame = (await session_of(room).sealer.ready(doubt=False))([b"later"])
-        assert read_envelope(frame).epoch == server.world.rooms[plans].epoch.number
+async def test_failed_update_forces_sync_before_sending(server: FakeControlPlane, room_id: str) -> None:
+    async with connect(server.url, identity("bob"), timeout=SHORT_TIMEOUT) as client:
+        room = await client.room("plans")
+        server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(503)
+        context_of(client).follower.on_announcement(
+            {"log": room_log(room_id)}
+        )  # normally called by the connection manager
+        await asyncio.gather(*context_of(client).follower.tasks.values())  # wait without triggering a sync
+        server.handlers.clear()
+        server.world.rotate(room_id)
+        frame = (await session_of(room).sealer.prepare(force_sync=False))([b"later"])
+        assert read_envelope(frame).epoch == server.world.rooms[room_id].epoch.number
 
 
 @pytest.mark.parametrize("resource", ["records", "keys"])
 async def test_marking_stale_during_a_fetch_forces_another_refresh(
-    server: Server, bus: Client, plans: str, resource: str
+    server: FakeControlPlane, client: Client, room_id: str, resource: str
 ) -> None:
-    room = await bus.room("plans")
-    sealer = new_sealer(bus, room)
-    epoch = server.world.rooms[plans].epoch.number
+    room = await client.room("plans")
+    sealer = new_sealer(client, room)
+    epoch = server.world.rooms[room_id].epoch.number
 
     async def outdated_response(request: web.Request) -> web.Response:
-        response = (server.records if resource == "records" else server.keys)(room_log(plans), request)
-        server.answers.clear()
-        server.world.rotate(plans)
+        response = (server.records if resource == "records" else server.keys)(room_log(room_id), request)
+        server.handlers.clear()
+        server.world.rotate(room_id)
         sealer.mark_stale()
         return response
 
-    server.answers[f"/v1/rooms/{plans}/{resource}"] = outdated_response
-    seal = await sealer.ready(doubt=True)
+    server.handlers[f"/v1/rooms/{room_id}/{resource}"] = outdated_response
+    seal = await sealer.prepare(force_sync=True)
     assert read_envelope(seal([b"secret"])).epoch == epoch + 1

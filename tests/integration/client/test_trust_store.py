@@ -15,14 +15,14 @@ import pytest
 from tests.support.paths import ROOT
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import KeyStoreError, WrongBusError
 
 BUS, OTHER = b64u(b"\1" * 32), b64u(b"\2" * 32)
 
 
-def head(sequence: int, mark: int = 7) -> Head:
-    return Head(sequence, bytes([mark]) * 32)
+def head(sequence: int, fill: int = 7) -> Head:
+    return Head(sequence, bytes([fill]) * 32)
 
 
 @pytest.fixture
@@ -30,58 +30,58 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "made" / "on" / "demand" / "state.json"
 
 
-def remembering(path: Path, **heads: Head) -> TrustStore:
-    memory = TrustStore(path)
-    memory.pin_bus(BUS)
-    for log, known in heads.items():
-        memory.remember(log, known)
-    memory.save()
-    return memory
+def create_store(path: Path, **heads: Head) -> TrustStore:
+    trust_store = TrustStore(path)
+    trust_store.pin_bus(BUS)
+    for log, log_head in heads.items():
+        trust_store.record_head(log, log_head)
+    trust_store.save()
+    return trust_store
 
 
-def test_what_was_remembered_is_there_the_next_time(path: Path) -> None:
-    remembering(path, directory=head(3))
-    again = TrustStore(path)
-    assert (again.bus, again.heads) == (BUS, {"directory": head(3)})
+def test_state_round_trip(path: Path) -> None:
+    create_store(path, directory=head(3))
+    reloaded = TrustStore(path)
+    assert (reloaded.bus, reloaded.heads) == (BUS, {"directory": head(3)})
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert [found.name for found in path.parent.iterdir()] == [path.name]
+    assert [entry.name for entry in path.parent.iterdir()] == [path.name]
 
 
-def test_the_newest_head_stays(path: Path) -> None:
-    memory = remembering(path, directory=head(3))
-    memory.remember("directory", head(2, 9))
-    memory.remember("directory", head(3, 9))
-    memory.save()
+def test_head_never_goes_back(path: Path) -> None:
+    trust_store = create_store(path, directory=head(3))
+    trust_store.record_head("directory", head(2, 9))
+    trust_store.record_head("directory", head(3, 9))
+    trust_store.save()
     assert TrustStore(path).heads == {"directory": head(3)}
 
 
-def test_an_empty_log_is_nothing_to_remember(path: Path) -> None:
-    remembering(path, directory=EMPTY)
+def test_empty_head_is_not_stored(path: Path) -> None:
+    create_store(path, directory=EMPTY_HEAD)
     assert TrustStore(path).heads == {}
 
 
-def test_a_bus_is_new_once_and_another_one_is_refused(path: Path) -> None:
-    memory = TrustStore(path)
-    assert memory.pin_bus(BUS) is True
-    assert memory.pin_bus(BUS) is False
-    memory.save()
+def test_bus_is_pinned_on_first_use(path: Path) -> None:
+    trust_store = TrustStore(path)
+    assert trust_store.pin_bus(BUS) is True
+    assert trust_store.pin_bus(BUS) is False
+    trust_store.save()
     assert TrustStore(path).pin_bus(BUS) is False
     with pytest.raises(WrongBusError, match="check the address"):
         TrustStore(path).pin_bus(OTHER)
 
 
-def test_two_processes_of_one_identity_keep_what_each_has_seen(path: Path) -> None:
-    one, two = remembering(path), TrustStore(path)
-    one.remember("directory", head(5))
-    one.remember("room/a", head(1))
-    one.save()
-    two.remember("directory", head(4))
-    two.remember("room/b", head(2))
-    two.save()
+def test_save_merges_other_process(path: Path) -> None:
+    first, second = create_store(path), TrustStore(path)
+    first.record_head("directory", head(5))
+    first.record_head("room/a", head(1))
+    first.save()
+    second.record_head("directory", head(4))
+    second.record_head("room/b", head(2))
+    second.save()
     assert TrustStore(path).heads == {"directory": head(5), "room/a": head(1), "room/b": head(2)}
 
 
-def test_a_file_that_became_another_buss_is_not_overwritten(path: Path) -> None:
+def test_file_of_other_bus_is_not_overwritten(path: Path) -> None:
     mine, theirs = TrustStore(path), TrustStore(path)
     mine.pin_bus(BUS)
     theirs.pin_bus(OTHER)
@@ -91,12 +91,12 @@ def test_a_file_that_became_another_buss_is_not_overwritten(path: Path) -> None:
     assert TrustStore(path).bus == OTHER
 
 
-def test_without_a_path_nothing_is_written(tmp_path: Path) -> None:
-    memory = TrustStore()
-    memory.pin_bus(BUS)
-    memory.remember("directory", head(1))
-    memory.save()
-    assert memory.heads == {"directory": head(1)}
+def test_in_memory_store_writes_nothing(tmp_path: Path) -> None:
+    trust_store = TrustStore()
+    trust_store.pin_bus(BUS)
+    trust_store.record_head("directory", head(1))
+    trust_store.save()
+    assert trust_store.heads == {"directory": head(1)}
     assert list(tmp_path.iterdir()) == []
 
 
@@ -123,7 +123,7 @@ def test_without_a_path_nothing_is_written(tmp_path: Path) -> None:
         b'{"version":2,"bus":"x","heads":{},"contradictions":[["room","ada",[1,2,3],"forbidden","no",null,null]]}',
     ],
 )
-def test_a_damaged_file_is_named_and_left_alone(tmp_path: Path, content: bytes) -> None:
+def test_damaged_file_is_rejected_and_kept(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "state.json"
     path.write_bytes(content)
     with pytest.raises(KeyStoreError, match="move it away"):
@@ -131,19 +131,19 @@ def test_a_damaged_file_is_named_and_left_alone(tmp_path: Path, content: bytes) 
     assert path.read_bytes() == content
 
 
-def test_a_directory_in_the_files_place_is_named(tmp_path: Path) -> None:
+def test_directory_as_path_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(KeyStoreError, match="cannot read"):
         TrustStore(tmp_path)
 
 
-def test_what_cannot_be_written_is_named_and_leaves_no_half(tmp_path: Path) -> None:
+def test_failed_write_leaves_no_partial_file(tmp_path: Path) -> None:
     path = tmp_path / "file" / "state.json"
-    memory = TrustStore(path)
-    memory.pin_bus(BUS)
+    trust_store = TrustStore(path)
+    trust_store.pin_bus(BUS)
     path.parent.write_text("a file where a directory should be")
     with pytest.raises(KeyStoreError, match=r"cannot (read|write)"):
-        memory.save()
-    assert [found.name for found in tmp_path.iterdir()] == ["file"]
+        trust_store.save()
+    assert [entry.name for entry in tmp_path.iterdir()] == ["file"]
 
 
 @contextlib.contextmanager
@@ -158,24 +158,24 @@ def full_disk() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
-def test_a_full_disk_leaves_the_old_state_and_no_scrap_beside_it(tmp_path: Path) -> None:
+def test_full_disk_keeps_old_state(tmp_path: Path) -> None:
     path = tmp_path / "state.json"
-    memory = remembering(path, directory=head(1))
+    trust_store = create_store(path, directory=head(1))
     before = path.read_bytes()
-    memory.remember("directory", head(2))
+    trust_store.record_head("directory", head(2))
     with full_disk():
-        memory.save()
+        trust_store.save()
     assert path.read_bytes() == before
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_what_a_name_means_is_written_once_the_disk_has_room(path: Path) -> None:
-    memory, other = remembering(path), TrustStore(path)
+def test_pinned_name_is_saved_after_disk_recovers(path: Path) -> None:
+    trust_store, other = create_store(path), TrustStore(path)
     with full_disk():
-        memory.call("ops", "a" * 26)
-    other.call("ops", "b" * 26)
-    memory.save()
-    assert memory.called("ops") == TrustStore(path).called("ops") == "a" * 26
+        trust_store.pin_name("ops", "a" * 26)
+    other.pin_name("ops", "b" * 26)
+    trust_store.save()
+    assert trust_store.get_pinned_room("ops") == TrustStore(path).get_pinned_room("ops") == "a" * 26
 
 
 def write_heads(path: str, name: str) -> None:
@@ -185,13 +185,13 @@ def write_heads(path: str, name: str) -> None:
     os.write(sys.stdout.fileno(), b"ready\n")
     sys.stdin.readline()
     for number in range(1, 101):
-        trust_store.remember(f"room/{name}{number}", Head(number, bytes(32)))
-        trust_store.seen(name).last = number
-        trust_store.shown()
+        trust_store.record_head(f"room/{name}{number}", Head(number, bytes(32)))
+        trust_store.get_replay_state(name).last_sequence = number
+        trust_store.mark_dirty()
         trust_store.save()
 
 
-def test_processes_that_write_at_once_lose_nothing_of_each_others(path: Path) -> None:
+def test_concurrent_writers_lose_nothing(path: Path) -> None:
     names = ("a", "b", "c")
     command = [sys.executable, "-c", f"import sys; from {__name__} import write_heads; write_heads(*sys.argv[1:])"]
     with contextlib.ExitStack() as stack:
@@ -208,30 +208,30 @@ def test_processes_that_write_at_once_lose_nothing_of_each_others(path: Path) ->
             assert process.stdin is not None
             os.write(process.stdin.fileno(), b"go\n")
         assert [process.wait(timeout=60) for process in processes] == [0, 0, 0]
-    found = TrustStore(path)
-    assert {f"room/{name}{number}" for name in names for number in range(1, 101)} == set(found.heads)
-    assert [found.seen(name).last for name in names] == [100, 100, 100]
-    assert [each.name for each in path.parent.iterdir()] == [path.name]
+    reloaded = TrustStore(path)
+    assert {f"room/{name}{number}" for name in names for number in range(1, 101)} == set(reloaded.heads)
+    assert [reloaded.get_replay_state(name).last_sequence for name in names] == [100, 100, 100]
+    assert [item.name for item in path.parent.iterdir()] == [path.name]
 
 
-def test_who_holds_the_lock_for_ever_is_named(path: Path) -> None:
-    remembering(path, directory=head(1))
-    memory = TrustStore(path, patience=0.05)
-    memory.remember("directory", head(2))
+def test_lock_times_out(path: Path) -> None:
+    create_store(path, directory=head(1))
+    trust_store = TrustStore(path, lock_timeout=0.05)
+    trust_store.record_head("directory", head(2))
     holder = os.open(path.parent, os.O_RDONLY)
     try:
         fcntl.flock(holder, fcntl.LOCK_EX)
         with pytest.raises(KeyStoreError, match="another process holds"):
-            memory.save()
+            trust_store.save()
     finally:
         os.close(holder)
-    memory.save()
+    trust_store.save()
     assert TrustStore(path).heads == {"directory": head(2)}
 
 
-def test_what_was_shown_is_there_the_next_time(path: Path) -> None:
-    memory = remembering(path)
-    memory.seen("a" * 26).last = 7
-    memory.shown()
-    memory.save()
-    assert TrustStore(path).seen("a" * 26).last == 7
+def test_replay_state_is_persisted(path: Path) -> None:
+    trust_store = create_store(path)
+    trust_store.get_replay_state("a" * 26).last_sequence = 7
+    trust_store.mark_dirty()
+    trust_store.save()
+    assert TrustStore(path).get_replay_state("a" * 26).last_sequence == 7

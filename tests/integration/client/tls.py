@@ -2,10 +2,10 @@
 
 import ssl
 
-from tests.support.pki import Authority
+from tests.support.pki import LocalCA
 
 
-def server_context(authority: Authority) -> ssl.SSLContext:
+def server_context(authority: LocalCA) -> ssl.SSLContext:
     """Create a server context with a certificate from `authority`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.server())

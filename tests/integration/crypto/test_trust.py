@@ -6,27 +6,29 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.pki import Authority
-from unibus.crypto.trust import trusting
+from tests.support.pki import LocalCA
+from unibus.crypto.trust import create_client_context
 
 
-async def shake_hands(authority: Authority, trust: ssl.SSLContext) -> None:
-    served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    served.load_cert_chain(*authority.server())
-    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=served) as server:
-        _, writer = await asyncio.open_connection(*server.sockets[0].getsockname(), ssl=trust)
+async def handshake(authority: LocalCA, client_context: ssl.SSLContext) -> None:
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.load_cert_chain(*authority.server())
+    async with await asyncio.start_server(
+        lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=server_context
+    ) as server:
+        _, writer = await asyncio.open_connection(*server.sockets[0].getsockname(), ssl=client_context)
         writer.close()
         await writer.wait_closed()
 
 
 @pytest.mark.parametrize("plain", [False, True])
-async def test_an_authority_is_taken_that_does_not_say_what_its_key_is_for(tmp_path: Path, plain: bool) -> None:
-    authority = Authority(tmp_path, plain=plain)
-    await shake_hands(authority, trusting(authority.ca))
+async def test_accepts_ca_without_key_usage(tmp_path: Path, plain: bool) -> None:
+    authority = LocalCA(tmp_path, omit_key_usage=plain)
+    await handshake(authority, create_client_context(authority.ca))
 
 
-async def test_no_other_authority_is_taken(tmp_path: Path) -> None:
+async def test_rejects_other_ca(tmp_path: Path) -> None:
     with pytest.raises(ssl.SSLCertVerificationError):
-        await shake_hands(Authority(tmp_path / "a"), trusting(Authority(tmp_path / "b").ca))
+        await handshake(LocalCA(tmp_path / "a"), create_client_context(LocalCA(tmp_path / "b").ca))
     with pytest.raises(ssl.SSLCertVerificationError):
-        await shake_hands(Authority(tmp_path / "a"), trusting(None))
+        await handshake(LocalCA(tmp_path / "a"), create_client_context(None))

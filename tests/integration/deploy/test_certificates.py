@@ -10,259 +10,289 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from tests.integration.deploy.example import GOLDEN, NAMES, NODES, NOW, example, random_bytes
-from unibus.crypto.certificates import read_pair
+from tests.support.example_cluster import GOLDEN, NAMES, NODES, NOW, example_cluster, random_bytes
+from unibus.crypto.certificates import load_certified_key
 from unibus.deploy import certificates
-from unibus.deploy.certificate_plan import ENDS_SOON, How, Row, make, table
-from unibus.deploy.layout import CLIENT_AUTHORITY, KINDS, ROUTE_AUTHORITY, PairPlace, pair
+from unibus.deploy.certificate_plan import (
+    EXPIRY_WARNING_SECONDS,
+    CertificateCheck,
+    RenewalMode,
+    check_certificates,
+    plan_certificates,
+)
+from unibus.deploy.layout import CLIENT_CA, KINDS, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.nodes import parse
 from unibus.errors import InvalidInputError
 
 DAY = 86_400
-ROOTS = {CLIENT_AUTHORITY.certificate, CLIENT_AUTHORITY.key, ROUTE_AUTHORITY.certificate, ROUTE_AUTHORITY.key}
-LEAVES = {name for node in NAMES for kind in KINDS for name in (pair(node, kind).certificate, pair(node, kind).key)}
+ROOTS = {CLIENT_CA.certificate, CLIENT_CA.key, ROUTE_CA.certificate, ROUTE_CA.key}
+LEAVES = {
+    name
+    for node in NAMES
+    for kind in KINDS
+    for name in (pair_paths(node, kind).certificate, pair_paths(node, kind).key)
+}
 
 
-def made(found: Mapping[str, bytes], how: How = How.KEEP, now: float = NOW, seed: int = 1) -> dict[str, bytes]:
+def generate(
+    existing: Mapping[str, bytes], mode: RenewalMode = RenewalMode.KEEP, now: float = NOW, seed: int = 1
+) -> dict[str, bytes]:
     """Return all files after running the generator."""
-    files = make(example(), found, how, now, random_bytes(seed))
-    return {**found, **{name: file.content for name, file in files.items()}}
+    files = plan_certificates(example_cluster(), existing, mode, now, random_bytes(seed))
+    return {**existing, **{name: file.content for name, file in files.items()}}
 
 
 @pytest.fixture(scope="module")
-def fresh() -> dict[str, bytes]:
-    return made({})
+def initial_files() -> dict[str, bytes]:
+    return generate({})
 
 
-def changed(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> set[str]:
+def changed_files(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> set[str]:
     return {name for name in after if before.get(name) != after[name]}
 
 
-def troubles(found: Mapping[str, bytes], now: float = NOW) -> dict[str, str]:
-    return {row.what: row.trouble for row in table(example(), found, now) if row.trouble}
+def problems(existing: Mapping[str, bytes], now: float = NOW) -> dict[str, str]:
+    return {row.name: row.problem for row in check_certificates(example_cluster(), existing, now) if row.problem}
 
 
-def described(certificate: bytes) -> list[str]:
+def describe(certificate: bytes) -> list[str]:
     """Describe a certificate, omitting its keys, serial number and signature."""
-    found = certificates.load(certificate)
-    lines = [f"subject {found.subject.rfc4514_string()}", f"issuer {found.issuer.rfc4514_string()}"]
-    lines += [f"from {found.not_valid_before_utc:%F %T} to {found.not_valid_after_utc:%F %T}"]
-    ca = found.extensions.get_extension_for_class(x509.BasicConstraints)
-    usage = found.extensions.get_extension_for_class(x509.KeyUsage)
+    parsed = certificates.load(certificate)
+    lines = [f"subject {parsed.subject.rfc4514_string()}", f"issuer {parsed.issuer.rfc4514_string()}"]
+    lines += [f"from {parsed.not_valid_before_utc:%F %T} to {parsed.not_valid_after_utc:%F %T}"]
+    ca = parsed.extensions.get_extension_for_class(x509.BasicConstraints)
+    usage = parsed.extensions.get_extension_for_class(x509.KeyUsage)
     lines.append(f"authority {ca.value.ca}, critical {ca.critical}, path {ca.value.path_length}")
     lines.append(f"signs certificates {usage.value.key_cert_sign}, critical {usage.critical}")
     if not ca.value.ca:
-        purposes = found.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+        purposes = parsed.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         lines.append(f"for {', '.join(sorted(purpose.dotted_string for purpose in purposes))}")
-        lines.append(f"names {', '.join(sorted(certificates.hosts_of(certificate)))}")
+        lines.append(f"names {', '.join(sorted(certificates.subject_alt_names(certificate)))}")
     return lines
 
 
-def test_everything_is_made_where_there_is_nothing(fresh: dict[str, bytes]) -> None:
-    assert set(fresh) == ROOTS | LEAVES
-    assert troubles(fresh) == {}
-    files = make(example(), {}, How.KEEP, NOW, random_bytes())
+def test_generates_all_files(initial_files: dict[str, bytes]) -> None:
+    assert set(initial_files) == ROOTS | LEAVES
+    assert problems(initial_files) == {}
+    files = plan_certificates(example_cluster(), {}, RenewalMode.KEEP, NOW, random_bytes())
     assert {name for name, file in files.items() if file.secret} == {name for name in files if name.endswith(".key")}
-    assert len({content for name, content in fresh.items() if name.endswith(".key")}) == 8
+    assert len({content for name, content in initial_files.items() if name.endswith(".key")}) == 8
 
 
-def test_certificates_say_what_is_known_to_be_good(fresh: dict[str, bytes]) -> None:
-    told = "".join(
-        f"{name}\n" + "".join(f"  {line}\n" for line in described(content))
-        for name, content in sorted(fresh.items())
+def test_matches_golden_file(initial_files: dict[str, bytes]) -> None:
+    actual = "".join(
+        f"{name}\n" + "".join(f"  {line}\n" for line in describe(content))
+        for name, content in sorted(initial_files.items())
         if name.endswith(".crt")
     )
-    assert told == (GOLDEN / "certificates.txt").read_text()
+    assert actual == (GOLDEN / "certificates.txt").read_text()
 
 
-def test_a_second_run_makes_nothing(fresh: dict[str, bytes]) -> None:
-    assert make(example(), fresh, How.KEEP, NOW + DAY, random_bytes(2)) == {}
+def test_second_run_changes_nothing(initial_files: dict[str, bytes]) -> None:
+    assert plan_certificates(example_cluster(), initial_files, RenewalMode.KEEP, NOW + DAY, random_bytes(2)) == {}
 
 
-def test_renewing_keeps_every_key_and_both_authorities(fresh: dict[str, bytes]) -> None:
+def test_renew_keeps_keys_and_cas(initial_files: dict[str, bytes]) -> None:
     later = NOW + 300 * DAY
-    renewed = made(fresh, How.RENEW, later, 2)
-    assert changed(fresh, renewed) == {name for name in LEAVES if name.endswith(".crt")}
-    assert troubles(renewed, later) == {}
+    renewed = generate(initial_files, RenewalMode.RENEW, later, 2)
+    assert changed_files(initial_files, renewed) == {name for name in LEAVES if name.endswith(".crt")}
+    assert problems(renewed, later) == {}
     assert all(
-        certificates.ends(renewed[name]) > certificates.ends(fresh[name]) for name in LEAVES if name.endswith(".crt")
+        certificates.expires_at(renewed[name]) > certificates.expires_at(initial_files[name])
+        for name in LEAVES
+        if name.endswith(".crt")
     )
 
 
-def test_force_replaces_everything_but_the_client_authority(fresh: dict[str, bytes]) -> None:
-    forced = made(fresh, How.FORCE, NOW, 2)
-    assert changed(fresh, forced) == LEAVES | {ROUTE_AUTHORITY.certificate, ROUTE_AUTHORITY.key}
-    assert troubles(forced) == {}
+def test_force_keeps_only_client_ca(initial_files: dict[str, bytes]) -> None:
+    forced = generate(initial_files, RenewalMode.FORCE, NOW, 2)
+    assert changed_files(initial_files, forced) == LEAVES | {ROUTE_CA.certificate, ROUTE_CA.key}
+    assert problems(forced) == {}
 
 
-def test_an_authority_that_was_there_signs_whatever_its_key(fresh: dict[str, bytes]) -> None:
+def test_existing_ed25519_ca_is_used(initial_files: dict[str, bytes]) -> None:
     key = Ed25519PrivateKey.generate()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "existing CA")])
-    own = certificates.load(fresh[CLIENT_AUTHORITY.certificate])
-    built = x509.CertificateBuilder(name, name, key.public_key(), 1, own.not_valid_before_utc, own.not_valid_after_utc)
-    built = built.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    template = certificates.load(initial_files[CLIENT_CA.certificate])
+    builder = x509.CertificateBuilder(
+        name, name, key.public_key(), 1, template.not_valid_before_utc, template.not_valid_after_utc
+    )
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     before = {
-        CLIENT_AUTHORITY.certificate: built.sign(key, None).public_bytes(Encoding.PEM),
-        CLIENT_AUTHORITY.key: key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+        CLIENT_CA.certificate: builder.sign(key, None).public_bytes(Encoding.PEM),
+        CLIENT_CA.key: key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
     }
-    after = made(before)
-    assert changed(before, after) == LEAVES | {ROUTE_AUTHORITY.certificate, ROUTE_AUTHORITY.key}
-    assert troubles(after) == {}
+    after = generate(before)
+    assert changed_files(before, after) == LEAVES | {ROUTE_CA.certificate, ROUTE_CA.key}
+    assert problems(after) == {}
 
 
-def test_one_key_under_both_roots_is_refused_even_when_it_was_certified_anew(fresh: dict[str, bytes]) -> None:
-    key = fresh[CLIENT_AUTHORITY.key]
-    other = certificates.authority("another name", key, NOW, random_bytes(3))
-    mixed = {**fresh, ROUTE_AUTHORITY.certificate: other.certificate, ROUTE_AUTHORITY.key: key}
+def test_rejects_cas_with_same_key(initial_files: dict[str, bytes]) -> None:
+    key = initial_files[CLIENT_CA.key]
+    other = certificates.create_ca("another name", key, NOW, random_bytes(3))
+    mixed = {**initial_files, ROUTE_CA.certificate: other.certificate, ROUTE_CA.key: key}
     with pytest.raises(InvalidInputError, match="could join as a node"):
-        made(mixed)
-    assert "distinct CA keys" in troubles(mixed)
+        generate(mixed)
+    assert "distinct CA keys" in problems(mixed)
 
 
 @pytest.mark.parametrize(
-    ("lost", "reason"),
+    ("missing", "reason"),
     [
-        (ROUTE_AUTHORITY.key, "is missing its key cluster/secrets/route-ca.key"),
-        (ROUTE_AUTHORITY.certificate, "is missing"),
-        (CLIENT_AUTHORITY.key, "is missing its key tls/ca.key"),
-        (pair("homer", "route").key, "restore it, or use --force"),
-        (pair("homer", "server").certificate, "use --renew to issue one"),
+        (ROUTE_CA.key, "is missing its key cluster/secrets/route-ca.key"),
+        (ROUTE_CA.certificate, "is missing"),
+        (CLIENT_CA.key, "is missing its key tls/ca.key"),
+        (pair_paths("homer", "route").key, "restore it, or use --force"),
+        (pair_paths("homer", "server").certificate, "use --renew to issue one"),
     ],
 )
-def test_half_of_a_pair_is_never_quietly_replaced(fresh: dict[str, bytes], lost: str, reason: str) -> None:
+def test_rejects_incomplete_pair(initial_files: dict[str, bytes], missing: str, reason: str) -> None:
     with pytest.raises(InvalidInputError, match=reason):
-        made({name: content for name, content in fresh.items() if name != lost})
+        generate({name: content for name, content in initial_files.items() if name != missing})
 
 
-def test_a_certificate_is_made_anew_for_a_key_when_asked(fresh: dict[str, bytes]) -> None:
-    lost = pair("homer", "server").certificate
-    assert troubles(made({name: it for name, it in fresh.items() if name != lost}, How.RENEW, NOW, 2)) == {}
-
-
-@pytest.mark.parametrize(
-    ("what", "by", "reason"),
-    [
-        (pair("homer", "route").certificate, pair("magnus", "route").certificate, "does not match"),
-        (pair("homer", "route").key, pair("magnus", "route").key, "does not match"),
-        (ROUTE_AUTHORITY.certificate, CLIENT_AUTHORITY.certificate, "does not match"),
-        (ROUTE_AUTHORITY.certificate, pair("homer", "route").certificate, "is not a CA certificate"),
-    ],
-)
-def test_what_does_not_belong_together_is_refused_and_shown(
-    fresh: dict[str, bytes], what: str, by: str, reason: str
-) -> None:
-    mixed = {**fresh, what: fresh[by]}
-    with pytest.raises(InvalidInputError, match=reason):
-        made(mixed)
-    assert any(reason in trouble for trouble in troubles(mixed).values())
-
-
-def test_a_key_that_is_gone_is_shown_as_gone(fresh: dict[str, bytes]) -> None:
-    lost = pair("homer", "route").key
-    assert f"is missing its key {lost}" in troubles({name: it for name, it in fresh.items() if name != lost}).values()
-
-
-def test_a_new_address_asks_for_a_renewal(fresh: dict[str, bytes]) -> None:
-    moved = parse(NODES.replace("10.9.0.1", "10.9.0.77"))
-    with pytest.raises(InvalidInputError, match=r"is not valid for 10\.9\.0\.77: use --renew"):
-        make(moved, fresh, How.KEEP, NOW, random_bytes(2))
-    renewed = {name: it.content for name, it in make(moved, fresh, How.RENEW, NOW, random_bytes(2)).items()}
-    assert not any(row.trouble for row in table(moved, {**fresh, **renewed}, NOW))
-
-
-def test_the_table_says_what_ends_and_what_has_ended(fresh: dict[str, bytes]) -> None:
-    end = NOW + certificates.NODE_LASTS.total_seconds()
-    leaves = {name for name in LEAVES if name.endswith(".crt")}
-    assert troubles(fresh, end - ENDS_SOON + 1) == dict.fromkeys(leaves, "expires soon: renew it")
-    assert troubles(fresh, end) == dict.fromkeys(leaves, "has expired")
-    assert Row(ROUTE_AUTHORITY.certificate, int(NOW + certificates.AUTHORITY_LASTS.total_seconds()), "") in table(
-        example(), fresh, NOW
+def test_renew_reissues_missing_certificate(initial_files: dict[str, bytes]) -> None:
+    missing = pair_paths("homer", "server").certificate
+    assert (
+        problems(
+            generate(
+                {name: value for name, value in initial_files.items() if name != missing}, RenewalMode.RENEW, NOW, 2
+            )
+        )
+        == {}
     )
 
 
-def test_no_certificate_outlives_who_signed_it(fresh: dict[str, bytes]) -> None:
-    later = NOW + certificates.AUTHORITY_LASTS.total_seconds() - DAY
-    renewed = made(fresh, How.RENEW, later, 2)
-    assert {certificates.ends(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
+@pytest.mark.parametrize(
+    ("path", "replacement", "reason"),
+    [
+        (pair_paths("homer", "route").certificate, pair_paths("magnus", "route").certificate, "does not match"),
+        (pair_paths("homer", "route").key, pair_paths("magnus", "route").key, "does not match"),
+        (ROUTE_CA.certificate, CLIENT_CA.certificate, "does not match"),
+        (ROUTE_CA.certificate, pair_paths("homer", "route").certificate, "is not a CA certificate"),
+    ],
+)
+def test_rejects_mismatched_files(initial_files: dict[str, bytes], path: str, replacement: str, reason: str) -> None:
+    mixed = {**initial_files, path: initial_files[replacement]}
+    with pytest.raises(InvalidInputError, match=reason):
+        generate(mixed)
+    assert any(reason in problem for problem in problems(mixed).values())
+
+
+def test_check_reports_missing_key(initial_files: dict[str, bytes]) -> None:
+    missing = pair_paths("homer", "route").key
+    assert (
+        f"is missing its key {missing}"
+        in problems({name: value for name, value in initial_files.items() if name != missing}).values()
+    )
+
+
+def test_new_address_requires_renewal(initial_files: dict[str, bytes]) -> None:
+    moved = parse(NODES.replace("10.9.0.1", "10.9.0.77"))
+    with pytest.raises(InvalidInputError, match=r"is not valid for 10\.9\.0\.77: use --renew"):
+        plan_certificates(moved, initial_files, RenewalMode.KEEP, NOW, random_bytes(2))
+    renewed = {
+        name: value.content
+        for name, value in plan_certificates(moved, initial_files, RenewalMode.RENEW, NOW, random_bytes(2)).items()
+    }
+    assert not any(row.problem for row in check_certificates(moved, {**initial_files, **renewed}, NOW))
+
+
+def test_check_reports_expiry(initial_files: dict[str, bytes]) -> None:
+    end = NOW + certificates.NODE_VALIDITY.total_seconds()
+    leaves = {name for name in LEAVES if name.endswith(".crt")}
+    assert problems(initial_files, end - EXPIRY_WARNING_SECONDS + 1) == dict.fromkeys(leaves, "expires soon: renew it")
+    assert problems(initial_files, end) == dict.fromkeys(leaves, "has expired")
+    assert CertificateCheck(
+        ROUTE_CA.certificate, int(NOW + certificates.CA_VALIDITY.total_seconds()), ""
+    ) in check_certificates(example_cluster(), initial_files, NOW)
+
+
+def test_leaf_does_not_outlive_ca(initial_files: dict[str, bytes]) -> None:
+    later = NOW + certificates.CA_VALIDITY.total_seconds() - DAY
+    renewed = generate(initial_files, RenewalMode.RENEW, later, 2)
+    assert {certificates.expires_at(renewed[name]) for name in LEAVES if name.endswith(".crt")} == {int(later + DAY)}
     with pytest.raises(InvalidInputError, match="has expired"):
-        made(fresh, How.RENEW, later + DAY, 2)
+        generate(initial_files, RenewalMode.RENEW, later + DAY, 2)
 
 
 @pytest.mark.parametrize(
     "damaged",
     [
-        ROUTE_AUTHORITY.certificate,
-        ROUTE_AUTHORITY.key,
-        pair("homer", "route").certificate,
-        pair("homer", "route").key,
+        ROUTE_CA.certificate,
+        ROUTE_CA.key,
+        pair_paths("homer", "route").certificate,
+        pair_paths("homer", "route").key,
     ],
 )
-def test_a_damaged_file_is_named_and_made_anew_when_asked(fresh: dict[str, bytes], damaged: str) -> None:
-    spoilt = {**fresh, damaged: b"nonsense"}
+def test_damaged_file_is_reported_and_force_replaces_it(initial_files: dict[str, bytes], damaged: str) -> None:
+    corrupted = {**initial_files, damaged: b"nonsense"}
     with pytest.raises(InvalidInputError, match="not a PEM") as caught:
-        made(spoilt)
+        generate(corrupted)
     assert damaged in caught.value.message
-    assert any(damaged in f"{what} {trouble}" for what, trouble in troubles(spoilt).items() if "is damaged" in trouble)
-    assert troubles(made(spoilt, How.FORCE, NOW, 2)) == {}
+    assert any(
+        damaged in f"{path} {problem}" for path, problem in problems(corrupted).items() if "is damaged" in problem
+    )
+    assert problems(generate(corrupted, RenewalMode.FORCE, NOW, 2)) == {}
 
 
-def test_a_key_that_is_damaged_cannot_be_certified_anew(fresh: dict[str, bytes]) -> None:
-    key = pair("homer", "server").key
+def test_renew_rejects_damaged_key(initial_files: dict[str, bytes]) -> None:
+    key = pair_paths("homer", "server").key
     with pytest.raises(InvalidInputError, match=f"{key}: not a PEM private key"):
-        made({**fresh, key: b"nonsense"}, How.RENEW)
+        generate({**initial_files, key: b"nonsense"}, RenewalMode.RENEW)
 
 
-def test_the_daemon_takes_the_pairs(fresh: dict[str, bytes]) -> None:
+def test_daemon_accepts_pairs(initial_files: dict[str, bytes]) -> None:
     for node in NAMES:
         for kind in KINDS:
-            place = pair(node, kind)
-            assert read_pair(fresh[place.certificate], fresh[place.key], NOW).expires > NOW
+            paths = pair_paths(node, kind)
+            assert load_certified_key(initial_files[paths.certificate], initial_files[paths.key], NOW).expires > NOW
 
 
 @pytest.mark.parametrize(
-    ("certificate", "root", "purpose", "host", "holds"),
+    ("certificate", "root", "purpose", "host", "valid"),
     [
-        (pair("magnus", "server"), CLIENT_AUTHORITY, "sslserver", ["-verify_ip", "192.0.2.1"], True),
-        (pair("magnus", "server"), CLIENT_AUTHORITY, "sslserver", ["-verify_ip", "10.9.0.1"], True),
-        (pair("homer", "server"), CLIENT_AUTHORITY, "sslserver", ["-verify_hostname", "homer.example.org"], True),
-        (pair("homer", "route"), ROUTE_AUTHORITY, "sslserver", ["-verify_ip", "fd00::9:2"], True),
-        (pair("homer", "route"), ROUTE_AUTHORITY, "sslclient", ["-verify_hostname", "homer"], True),
-        (pair("magnus", "server"), CLIENT_AUTHORITY, "sslserver", ["-verify_ip", "10.9.0.3"], False),
-        (pair("magnus", "server"), CLIENT_AUTHORITY, "sslclient", [], False),
-        (pair("magnus", "server"), ROUTE_AUTHORITY, "sslserver", [], False),
-        (pair("magnus", "route"), CLIENT_AUTHORITY, "sslclient", [], False),
+        (pair_paths("magnus", "server"), CLIENT_CA, "sslserver", ["-verify_ip", "192.0.2.1"], True),
+        (pair_paths("magnus", "server"), CLIENT_CA, "sslserver", ["-verify_ip", "10.9.0.1"], True),
+        (pair_paths("homer", "server"), CLIENT_CA, "sslserver", ["-verify_hostname", "homer.example.org"], True),
+        (pair_paths("homer", "route"), ROUTE_CA, "sslserver", ["-verify_ip", "fd00::9:2"], True),
+        (pair_paths("homer", "route"), ROUTE_CA, "sslclient", ["-verify_hostname", "homer"], True),
+        (pair_paths("magnus", "server"), CLIENT_CA, "sslserver", ["-verify_ip", "10.9.0.3"], False),
+        (pair_paths("magnus", "server"), CLIENT_CA, "sslclient", [], False),
+        (pair_paths("magnus", "server"), ROUTE_CA, "sslserver", [], False),
+        (pair_paths("magnus", "route"), CLIENT_CA, "sslclient", [], False),
     ],
 )
 @pytest.mark.system
-def test_openssl_takes_a_certificate_for_what_it_is_for(
-    fresh: dict[str, bytes],
+def test_openssl_enforces_purpose_and_host(
+    initial_files: dict[str, bytes],
     tmp_path: Path,
-    certificate: PairPlace,
-    root: PairPlace,
+    certificate: PairPaths,
+    root: PairPaths,
     purpose: str,
     host: list[str],
-    holds: bool,
+    valid: bool,
 ) -> None:
     leaf, authority = tmp_path / "leaf.crt", tmp_path / "root.crt"
-    leaf.write_bytes(fresh[certificate.certificate])
-    authority.write_bytes(fresh[root.certificate])
+    leaf.write_bytes(initial_files[certificate.certificate])
+    authority.write_bytes(initial_files[root.certificate])
     options = ["-x509_strict", "-attime", str(int(NOW) + 60), "-purpose", purpose, *host]
     command = ["openssl", "verify", "-CAfile", str(authority), *options, str(leaf)]
-    outcome = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (outcome.returncode == 0) is holds, outcome.stderr
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (result.returncode == 0) is valid, result.stderr
 
 
 @pytest.mark.system
-def test_a_node_cannot_make_another(fresh: dict[str, bytes], tmp_path: Path) -> None:
-    place = pair("homer", "route")
-    stolen = certificates.Made(fresh[place.certificate], fresh[place.key])
-    forged = certificates.leaf(
-        "route", "intruder", ["intruder"], certificates.new_key(random_bytes(5)), stolen, NOW, random_bytes(6)
+def test_node_cannot_issue_certificates(initial_files: dict[str, bytes], tmp_path: Path) -> None:
+    paths = pair_paths("homer", "route")
+    stolen = certificates.PemPair(initial_files[paths.certificate], initial_files[paths.key])
+    forged = certificates.issue_leaf(
+        "route", "intruder", ["intruder"], certificates.generate_key(random_bytes(5)), stolen, NOW, random_bytes(6)
     )
     for name, content in (("leaf", forged.certificate), ("middle", stolen.certificate)):
         (tmp_path / name).write_bytes(content)
-    (tmp_path / "root").write_bytes(fresh[ROUTE_AUTHORITY.certificate])
+    (tmp_path / "root").write_bytes(initial_files[ROUTE_CA.certificate])
     files = ["-CAfile", f"{tmp_path}/root", "-untrusted", f"{tmp_path}/middle", f"{tmp_path}/leaf"]
     command = ["openssl", "verify", "-attime", str(int(NOW) + 60), *files]
-    outcome = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert outcome.returncode != 0
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode != 0

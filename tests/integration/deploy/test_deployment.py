@@ -4,110 +4,114 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.deploy.example import GOLDEN, NAMES, NODES, example, place, random_bytes
-from unibus.deploy.certificate_plan import How
-from unibus.deploy.certificates import NODE_LASTS
-from unibus.deploy.deployment import Local, What, plan
+from tests.support.example_cluster import GOLDEN, NAMES, NODES, create_deploy_dir, example_cluster, random_bytes
+from unibus.deploy.certificate_plan import RenewalMode
+from unibus.deploy.certificates import NODE_VALIDITY
+from unibus.deploy.deployment import DesiredState, StepKind, plan
 from unibus.deploy.health import NodeHealth
-from unibus.deploy.hosts import UNIT_PATH, HostFacts, parse_facts
-from unibus.deploy.layout import BUNDLE, INSTALLER, UNIT, pieces
-from unibus.deploy.material import check_made, make_certs, make_settings
+from unibus.deploy.host_facts import UNIT_PATH, HostFacts, parse_facts
+from unibus.deploy.layout import BUNDLE, INSTALLER, UNIT, node_files
 from unibus.deploy.nodes import parse
-from unibus.deploy.remote import Ssh, commands, files, gathered, local, look, run
+from unibus.deploy.remote import Ssh, collect_facts, desired_state, read_upload_files, run, stage_upload, step_command
+from unibus.deploy.workspace import check_up_to_date, generate_certs, generate_settings
 from unibus.errors import ForbiddenError, InvalidInputError, UnreachableError
-from unibus.model.replicas import ReplicaStatus
+from unibus.model.api.replicas import ReplicaStatus
 
-CLUSTER = example()
+CLUSTER = example_cluster()
 SUMS = {"cluster.env": "a" * 64, UNIT_PATH: "b" * 64}
-HERE = Local("0123456789abcdef", dict.fromkeys(NAMES, SUMS))
+DESIRED = DesiredState("0123456789abcdef", dict.fromkeys(NAMES, SUMS))
 EMPTY = HostFacts(machine="x86_64", python="3.11", venv=True)
-RUNS = HostFacts("x86_64", "3.12", True, HERE.bundle, True, 100, 200, SUMS)
+CURRENT = HostFacts("x86_64", "3.12", True, DESIRED.bundle, True, 100, 200, SUMS)
 STALE = HostFacts("x86_64", "3.12", True, "fedcba9876543210", True, 100, 200, SUMS)
-WELL = NodeHealth(reachable=True, ok=True, quorum=True)
-LONELY = NodeHealth(reachable=True)
-SILENT = NodeHealth()
+HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
+NO_QUORUM = NodeHealth(reachable=True)
+UNREACHABLE = NodeHealth()
 
 
 def everywhere(facts: HostFacts) -> dict[str, HostFacts]:
     return dict.fromkeys(NAMES, facts)
 
 
-def health(*each: NodeHealth) -> dict[str, NodeHealth]:
-    return dict(zip(NAMES, each, strict=True))
+def health(*states: NodeHealth) -> dict[str, NodeHealth]:
+    return dict(zip(NAMES, states, strict=True))
 
 
-def refused(remote: dict[str, HostFacts], states: dict[str, NodeHealth], **how: object) -> str:
+def plan_error(remote: dict[str, HostFacts], states: dict[str, NodeHealth], **options: object) -> str:
     with pytest.raises(ForbiddenError) as error:
-        plan(CLUSTER, HERE, remote, states, **how)  # type: ignore[arg-type]  # forwarded keyword arguments
+        plan(CLUSTER, DESIRED, remote, states, **options)  # type: ignore[arg-type]  # forwarded keyword arguments
     return error.value.message
 
 
-def test_empty_hosts_get_everything() -> None:
-    steps = plan(CLUSTER, HERE, everywhere(EMPTY), {})
-    assert [(step.node.name, step.what) for step in steps] == [
-        (name, what) for name in NAMES for what in (What.SEND_BUNDLE, What.SEND_FILES, What.INSTALL)
+def test_empty_hosts_get_all_steps() -> None:
+    steps = plan(CLUSTER, DESIRED, everywhere(EMPTY), {})
+    assert [(step.node.name, step.kind) for step in steps] == [
+        (name, kind) for name in NAMES for kind in (StepKind.SEND_BUNDLE, StepKind.SEND_FILES, StepKind.INSTALL)
     ]
     assert steps[1].names == tuple(SUMS)
 
 
-def test_hosts_that_have_everything_get_nothing() -> None:
-    assert plan(CLUSTER, HERE, everywhere(RUNS), {}) == []
+def test_up_to_date_hosts_get_no_steps() -> None:
+    assert plan(CLUSTER, DESIRED, everywhere(CURRENT), {}) == []
 
 
-def test_only_what_differs_is_sent() -> None:
-    other = HostFacts("x86_64", "3.12", True, HERE.bundle, True, 100, 200, {**SUMS, "cluster.env": "c" * 64})
-    steps = plan(CLUSTER, HERE, {**everywhere(RUNS), "homer": other}, health(WELL, WELL, WELL))
-    assert [(step.node.name, step.what, step.names) for step in steps] == [
-        ("homer", What.SEND_FILES, ("cluster.env",)),
-        ("homer", What.INSTALL, ()),
+def test_only_changed_files_are_listed() -> None:
+    other = HostFacts("x86_64", "3.12", True, DESIRED.bundle, True, 100, 200, {**SUMS, "cluster.env": "c" * 64})
+    steps = plan(CLUSTER, DESIRED, {**everywhere(CURRENT), "homer": other}, health(HEALTHY, HEALTHY, HEALTHY))
+    assert [(step.node.name, step.kind, step.names) for step in steps] == [
+        ("homer", StepKind.SEND_FILES, ("cluster.env",)),
+        ("homer", StepKind.INSTALL, ()),
     ]
 
 
 @pytest.mark.parametrize(
     "states",
     [
-        (SILENT, SILENT, SILENT),
-        (WELL, SILENT, SILENT),
-        (WELL, WELL, SILENT),  # changing either healthy node would break quorum
-        (LONELY, LONELY, LONELY),
-        (SILENT, WELL, LONELY),
+        (UNREACHABLE, UNREACHABLE, UNREACHABLE),
+        (HEALTHY, UNREACHABLE, UNREACHABLE),
+        (HEALTHY, HEALTHY, UNREACHABLE),  # changing either healthy node would break quorum
+        (NO_QUORUM, NO_QUORUM, NO_QUORUM),
+        (UNREACHABLE, HEALTHY, NO_QUORUM),
     ],
 )
-def test_no_node_that_served_is_changed_while_the_others_have_no_quorum(states: tuple[NodeHealth, ...]) -> None:
-    assert "lacks quorum" in refused(everywhere(STALE), health(*states))
+def test_requires_quorum(states: tuple[NodeHealth, ...]) -> None:
+    assert "lacks quorum" in plan_error(everywhere(STALE), health(*states))
 
 
-def test_a_refusal_for_want_of_quorum_tells_why_a_node_has_none() -> None:
+def test_quorum_error_includes_cause() -> None:
     moved = NodeHealth(reasons=("192.0.2.9:8470 is unreachable: hostname mismatch",))
-    said = refused(everywhere(STALE), health(WELL, moved, WELL))
-    assert said.endswith("; homer: 192.0.2.9:8470 is unreachable: hostname mismatch")
-    assert said.count("mismatch") == 1
+    message = plan_error(everywhere(STALE), health(HEALTHY, moved, HEALTHY))
+    assert message.endswith("; homer: 192.0.2.9:8470 is unreachable: hostname mismatch")
+    assert message.count("mismatch") == 1
 
 
-def test_a_dead_node_is_replaced_when_the_others_have_quorum() -> None:
-    remote = {**everywhere(RUNS), "homer": EMPTY}
-    assert {step.node.name for step in plan(CLUSTER, HERE, remote, health(WELL, SILENT, WELL))} == {"homer"}
-    assert "lacks quorum" in refused(remote, health(WELL, SILENT, SILENT))
+def test_dead_node_is_replaced_given_quorum() -> None:
+    remote = {**everywhere(CURRENT), "homer": EMPTY}
+    assert {step.node.name for step in plan(CLUSTER, DESIRED, remote, health(HEALTHY, UNREACHABLE, HEALTHY))} == {
+        "homer"
+    }
+    assert "lacks quorum" in plan_error(remote, health(HEALTHY, UNREACHABLE, UNREACHABLE))
 
 
-def test_a_fresh_node_beside_one_that_ran_is_not_a_fresh_cluster() -> None:
-    assert "lacks quorum" in refused({**everywhere(EMPTY), "homer": RUNS}, {}, only=("magnus",))
+def test_fresh_node_in_used_cluster_requires_quorum() -> None:
+    assert "lacks quorum" in plan_error({**everywhere(EMPTY), "homer": CURRENT}, {}, only=("magnus",))
 
 
-def test_a_host_that_does_not_answer_may_have_run() -> None:
+def test_unreachable_host_is_assumed_to_have_data() -> None:
     remote = {name: EMPTY for name in NAMES if name != "homer"}
-    assert "homer is unreachable over ssh" in refused(remote, {})
-    assert "magnus: the cluster lacks quorum" in refused(remote, {}, only=("magnus",))
+    assert "homer is unreachable over ssh" in plan_error(remote, {})
+    assert "magnus: the cluster lacks quorum" in plan_error(remote, {}, only=("magnus",))
 
 
-def test_a_stopped_cluster_is_changed_by_a_persons_word_and_only_if_it_is_stopped() -> None:
-    assert len(plan(CLUSTER, HERE, everywhere(STALE), health(SILENT, SILENT, SILENT), stopped=True)) == 9
-    said = refused(everywhere(STALE), health(SILENT, LONELY, SILENT), stopped=True)
-    assert "the cluster is not stopped: homer still responding" in said
+def test_stopped_flag_requires_stopped_cluster() -> None:
+    assert (
+        len(plan(CLUSTER, DESIRED, everywhere(STALE), health(UNREACHABLE, UNREACHABLE, UNREACHABLE), stopped=True)) == 9
+    )
+    message = plan_error(everywhere(STALE), health(UNREACHABLE, NO_QUORUM, UNREACHABLE), stopped=True)
+    assert "the cluster is not stopped: homer still responding" in message
 
 
-def test_named_nodes_only() -> None:
-    steps = plan(CLUSTER, HERE, everywhere(STALE), health(WELL, WELL, WELL), only=("datardos",))
+def test_only_selected_nodes() -> None:
+    steps = plan(CLUSTER, DESIRED, everywhere(STALE), health(HEALTHY, HEALTHY, HEALTHY), only=("datardos",))
     assert {step.node.name for step in steps} == {"datardos"}
 
 
@@ -120,18 +124,18 @@ def test_named_nodes_only() -> None:
         (HostFacts("x86_64", "3.11", False), "install python3-venv there"),
     ],
 )
-def test_a_host_that_cannot_run_it_is_refused_with_the_reason(facts: HostFacts, reason: str) -> None:
-    assert reason in refused({**everywhere(EMPTY), "magnus": facts}, {})
+def test_rejects_unsupported_host(facts: HostFacts, reason: str) -> None:
+    assert reason in plan_error({**everywhere(EMPTY), "magnus": facts}, {})
 
 
-def test_one_and_two_nodes_can_be_changed_when_the_rest_is_well() -> None:
+def test_two_node_cluster_requires_healthy_peer() -> None:
     rows = [line for line in example_rows() if "datardos" not in line]
-    two = parse("\n".join(rows).replace("KV_REPLICAS=3", "KV_REPLICAS=1"))
-    remote = {node.name: STALE for node in two.nodes}
-    here = Local(HERE.bundle, dict.fromkeys(remote, SUMS))
-    assert plan(two, here, remote, {"magnus": WELL, "homer": WELL}) != []
+    cluster = parse("\n".join(rows).replace("KV_REPLICAS=3", "KV_REPLICAS=1"))
+    remote = {node.name: STALE for node in cluster.nodes}
+    desired = DesiredState(DESIRED.bundle, dict.fromkeys(remote, SUMS))
+    assert plan(cluster, desired, remote, {"magnus": HEALTHY, "homer": HEALTHY}) != []
     with pytest.raises(ForbiddenError, match="lacks quorum"):
-        plan(two, here, remote, {"magnus": WELL})
+        plan(cluster, desired, remote, {"magnus": HEALTHY})
 
 
 def example_rows() -> list[str]:
@@ -142,26 +146,26 @@ def example_rows() -> list[str]:
     "text",
     ["nonsense", "sum zz", "machine x86_64; rm -rf /", "machine x86_64 name", "installed soon", "\x1b[2J", "sum a b c"],
 )
-def test_an_answer_that_is_not_understood_is_an_error(text: str) -> None:
+def test_parse_facts_rejects_malformed_output(text: str) -> None:
     with pytest.raises(InvalidInputError, match="unexpected output"):
         parse_facts(text)
 
 
-def test_an_answer_is_read() -> None:
+def test_parse_facts() -> None:
     text = (
         "machine x86_64\npython 3.11\nvenv yes\nrelease 0123456789abcdef\ndata yes\ninstalled 100\n"
         f"started 200\nsum {'a' * 64} cluster.env\nsum {'b' * 64} {UNIT_PATH}\n"
     )
-    assert parse_facts(text) == HostFacts("x86_64", "3.11", True, HERE.bundle, True, 100, 200, SUMS)
+    assert parse_facts(text) == HostFacts("x86_64", "3.11", True, DESIRED.bundle, True, 100, 200, SUMS)
     assert parse_facts("release -\n").release == ""
 
 
 @pytest.fixture
 def base(tmp_path: Path) -> Path:
     """A deploy directory with all files generated."""
-    base = place(tmp_path / "deploy")
-    make_certs(base, How.KEEP, now=1.8e9, random=random_bytes())
-    make_settings(base, new_secret=False, random=random_bytes())
+    base = create_deploy_dir(tmp_path / "deploy")
+    generate_certs(base, RenewalMode.KEEP, now=1.8e9, random=random_bytes())
+    generate_settings(base, new_secret=False, random=random_bytes())
     (base / UNIT).write_text("EnvironmentFile=/opt/unibus/cluster.env\n")
     (base / INSTALLER).write_text("#!/bin/sh\n")
     (base / BUNDLE).mkdir(parents=True)
@@ -169,50 +173,51 @@ def base(tmp_path: Path) -> Path:
     return base
 
 
-def test_commands_are_what_is_known_to_be_good(base: Path) -> None:
+def test_commands_match_golden_file(base: Path) -> None:
     ssh = Ssh(Path("/home/me/ssh config"))
-    steps = plan(CLUSTER, local(base, CLUSTER), everywhere(EMPTY), {})
-    told = "".join(
-        f"{step.node.name}: {step.what}\n" + "".join(f"  {word}\n" for word in commands(step, base, "0123", base, ssh))
+    steps = plan(CLUSTER, desired_state(base, CLUSTER), everywhere(EMPTY), {})
+    text = "".join(
+        f"{step.node.name}: {step.kind}\n"
+        + "".join(f"  {word}\n" for word in step_command(step, base, "0123", base, ssh))
         for step in steps
     )
-    assert told.replace(str(base), "DEPLOY") == (GOLDEN / "commands.txt").read_text()
+    assert text.replace(str(base), "DEPLOY") == (GOLDEN / "commands.txt").read_text()
 
 
-def test_no_command_and_no_listing_holds_a_secret(base: Path) -> None:
+def test_commands_contain_no_secrets(base: Path) -> None:
     secret = (base / "cluster/secrets/cluster.pass").read_text().strip()
-    steps = plan(CLUSTER, local(base, CLUSTER), everywhere(EMPTY), {})
-    with gathered(base, CLUSTER.nodes[0]) as at:
-        assert (at / "cluster.pass").read_text().strip() == secret
-        assert at.stat().st_mode & 0o077 == 0
-        assert {path.stat().st_mode & 0o077 for path in at.rglob("*") if path.is_file()} == {0}
-        told = repr([commands(step, base, "0123", at, Ssh()) for step in steps]) + repr(steps)
-    assert not at.exists()
-    assert secret not in told
-    assert "PRIVATE" not in told
+    steps = plan(CLUSTER, desired_state(base, CLUSTER), everywhere(EMPTY), {})
+    with stage_upload(base, CLUSTER.nodes[0]) as upload_dir:
+        assert (upload_dir / "cluster.pass").read_text().strip() == secret
+        assert upload_dir.stat().st_mode & 0o077 == 0
+        assert {path.stat().st_mode & 0o077 for path in upload_dir.rglob("*") if path.is_file()} == {0}
+        text = repr([step_command(step, base, "0123", upload_dir, Ssh()) for step in steps]) + repr(steps)
+    assert not upload_dir.exists()
+    assert secret not in text
+    assert "PRIVATE" not in text
 
 
-def test_the_route_authoritys_key_and_other_nodes_keys_stay_here(base: Path) -> None:
-    authority = (base / "cluster/secrets/route-ca.key").read_bytes()
-    clients = (base / "tls/ca.key").read_bytes()
+def test_ca_keys_and_peer_keys_are_not_uploaded(base: Path) -> None:
+    route_ca_key = (base / "cluster/secrets/route-ca.key").read_bytes()
+    client_ca_key = (base / "tls/ca.key").read_bytes()
     for node in CLUSTER.nodes:
-        sent = files(base, node)
-        assert {authority, clients}.isdisjoint(sent.values())
+        uploads = read_upload_files(base, node)
+        assert {route_ca_key, client_ca_key}.isdisjoint(uploads.values())
         others = {(base / "cluster/out" / other.name / "route.key").read_bytes() for other in CLUSTER.others(node.name)}
-        assert others.isdisjoint(sent.values())
+        assert others.isdisjoint(uploads.values())
 
 
-def test_what_was_not_made_is_named(base: Path) -> None:
+def test_missing_generated_file(base: Path) -> None:
     (base / "cluster/out/homer/route.key").unlink()
     with pytest.raises(InvalidInputError, match=r"homer/route\.key is missing: run generate-cluster-certs"):
-        local(base, CLUSTER)
+        desired_state(base, CLUSTER)
 
 
-def test_what_nodes_env_no_longer_says_is_not_sent(base: Path) -> None:
-    check_made(base, CLUSTER, now=1.8e9)
+def test_rejects_outdated_files(base: Path) -> None:
+    check_up_to_date(base, CLUSTER, now=1.8e9)
     moved = parse(NODES.replace("192.0.2.1 ", "192.0.2.9 "))
     with pytest.raises(InvalidInputError) as error:
-        check_made(base, moved, now=1.8e9)
+        check_up_to_date(base, moved, now=1.8e9)
     assert error.value.message == (
         "cluster/out/magnus/cluster.env does not match cluster/nodes.env: run generate-cluster-env; "
         "cluster/out/magnus/route.crt is not valid for 192.0.2.9: run generate-cluster-certs --renew; "
@@ -220,16 +225,16 @@ def test_what_nodes_env_no_longer_says_is_not_sent(base: Path) -> None:
     )
 
 
-def test_certificates_that_have_ended_are_not_sent(base: Path) -> None:
+def test_rejects_expired_certificates(base: Path) -> None:
     (base / "tls/ca.key").unlink()  # deploying does not need the CA key
-    check_made(base, CLUSTER, now=1.8e9)
+    check_up_to_date(base, CLUSTER, now=1.8e9)
     with pytest.raises(InvalidInputError, match=r"homer/server\.crt has expired: run generate-cluster-certs --renew"):
-        check_made(base, CLUSTER, now=1.8e9 + NODE_LASTS.total_seconds())
+        check_up_to_date(base, CLUSTER, now=1.8e9 + NODE_VALIDITY.total_seconds())
 
 
-def test_looking_tells_who_does_not_answer() -> None:
-    def answers(command: list[str], given: str) -> str:
-        assert given.startswith("set -eu")
+def test_collect_facts_reports_failures() -> None:
+    def fake_run(command: list[str], stdin: str) -> str:
+        assert stdin.startswith("set -eu")
         if "root@192.0.2.1" in command:
             return "machine x86_64\n"
         if "deploy@homer.example.org" in command:
@@ -237,30 +242,30 @@ def test_looking_tells_who_does_not_answer() -> None:
             return "welcome to homer!\n"
         raise UnreachableError("ssh failed: no route to host")
 
-    found, silent = look(CLUSTER, Ssh(), answers)
-    assert set(found) == {"magnus"}
-    assert silent["datardos"] == "ssh failed: no route to host"
-    assert "unexpected output" in silent["homer"]
+    facts, errors = collect_facts(CLUSTER, Ssh(), fake_run)
+    assert set(facts) == {"magnus"}
+    assert errors["datardos"] == "ssh failed: no route to host"
+    assert "unexpected output" in errors["homer"]
 
 
-def test_a_host_may_greet_in_any_encoding() -> None:
+def test_tolerates_non_utf8_banner() -> None:
     greeting = ["sh", "-c", r"printf 'caf\351\n' >&2; exit $0"]
     assert run([*greeting, "0"], "") == ""
     with pytest.raises(UnreachableError, match="caf\ufffd"):
         run([*greeting, "1"], "")
 
 
-def test_every_piece_has_one_place_of_its_own() -> None:
-    remote = [piece.remote for piece in pieces("magnus")]
+def test_remote_paths_are_unique() -> None:
+    remote = [file.remote for file in node_files("magnus")]
     assert len(set(remote)) == len(remote) == 7
-    assert {piece.remote for piece in pieces("magnus") if piece.secret} == {
+    assert {file.remote for file in node_files("magnus") if file.secret} == {
         "cluster.pass",
         "tls/route.key",
         "tls/server.key",
     }
 
 
-def test_no_node_is_replaced_while_another_has_a_damaged_replica() -> None:
+def test_damaged_replica_blocks_deployment() -> None:
     replica = ReplicaStatus(node="homer", content="blobs", state="rebuilding")
     rebuilding = NodeHealth(reachable=True, quorum=True, damaged=(replica,))
-    assert str(replica) in refused(everywhere(STALE), health(WELL, rebuilding, WELL))
+    assert str(replica) in plan_error(everywhere(STALE), health(HEALTHY, rebuilding, HEALTHY))

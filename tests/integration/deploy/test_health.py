@@ -13,17 +13,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.deploy.example import place
-from unibus.deploy.certificate_plan import How
-from unibus.deploy.certificates import NODE_LASTS
-from unibus.deploy.health import NodeHealth, ask, can_lose, judge
-from unibus.deploy.layout import CLIENT_AUTHORITY, ROUTE_AUTHORITY, PairPlace, pair
-from unibus.deploy.material import make_certs
+from tests.support.example_cluster import create_deploy_dir
+from unibus.deploy.certificate_plan import RenewalMode
+from unibus.deploy.certificates import NODE_VALIDITY
+from unibus.deploy.health import NodeHealth, can_lose, fetch_node_health, parse_health
+from unibus.deploy.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.nodes import parse
+from unibus.deploy.workspace import generate_certs
 from unibus.errors import InvalidInputError
 
-GOOD = {"status": "ok", "reasons": [], "store": {"engine": "kv", "quorum": True}}
-WELL = NodeHealth(reachable=True, ok=True, quorum=True)
+HEALTHY_BODY = {"status": "ok", "reasons": [], "store": {"engine": "kv", "quorum": True}}
+HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
 
 
 def nodes(port: int) -> str:
@@ -32,19 +32,19 @@ def nodes(port: int) -> str:
 
 @pytest.fixture
 def base(tmp_path: Path) -> Path:
-    base = place(tmp_path / "deploy", nodes(8470))
-    make_certs(base, How.KEEP, now=time.time(), random=os.urandom)
+    base = create_deploy_dir(tmp_path / "deploy", nodes(8470))
+    generate_certs(base, RenewalMode.KEEP, now=time.time(), random=os.urandom)
     return base
 
 
-class Server(ThreadingHTTPServer):
+class QuietServer(ThreadingHTTPServer):
     """Suppresses the handshake errors that some tests provoke."""
 
     def handle_error(self, *_: object) -> None: ...
 
 
 @contextmanager
-def answering(base: Path, shown: PairPlace, status: int, body: bytes) -> Iterator[int]:
+def serve_response(base: Path, paths: PairPaths, status: int, body: bytes) -> Iterator[int]:
     """Serve a fixed response over TLS, and yield the port."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -57,8 +57,8 @@ def answering(base: Path, shown: PairPlace, status: int, body: bytes) -> Iterato
         def log_message(self, *_: object) -> None: ...
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(base / shown.certificate, base / shown.key)
-    with Server(("127.0.0.1", 0), Handler) as server:
+    context.load_cert_chain(base / paths.certificate, base / paths.key)
+    with QuietServer(("127.0.0.1", 0), Handler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
@@ -69,55 +69,55 @@ def answering(base: Path, shown: PairPlace, status: int, body: bytes) -> Iterato
             thread.join()
 
 
-def asked(base: Path, port: int, deadline: float = 5.0) -> NodeHealth:
+def fetch(base: Path, port: int, timeout: float = 5.0) -> NodeHealth:
     cluster = parse(nodes(port))
-    return ask(cluster, cluster.nodes[0], base / CLIENT_AUTHORITY.certificate, deadline)
+    return fetch_node_health(cluster, cluster.nodes[0], base / CLIENT_CA.certificate, timeout)
 
 
-def test_a_node_that_is_well_is_heard(base: Path) -> None:
-    with answering(base, pair("ada", "server"), 200, json.dumps(GOOD).encode()) as port:
-        assert asked(base, port) == WELL
+def test_healthy_node(base: Path) -> None:
+    with serve_response(base, pair_paths("ada", "server"), 200, json.dumps(HEALTHY_BODY).encode()) as port:
+        assert fetch(base, port) == HEALTHY
 
 
-def test_a_node_whose_certificate_has_ended_is_heard(tmp_path: Path) -> None:
+def test_accepts_expired_certificate(tmp_path: Path) -> None:
     """All certificates expire together; rejecting them would make it impossible to deploy new ones."""
-    base = place(tmp_path / "deploy", nodes(8470))
-    make_certs(base, How.KEEP, now=time.time() - NODE_LASTS.total_seconds() - 60, random=os.urandom)
-    ended = {**GOOD, "status": "degraded", "reasons": ["the certificate has expired"]}
-    with answering(base, pair("ada", "server"), 503, json.dumps(ended).encode()) as port:
-        assert asked(base, port) == NodeHealth(reachable=True, quorum=True, reasons=("the certificate has expired",))
+    base = create_deploy_dir(tmp_path / "deploy", nodes(8470))
+    generate_certs(base, RenewalMode.KEEP, now=time.time() - NODE_VALIDITY.total_seconds() - 60, random=os.urandom)
+    body = {**HEALTHY_BODY, "status": "degraded", "reasons": ["the certificate has expired"]}
+    with serve_response(base, pair_paths("ada", "server"), 503, json.dumps(body).encode()) as port:
+        assert fetch(base, port) == NodeHealth(reachable=True, quorum=True, reasons=("the certificate has expired",))
 
 
-def test_a_stranger_in_the_nodes_place_is_not_heard(base: Path) -> None:
-    with answering(base, pair("ada", "route"), 200, json.dumps(GOOD).encode()) as port:
-        found = asked(base, port)
-    assert not found.reachable
-    assert "certificate verify failed" in found.reasons[0]
+def test_rejects_untrusted_certificate(base: Path) -> None:
+    with serve_response(base, pair_paths("ada", "route"), 200, json.dumps(HEALTHY_BODY).encode()) as port:
+        health = fetch(base, port)
+    assert not health.reachable
+    assert "certificate verify failed" in health.reasons[0]
 
 
-def test_the_route_authority_vouches_for_no_plane(base: Path) -> None:
-    assert (base / ROUTE_AUTHORITY.certificate).read_bytes() != (base / CLIENT_AUTHORITY.certificate).read_bytes()
-    with answering(base, pair("ada", "server"), 200, json.dumps(GOOD).encode()) as port:
+def test_route_ca_does_not_verify_server_certificate(base: Path) -> None:
+    assert (base / ROUTE_CA.certificate).read_bytes() != (base / CLIENT_CA.certificate).read_bytes()
+    with serve_response(base, pair_paths("ada", "server"), 200, json.dumps(HEALTHY_BODY).encode()) as port:
         cluster = parse(nodes(port))
-        assert not ask(cluster, cluster.nodes[0], base / ROUTE_AUTHORITY.certificate).reachable
+        assert not fetch_node_health(cluster, cluster.nodes[0], base / ROUTE_CA.certificate).reachable
 
 
 @pytest.mark.parametrize("content", [None, b"", b"no certificate"])
-def test_an_authority_that_is_none_is_named(base: Path, content: bytes | None) -> None:
-    path = base / CLIENT_AUTHORITY.certificate
+def test_invalid_ca_file(base: Path, content: bytes | None) -> None:
+    path = base / CLIENT_CA.certificate
     path.unlink()
     if content is not None:
         path.write_bytes(content)
     cluster = parse(nodes(8470))
-    with pytest.raises(InvalidInputError, match=f"cannot load .*{CLIENT_AUTHORITY.certificate}"):
-        ask(cluster, cluster.nodes[0], path)
+    with pytest.raises(InvalidInputError, match=f"cannot load .*{CLIENT_CA.certificate}"):
+        fetch_node_health(cluster, cluster.nodes[0], path)
 
 
-def test_silence_is_no_answer(base: Path) -> None:
+def test_unresponsive_node_is_unreachable(base: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        assert not asked(base, port, 0.2).reachable  # accepts but never responds
-    assert "is unreachable" in asked(base, port).reasons[0]
+        assert not fetch(base, port, 0.2).reachable  # accepts but never responds
+    assert "is unreachable" in fetch(base, port).reasons[0]
 
 
 @pytest.mark.parametrize(
@@ -127,33 +127,33 @@ def test_silence_is_no_answer(base: Path) -> None:
         (200, b"ok"),
         (200, b"[]"),
         (200, b'"ok"'),
-        (200, json.dumps({**GOOD, "store": None}).encode()),
-        (200, json.dumps({**GOOD, "reasons": None}).encode()),
+        (200, json.dumps({**HEALTHY_BODY, "store": None}).encode()),
+        (200, json.dumps({**HEALTHY_BODY, "reasons": None}).encode()),
         (200, json.dumps({"status": "ok", "reasons": [], "store": {"engine": "sqlite"}}).encode()),
-        (200, json.dumps({**GOOD, "store": {"engine": "kv", "quorum": "yes"}}).encode()),
-        (200, json.dumps({**GOOD, "store": {"engine": "sqlite", "quorum": True}}).encode()),
+        (200, json.dumps({**HEALTHY_BODY, "store": {"engine": "kv", "quorum": "yes"}}).encode()),
+        (200, json.dumps({**HEALTHY_BODY, "store": {"engine": "sqlite", "quorum": True}}).encode()),
         (503, b"\xff\xfe"),
         (200, b"[" * 100_000),
     ],
 )
-def test_what_does_not_say_quorum_has_none(status: int, body: bytes) -> None:
-    found = judge(status, body)
-    assert found.reachable
-    assert not found.quorum
+def test_malformed_response_has_no_quorum(status: int, body: bytes) -> None:
+    health = parse_health(status, body)
+    assert health.reachable
+    assert not health.quorum
 
 
-def test_degraded_with_quorum_is_both() -> None:
-    told = {"status": "degraded", "reasons": ["the certificate expires"], "store": {"engine": "kv", "quorum": True}}
-    assert judge(503, json.dumps(told).encode()) == NodeHealth(
+def test_degraded_node_can_have_quorum() -> None:
+    payload = {"status": "degraded", "reasons": ["the certificate expires"], "store": {"engine": "kv", "quorum": True}}
+    assert parse_health(503, json.dumps(payload).encode()) == NodeHealth(
         reachable=True, quorum=True, reasons=("the certificate expires",)
     )
-    assert not judge(503, json.dumps(GOOD).encode()).ok
+    assert not parse_health(503, json.dumps(HEALTHY_BODY).encode()).ok
 
 
-def test_a_cluster_can_lose_only_whom_the_others_outvote() -> None:
+def test_can_lose_requires_remaining_majority() -> None:
     rows = "".join(f"NODE=n{n} 192.0.2.{n} 10.9.0.{n} root /opt/unibus\n" for n in range(1, 6))
-    five = parse("CLUSTER_NAME=five\n" + rows)
-    up = {f"n{n}": WELL for n in range(1, 6)}
-    assert can_lose(five, ["n1", "n2"], up)
-    assert not can_lose(five, ["n1"], dict.fromkeys(("n1", "n2", "n3"), WELL))
-    assert can_lose(five, ["n1"], dict.fromkeys(("n2", "n3", "n4"), WELL))
+    cluster = parse("CLUSTER_NAME=five\n" + rows)
+    up = {f"n{n}": HEALTHY for n in range(1, 6)}
+    assert can_lose(cluster, ["n1", "n2"], up)
+    assert not can_lose(cluster, ["n1"], dict.fromkeys(("n1", "n2", "n3"), HEALTHY))
+    assert can_lose(cluster, ["n1"], dict.fromkeys(("n2", "n3", "n4"), HEALTHY))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.deploy.staging import NewFile, holding, read, settle, write
+from unibus.deploy.staging import NewFile, finish_pending, lock_directory, read, write
 from unibus.errors import KeyStoreError
 
 OLD = {"out/a/x.crt": b"old crt", "out/a/x.key": b"old key", "tls/ca.crt": b"old ca"}
@@ -42,11 +42,11 @@ def base(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_set_gets_into_place_with_its_rights_whatever_the_umask(base: Path) -> None:
+def test_modes_ignore_umask(base: Path) -> None:
     old = os.umask(0o777)
     try:
         os.umask(0)
-        with holding(base, base / "secrets"):
+        with lock_directory(base, base / "secrets"):
             write(base, base / "secrets", NEW)
     finally:
         os.umask(old)
@@ -57,31 +57,31 @@ def test_a_set_gets_into_place_with_its_rights_whatever_the_umask(base: Path) ->
     assert sorted(path.name for path in (base / "secrets").iterdir()) == [".lock", "new.key"]
 
 
-def test_a_crash_before_all_of_a_set_is_there_leaves_the_old_one(base: Path) -> None:
-    with holding(base, base / "secrets"):
+def test_crash_while_staging_keeps_old_files(base: Path) -> None:
+    with lock_directory(base, base / "secrets"):
         pass
     staged = base / "secrets" / ".staged" / "out" / "a"
     staged.mkdir(parents=True)
     (staged / "x.crt").write_bytes(b"half")
-    with holding(base, base / "secrets"):
+    with lock_directory(base, base / "secrets"):
         assert contents(base, OLD) == OLD
     assert not (base / "secrets" / ".staged").exists()
 
 
 @pytest.mark.parametrize("moved", range(len(NEW) + 1))
-def test_a_crash_after_any_number_of_moves_is_finished_by_the_next(base: Path, moved: int) -> None:
+def test_crash_while_moving_is_completed(base: Path, moved: int) -> None:
     ready = base / "secrets" / ".ready"
     for number, (name, file) in enumerate(sorted(NEW.items())):
         target = (base if number < moved else ready) / name
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(file.content)
     ready.mkdir(parents=True, exist_ok=True)
-    settle(base, base / "secrets")
+    finish_pending(base, base / "secrets")
     assert contents(base, NEW) == {name: file.content for name, file in NEW.items()}
     assert not ready.exists()
 
 
-def test_a_killed_process_leaves_no_mixture(base: Path) -> None:
+def test_killed_writer_leaves_consistent_set(base: Path) -> None:
     for pause in (0.0, 0.003, 0.007, 0.011):
         process = subprocess.Popen([sys.executable, "-c", WRITER, str(base)], stdout=subprocess.PIPE)
         try:
@@ -93,62 +93,62 @@ def test_a_killed_process_leaves_no_mixture(base: Path) -> None:
             process.wait()
             if process.stdout is not None:
                 process.stdout.close()
-        with holding(base, base / "secrets"):
-            found = {read(base / f"out/{number}", secret=True) for number in range(20)}
-        assert len(found) == 1
-        assert None not in found
+        with lock_directory(base, base / "secrets"):
+            versions = {read(base / f"out/{number}", secret=True) for number in range(20)}
+        assert len(versions) == 1
+        assert None not in versions
 
 
-def test_a_disk_that_is_full_leaves_the_old_set(base: Path) -> None:
+def test_write_error_keeps_old_files(base: Path) -> None:
     # An overlong name simulates any error in the middle of writing.
     broken = {**NEW, "z" * 300: NewFile(b"", secret=False)}
-    with holding(base, base / "secrets"):
+    with lock_directory(base, base / "secrets"):
         with pytest.raises(OSError, match="too long"):
             write(base, base / "secrets", broken)
         assert contents(base, OLD) == OLD
     assert [path.name for path in (base / "secrets").iterdir()] == [".lock"]
 
 
-def test_two_at_once_is_one_too_many(base: Path) -> None:
+def test_lock_is_exclusive(base: Path) -> None:
     with (
-        holding(base, base / "secrets"),
+        lock_directory(base, base / "secrets"),
         pytest.raises(KeyStoreError, match="another process"),
-        holding(base, base / "secrets"),
+        lock_directory(base, base / "secrets"),
     ):
         pass
 
 
-def test_copies_that_were_being_sent_when_a_process_died_are_removed(base: Path) -> None:
-    left = base / "secrets" / "sending-x"
-    left.mkdir(parents=True)
+def test_leftover_uploads_are_removed(base: Path) -> None:
+    leftover = base / "secrets" / "sending-x"
+    leftover.mkdir(parents=True)
     (base / "secrets").chmod(0o700)
-    (left / "route.key").write_bytes(b"secret")
-    with holding(base, base / "secrets"):
-        assert not left.exists()
+    (leftover / "route.key").write_bytes(b"secret")
+    with lock_directory(base, base / "secrets"):
+        assert not leftover.exists()
 
 
-def test_a_directory_for_secrets_that_others_can_enter_is_refused(base: Path) -> None:
+def test_rejects_accessible_secrets_directory(base: Path) -> None:
     (base / "secrets").mkdir(mode=0o755)
-    with pytest.raises(KeyStoreError, match="chmod 700"), holding(base, base / "secrets"):
+    with pytest.raises(KeyStoreError, match="chmod 700"), lock_directory(base, base / "secrets"):
         pass
 
 
-def test_a_directory_for_secrets_that_is_a_link_is_refused(base: Path) -> None:
+def test_rejects_symlinked_secrets_directory(base: Path) -> None:
     (base / "elsewhere").mkdir(mode=0o700)
     (base / "secrets").symlink_to(base / "elsewhere")
-    with pytest.raises(KeyStoreError, match="must be a private directory"), holding(base, base / "secrets"):
+    with pytest.raises(KeyStoreError, match="must be a private directory"), lock_directory(base, base / "secrets"):
         pass
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660])
-def test_a_secret_that_others_can_read_is_not_used(base: Path, mode: int) -> None:
+def test_rejects_readable_secret(base: Path, mode: int) -> None:
     (base / "x.key").touch()
     (base / "x.key").chmod(mode)
     with pytest.raises(KeyStoreError, match="chmod 600"):
         read(base / "x.key", secret=True)
 
 
-def test_a_secret_is_not_read_through_a_link_nor_out_of_a_pipe(base: Path) -> None:
+def test_rejects_symlink_and_fifo(base: Path) -> None:
     (base / "real.key").touch(0o600)
     (base / "x.key").symlink_to(base / "real.key")
     with pytest.raises(OSError, match="symbolic links"):
@@ -158,6 +158,6 @@ def test_a_secret_is_not_read_through_a_link_nor_out_of_a_pipe(base: Path) -> No
         read(base / "pipe.key", secret=True)
 
 
-def test_what_is_not_there_is_nothing(base: Path) -> None:
+def test_missing_file_reads_as_none(base: Path) -> None:
     assert read(base / "none") is None
     assert read(base / "none", secret=True) is None

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.daemon import Begin, Daemon, fork
-from tests.support.node_options import StartDaemon, StartNode, options
-from tests.support.people import Place
-from tests.support.processes import nats_servers, no_nats_server
+from tests.support.clients import BusEndpoint
+from tests.support.daemon import Daemon, Launcher, fork
+from tests.support.node_options import StartDaemon, StartNode, node_options
+from tests.support.processes import nats_server_pids, wait_nats_server_exit
 from unibus.server.daemon.node import Node, open_node
 
 
@@ -24,7 +24,7 @@ async def node_stack(data_dir: Path) -> AsyncIterator[AsyncExitStack]:
     """Owns the nodes from `start_node`. Close it to stop them before the test ends."""
     async with AsyncExitStack() as stack:
         yield stack
-    assert nats_servers(data_dir) == []
+    assert nats_server_pids(data_dir) == []
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
     """A factory for in-process nodes."""
 
     async def start(bus_auth: str = "enforce") -> Node:
-        return await node_stack.enter_async_context(open_node(options(data_dir, bus_auth)))
+        return await node_stack.enter_async_context(open_node(node_options(data_dir, bus_auth)))
 
     return start
 
@@ -40,30 +40,30 @@ def start_node(data_dir: Path, node_stack: AsyncExitStack) -> StartNode:
 @pytest.fixture
 async def start_daemon(data_dir: Path) -> AsyncIterator[StartDaemon]:
     """A factory for daemon processes, which are killed after the test."""
-    started: list[Daemon] = []
+    daemons: list[Daemon] = []
 
-    async def start(*flags: str, launcher: Begin = fork) -> Daemon:
+    async def start(*flags: str, launcher: Launcher = fork) -> Daemon:
         daemon = Daemon(await launcher(data_dir, *flags), data_dir)
-        started.append(daemon)
-        await daemon.ready()
+        daemons.append(daemon)
+        await daemon.wait_ready()
         return daemon
 
     yield start
-    for daemon in started:
+    for daemon in daemons:
         if daemon.process.returncode is None:
             await daemon.kill()
-    if started:
-        await no_nats_server(data_dir)
+    if daemons:
+        await wait_nats_server_exit(data_dir)
 
 
 @pytest.fixture
-async def node(start_node: StartNode, data_dir: Path) -> tuple[Node, Place]:
+async def node(start_node: StartNode, data_dir: Path) -> tuple[Node, BusEndpoint]:
     """An in-process node and its endpoint."""
     node = await start_node()
-    return node, Place(f"http://127.0.0.1:{node.http_port}", data_dir)
+    return node, BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
 
 
 @pytest.fixture
-def place(node: tuple[Node, Place]) -> Place:
+def endpoint(node: tuple[Node, BusEndpoint]) -> BusEndpoint:
     """The endpoint of an in-process node."""
     return node[1]

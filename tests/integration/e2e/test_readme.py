@@ -6,10 +6,10 @@ import sys
 from pathlib import Path
 
 from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.node_options import StartNode
 from tests.support.paths import ROOT
-from tests.support.people import WAIT, Place
-from unibus.client.identities.identity_file import keep_identity
+from unibus.client.identities.identity_file import save_identity
 
 README = ROOT / "README.md"
 
@@ -17,10 +17,10 @@ README = ROOT / "README.md"
 async def test_the_program_in_the_readme_sends_and_reads(start_node: StartNode, data_dir: Path, tmp_path: Path) -> None:
     (program,) = re.findall(r"^```python\n(.*?)^```", README.read_text(), re.MULTILINE | re.DOTALL)
     node = await start_node()
-    place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
-    await place.found("bob")
-    keep_identity(identity("bob"), tmp_path / "bob.nk")
-    async with place.enter("ada") as ada:
+    place = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
+    await place.bootstrap("bob")
+    save_identity(identity("bob"), tmp_path / "bob.nk")
+    async with place.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.add("bob")
         at = await room.send("hello bob")
@@ -32,7 +32,7 @@ async def test_the_program_in_the_readme_sends_and_reads(start_node: StartNode, 
     )
     assert process.stdout is not None
     try:
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             assert await process.stdout.readline() == f"{at} ada hello bob\n".encode()
             assert (await process.stdout.readline()).endswith(b" bob the door is open\n")
     finally:

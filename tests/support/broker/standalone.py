@@ -4,15 +4,15 @@ import asyncio
 import sys
 from pathlib import Path
 
-from tests.integration.server.broker.stage import Logbook, TablePolicy
+from tests.support.broker.harness import LogRecorder, TablePolicy
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.settings.options import BrokerOptions
 
 
 async def main() -> None:
     """Start the broker, report readiness and wait forever."""
-    plane = Broker(BrokerOptions(Path(sys.argv[1]), port=0), TablePolicy(), Logbook().logger)
-    await plane.start()
+    broker = Broker(BrokerOptions(Path(sys.argv[1]), port=0), TablePolicy(), LogRecorder().logger)
+    await broker.start()
     print("ready", flush=True)  # noqa: T201 - the test waits for this word
     await asyncio.Event().wait()
 

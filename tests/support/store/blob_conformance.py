@@ -10,21 +10,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.parts import blocks
 from tests.support.store.blob_parts_conformance import BlobPartsConformance
 from tests.support.store.blob_samples import (
     DATA,
     ID,
+    KEY,
     LARGE,
-    LARGE_PLACE,
+    LARGE_KEY,
+    METADATA,
     MIB,
-    NOTE,
-    PLACE,
     ListStorage,
     OpenBlobs,
+    put_blob,
     read,
-    stored,
 )
+from tests.support.upload_streams import blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import (
     DigestMismatchError,
@@ -33,230 +33,226 @@ from unibus.errors import (
     StorageUnavailableError,
     UploadConflictError,
 )
-from unibus.server.store.blobs.interface import BlobStore, Held, Place
+from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore
 
 
 class BlobConformance(BlobPartsConformance):
     """Subclass this and override the `open_blobs` and `list_storage` fixtures."""
 
-    async def test_an_upload_becomes_a_blob(self, store: BlobStore) -> None:
-        await store.begin(PLACE, len(DATA))
-        assert (await store.receive(PLACE, 0, blocks(DATA[:10], DATA[10:1000]))).received == 1000
+    async def test_upload_becomes_blob(self, store: BlobStore) -> None:
+        await store.begin_upload(KEY, len(DATA))
+        assert (await store.write_part(KEY, 0, blocks(DATA[:10], DATA[10:1000]))).received == 1000
         assert await store.find("room", ID) is None
-        assert (await store.receive(PLACE, 1000, blocks(DATA[1000:]))).received == 3000
+        assert (await store.write_part(KEY, 1000, blocks(DATA[1000:]))).received == 3000
         assert await store.find("room", ID) is None
         with pytest.raises(NotFoundError):
             await read(store)
-        held = await store.finish(PLACE, NOTE, 7)
-        assert held == Held(PLACE, 3000, NOTE, 7) == await store.find("room", ID)
+        info = await store.finish_upload(KEY, METADATA, 7)
+        assert info == BlobInfo(KEY, 3000, METADATA, 7) == await store.find("room", ID)
         assert await read(store) == DATA
         assert await read(store, 5, 9) == DATA[5:9]
-        assert await store.page("room", ID, 10) == await store.page("elsewhere", "", 10) == []
-        assert await store.page("room", "", 10) == [held]
-        assert await store.upload(PLACE) is None
+        assert await store.list_blobs("room", ID, 10) == await store.list_blobs("elsewhere", "", 10) == []
+        assert await store.list_blobs("room", "", 10) == [info]
+        assert await store.get_upload(KEY) is None
 
-    async def test_an_upload_by_another_name_becomes_the_blob_that_it_is(
-        self, store: BlobStore, list_storage: ListStorage
-    ) -> None:
-        name, held = PLACE._replace(blob=b64u(bytes(32))), Held(PLACE, 3000, NOTE, 7)
-        await store.begin(name, len(DATA))
-        await store.receive(name, 0, blocks(DATA))
-        assert await store.finish(name, NOTE, 7, ID) == held == await store.find("room", ID)
-        assert await store.find("room", name.blob) is None
-        assert await store.upload(name) is None
+    async def test_upload_with_temporary_id(self, store: BlobStore, list_storage: ListStorage) -> None:
+        temporary_key, info = KEY._replace(blob=b64u(bytes(32))), BlobInfo(KEY, 3000, METADATA, 7)
+        await store.begin_upload(temporary_key, len(DATA))
+        await store.write_part(temporary_key, 0, blocks(DATA))
+        assert await store.finish_upload(temporary_key, METADATA, 7, ID) == info == await store.find("room", ID)
+        assert await store.find("room", temporary_key.blob) is None
+        assert await store.get_upload(temporary_key) is None
         assert await read(store) == DATA
         # Uploading the same bytes again keeps the first blob and leaves no extra data.
         before = await list_storage()
-        await store.begin(name, len(DATA))
-        await store.receive(name, 0, blocks(DATA))
-        assert await store.finish(name, b"another note", 9, ID) == held
+        await store.begin_upload(temporary_key, len(DATA))
+        await store.write_part(temporary_key, 0, blocks(DATA))
+        assert await store.finish_upload(temporary_key, b"another note", 9, ID) == info
         assert await list_storage() == before
 
-    async def test_an_upload_by_another_name_is_no_other_blob(
-        self, store: BlobStore, list_storage: ListStorage
-    ) -> None:
-        name, before = PLACE._replace(blob=b64u(bytes(32))), await list_storage()
-        for wanted in (LARGE_PLACE.blob, None):
-            await store.begin(name, len(DATA))
-            await store.receive(name, 0, blocks(DATA))
+    async def test_temporary_id_cannot_finish_as_wrong_blob(self, store: BlobStore, list_storage: ListStorage) -> None:
+        temporary_key, before = KEY._replace(blob=b64u(bytes(32))), await list_storage()
+        for blob_id in (LARGE_KEY.blob, None):
+            await store.begin_upload(temporary_key, len(DATA))
+            await store.write_part(temporary_key, 0, blocks(DATA))
             with pytest.raises(DigestMismatchError):
-                await store.finish(name, NOTE, 7, wanted)
+                await store.finish_upload(temporary_key, METADATA, 7, blob_id)
             assert await list_storage() == before
-        await store.begin(name, len(DATA))
-        await store.receive(name, 0, blocks(DATA))
+        await store.begin_upload(temporary_key, len(DATA))
+        await store.write_part(temporary_key, 0, blocks(DATA))
         with pytest.raises((DigestMismatchError, InvalidInputError)):
-            await store.finish(name, NOTE, 7, "../" + ID)
+            await store.finish_upload(temporary_key, METADATA, 7, "../" + ID)
 
-    async def test_an_empty_blob_is_one(self, store: BlobStore) -> None:
-        place = Place("room", b64u(sha256(b"").digest()), "ada")
-        await store.begin(place, 0)
-        held = await store.finish(place, NOTE, 7)
-        assert held == Held(place, 0, NOTE, 7) == await store.find("room", place.blob)
-        assert await read(store, 0, 0, place) == b""
+    async def test_empty_blob(self, store: BlobStore) -> None:
+        key = BlobKey("room", b64u(sha256(b"").digest()), "ada")
+        await store.begin_upload(key, 0)
+        info = await store.finish_upload(key, METADATA, 7)
+        assert info == BlobInfo(key, 0, METADATA, 7) == await store.find("room", key.blob)
+        assert await read(store, 0, 0, key) == b""
 
-    async def test_any_range_of_a_large_blob_is_read(self, store: BlobStore) -> None:
-        await store.begin(LARGE_PLACE, len(LARGE))
-        cuts = [0, 1, 2 * MIB + 5, 2 * MIB + 6, 3 * MIB, len(LARGE)]
-        for start, stop in pairwise(cuts):
-            pieces = (LARGE[at : min(at + 65_537, stop)] for at in range(start, stop, 65_537))
-            assert (await store.receive(LARGE_PLACE, start, blocks(*pieces))).received == stop
-        await store.finish(LARGE_PLACE, NOTE, 7)
+    async def test_range_reads(self, store: BlobStore) -> None:
+        await store.begin_upload(LARGE_KEY, len(LARGE))
+        boundaries = [0, 1, 2 * MIB + 5, 2 * MIB + 6, 3 * MIB, len(LARGE)]
+        for start, stop in pairwise(boundaries):
+            pieces = (LARGE[offset : min(offset + 65_537, stop)] for offset in range(start, stop, 65_537))
+            assert (await store.write_part(LARGE_KEY, start, blocks(*pieces))).received == stop
+        await store.finish_upload(LARGE_KEY, METADATA, 7)
         edges = [0, 1, 131_071, 131_072, 131_073, 2 * MIB + 4, 2 * MIB + 5, 2 * MIB + 6, 4 * MIB, len(LARGE) - 3]
         for start in edges:
-            assert await read(store, start, start + 3, LARGE_PLACE) == LARGE[start : start + 3]
-        assert await read(store, MIB + 1, 4 * MIB, LARGE_PLACE) == LARGE[MIB + 1 : 4 * MIB]
-        assert await read(store, 0, len(LARGE), LARGE_PLACE) == LARGE
+            assert await read(store, start, start + 3, LARGE_KEY) == LARGE[start : start + 3]
+        assert await read(store, MIB + 1, 4 * MIB, LARGE_KEY) == LARGE[MIB + 1 : 4 * MIB]
+        assert await read(store, 0, len(LARGE), LARGE_KEY) == LARGE
 
-    async def test_pages_follow_each_other(self, store: BlobStore) -> None:
+    async def test_pagination(self, store: BlobStore) -> None:
         contents = [bytes([number]) * 9 for number in range(7)]
-        places = [Place("room", b64u(sha256(data).digest()), "ada") for data in contents]
-        for place, data in zip(places, contents, strict=True):
-            await stored(store, place, data)
-        await stored(store, Place("roo", places[0].blob, "ada"), contents[0])
-        ids, after, seen = sorted(place.blob for place in places), "", []
-        while page := await store.page("room", after, 3):
+        keys = [BlobKey("room", b64u(sha256(data).digest()), "ada") for data in contents]
+        for key, data in zip(keys, contents, strict=True):
+            await put_blob(store, key, data)
+        await put_blob(store, BlobKey("roo", keys[0].blob, "ada"), contents[0])
+        ids, after, listing = sorted(key.blob for key in keys), "", []
+        while page := await store.list_blobs("room", after, 3):
             assert len(page) <= 3
-            seen += [held.place.blob for held in page]
-            after = seen[-1]
-        assert seen == ids
+            listing += [info.key.blob for info in page]
+            after = listing[-1]
+        assert listing == ids
 
-    async def test_a_page_is_full_where_there_are_more_whatever_is_removed_meanwhile(self, store: BlobStore) -> None:
+    async def test_page_stays_full_during_removal(self, store: BlobStore) -> None:
         """Callers treat a short page as the last one."""
         for number in range(120):
             data = b"%d" % number
-            await stored(store, Place("room", b64u(sha256(data).digest()), "ada"), data)
-        for held in (await store.page("room", "", 100))[60:75]:
-            page, _ = await asyncio.gather(store.page("room", "", 80), store.remove("room", held.place.blob))
+            await put_blob(store, BlobKey("room", b64u(sha256(data).digest()), "ada"), data)
+        for info in (await store.list_blobs("room", "", 100))[60:75]:
+            page, _ = await asyncio.gather(store.list_blobs("room", "", 80), store.remove("room", info.key.blob))
             assert len(page) == 80
 
-    async def test_a_blob_is_removed_whole(self, store: BlobStore, list_storage: ListStorage) -> None:
-        held = await stored(store)
-        assert await store.remove("room", ID) == held
+    async def test_remove_deletes_all_data(self, store: BlobStore, list_storage: ListStorage) -> None:
+        info = await put_blob(store)
+        assert await store.remove("room", ID) == info
         assert await store.remove("room", ID) is None
         assert await store.find("room", ID) is None
         assert not await list_storage()
         with pytest.raises(NotFoundError):
             await read(store)
-        assert await stored(store) == held
+        assert await put_blob(store) == info
         assert await read(store) == DATA
 
-    async def test_who_reads_a_blob_that_is_removed_gets_no_wrong_byte(self, store: BlobStore) -> None:
-        await stored(store, LARGE_PLACE, LARGE)
-        got = b""
-        async with aclosing(store.read("room", LARGE_PLACE.blob, 0, len(LARGE))) as found:
+    async def test_removal_during_read_never_yields_wrong_data(self, store: BlobStore) -> None:
+        await put_blob(store, LARGE_KEY, LARGE)
+        received = b""
+        async with aclosing(store.read("room", LARGE_KEY.blob, 0, len(LARGE))) as reader:
             try:
-                async for block in found:
-                    got += block
-                    await store.remove("room", LARGE_PLACE.blob)
+                async for block in reader:
+                    received += block
+                    await store.remove("room", LARGE_KEY.blob)
             except NotFoundError:
-                assert got == LARGE[: len(got)]
+                assert received == LARGE[: len(received)]
             else:
-                assert got == LARGE
+                assert received == LARGE
 
-    async def test_who_stops_reading_hinders_nobody(self, store: BlobStore) -> None:
-        await stored(store, LARGE_PLACE, LARGE)
+    async def test_abandoned_reads_do_not_block_others(self, store: BlobStore) -> None:
+        await put_blob(store, LARGE_KEY, LARGE)
         for _ in range(5):
-            async with aclosing(store.read("room", LARGE_PLACE.blob, 0, len(LARGE))) as found:
-                assert LARGE.startswith(await anext(found))
-        assert await read(store, 0, len(LARGE), LARGE_PLACE) == LARGE
+            async with aclosing(store.read("room", LARGE_KEY.blob, 0, len(LARGE))) as reader:
+                assert LARGE.startswith(await anext(reader))
+        assert await read(store, 0, len(LARGE), LARGE_KEY) == LARGE
 
-    async def test_bytes_of_another_hash_leave_nothing(self, store: BlobStore, list_storage: ListStorage) -> None:
-        await store.begin(PLACE, len(DATA))
-        await store.receive(PLACE, 0, blocks(DATA[:-1] + b"?"))
+    async def test_digest_mismatch_deletes_upload(self, store: BlobStore, list_storage: ListStorage) -> None:
+        await store.begin_upload(KEY, len(DATA))
+        await store.write_part(KEY, 0, blocks(DATA[:-1] + b"?"))
         with pytest.raises(DigestMismatchError):
-            await store.finish(PLACE, NOTE, 7)
+            await store.finish_upload(KEY, METADATA, 7)
         assert not await list_storage()
         with pytest.raises(NotFoundError):
-            await store.finish(PLACE, NOTE, 7)
+            await store.finish_upload(KEY, METADATA, 7)
 
-    async def test_an_upload_that_is_not_whole_is_no_blob(self, store: BlobStore) -> None:
-        await store.begin(PLACE, len(DATA))
-        await store.receive(PLACE, 0, blocks(DATA[:1000]))
-        with pytest.raises(UploadConflictError) as refused:
-            await store.finish(PLACE, NOTE, 7)
-        assert refused.value.extra == {"offset": 1000}
+    async def test_incomplete_upload_cannot_finish(self, store: BlobStore) -> None:
+        await store.begin_upload(KEY, len(DATA))
+        await store.write_part(KEY, 0, blocks(DATA[:1000]))
+        with pytest.raises(UploadConflictError) as exc_info:
+            await store.finish_upload(KEY, METADATA, 7)
+        assert exc_info.value.extra == {"offset": 1000}
         assert await store.find("room", ID) is None
 
-    async def test_what_was_never_begun_is_not_there(self, store: BlobStore) -> None:
-        assert await store.upload(PLACE) is None
-        assert not await store.abandon(PLACE)
+    async def test_unknown_upload(self, store: BlobStore) -> None:
+        assert await store.get_upload(KEY) is None
+        assert not await store.abort_upload(KEY)
         with pytest.raises(NotFoundError):
-            await store.receive(PLACE, 0, blocks(DATA))
+            await store.write_part(KEY, 0, blocks(DATA))
         with pytest.raises(NotFoundError):
-            await store.finish(PLACE, NOTE, 7)
+            await store.finish_upload(KEY, METADATA, 7)
 
-    async def test_the_first_of_two_uploads_of_one_blob_stays(self, store: BlobStore) -> None:
-        other = Place("room", ID, "bob")
-        await store.begin(other, len(DATA))
-        await store.receive(other, 0, blocks(DATA))
-        first = await stored(store)
-        assert await store.finish(other, b"another", 8) == first == await store.find("room", ID)
-        assert await store.upload(other) is None
-        assert await store.survey() == ([], [first])
+    async def test_first_duplicate_upload_wins(self, store: BlobStore) -> None:
+        other = BlobKey("room", ID, "bob")
+        await store.begin_upload(other, len(DATA))
+        await store.write_part(other, 0, blocks(DATA))
+        first = await put_blob(store)
+        assert await store.finish_upload(other, b"another", 8) == first == await store.find("room", ID)
+        assert await store.get_upload(other) is None
+        assert await store.scan() == ([], [first])
 
-    async def test_begun_again_it_goes_on_and_never_as_something_else(self, store: BlobStore) -> None:
-        await store.begin(PLACE, len(DATA))
-        await store.receive(PLACE, 0, blocks(DATA[:1000]))
-        assert (await store.begin(PLACE, len(DATA))).received == 1000
+    async def test_begin_resumes_only_with_same_size(self, store: BlobStore) -> None:
+        await store.begin_upload(KEY, len(DATA))
+        await store.write_part(KEY, 0, blocks(DATA[:1000]))
+        assert (await store.begin_upload(KEY, len(DATA))).received == 1000
         with pytest.raises(UploadConflictError):
-            await store.begin(PLACE, len(DATA) + 1)
-        assert await store.abandon(PLACE)
-        assert not await store.abandon(PLACE)
-        assert (await store.begin(PLACE, len(DATA) + 1)).received == 0
+            await store.begin_upload(KEY, len(DATA) + 1)
+        assert await store.abort_upload(KEY)
+        assert not await store.abort_upload(KEY)
+        assert (await store.begin_upload(KEY, len(DATA) + 1)).received == 0
 
-    async def test_the_survey_sees_everything(self, store: BlobStore) -> None:
-        held = await stored(store)
-        await store.begin(Place("room", ID, "bob"), 5)
-        uploads, blobs = await store.survey()
-        assert list(blobs) == [held]
-        assert [(upload.place.owner, upload.size, upload.received) for upload in uploads] == [("bob", 5, 0)]
+    async def test_scan_lists_uploads_and_blobs(self, store: BlobStore) -> None:
+        info = await put_blob(store)
+        await store.begin_upload(BlobKey("room", ID, "bob"), 5)
+        uploads, blobs = await store.scan()
+        assert list(blobs) == [info]
+        assert [(upload.key.owner, upload.size, upload.received) for upload in uploads] == [("bob", 5, 0)]
 
-    async def test_sizes_are_those_of_now_whoever_changed_them(self, store: BlobStore, open_blobs: OpenBlobs) -> None:
+    async def test_sizes_reflect_other_instances(self, store: BlobStore, open_blobs: OpenBlobs) -> None:
         assert await store.sizes() == {}
-        other, bobs = await open_blobs(), Place("room", ID, "bob")
-        await stored(store)
-        await store.begin(bobs, 5)
+        other, bob_key = await open_blobs(), BlobKey("room", ID, "bob")
+        await put_blob(store)
+        await store.begin_upload(bob_key, 5)
         for _ in range(2):
-            assert await store.sizes() == await other.sizes() == {PLACE: len(DATA), bobs: 5}
-        await other.abandon(bobs)
-        await other.begin(bobs, 7)
-        await other.begin(LARGE_PLACE, len(LARGE))
-        assert await store.sizes() == {PLACE: len(DATA), bobs: 7, LARGE_PLACE: len(LARGE)}
+            assert await store.sizes() == await other.sizes() == {KEY: len(DATA), bob_key: 5}
+        await other.abort_upload(bob_key)
+        await other.begin_upload(bob_key, 7)
+        await other.begin_upload(LARGE_KEY, len(LARGE))
+        assert await store.sizes() == {KEY: len(DATA), bob_key: 7, LARGE_KEY: len(LARGE)}
         await other.remove("room", ID)
-        await other.receive(LARGE_PLACE, 0, blocks(LARGE))
-        name = bobs._replace(blob="another-name")
-        await other.begin(name, len(DATA))
-        await other.receive(name, 0, blocks(DATA))
-        await other.finish(name, NOTE, 7, ID)  # bob now owns the blob
-        assert await store.sizes() == {bobs: len(DATA), LARGE_PLACE: len(LARGE)}
+        await other.write_part(LARGE_KEY, 0, blocks(LARGE))
+        temporary_key = bob_key._replace(blob="another-name")
+        await other.begin_upload(temporary_key, len(DATA))
+        await other.write_part(temporary_key, 0, blocks(DATA))
+        await other.finish_upload(temporary_key, METADATA, 7, ID)  # bob now owns the blob
+        assert await store.sizes() == {bob_key: len(DATA), LARGE_KEY: len(LARGE)}
 
-    async def test_many_readers_who_take_nothing_more_hold_little_memory(self, store: BlobStore) -> None:
-        await stored(store, LARGE_PLACE, LARGE)
-        readers = [store.read("room", LARGE_PLACE.blob, 0, len(LARGE)) for _ in range(200)]
+    async def test_stalled_readers_use_bounded_memory(self, store: BlobStore) -> None:
+        await put_blob(store, LARGE_KEY, LARGE)
+        readers = [store.read("room", LARGE_KEY.blob, 0, len(LARGE)) for _ in range(200)]
         tracemalloc.start()
         try:
-            begun = [await anext(reader) for reader in readers]
+            first_blocks = [await anext(reader) for reader in readers]
             await asyncio.sleep(0.5)  # let prefetching finish
-            held, _ = tracemalloc.get_traced_memory()
+            used_bytes, _ = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
-        assert all(LARGE.startswith(block) for block in begun)
-        assert held < 250 * MIB
-        assert begun[0] + b"".join([block async for block in readers[0]]) == LARGE
+        assert all(LARGE.startswith(block) for block in first_blocks)
+        assert used_bytes < 250 * MIB
+        assert first_blocks[0] + b"".join([block async for block in readers[0]]) == LARGE
         for reader in readers:
             await reader.aclose()
 
-    async def test_a_snapshot_keeps_what_is_removed_afterwards(self, store: BlobStore, tmp_path: Path) -> None:
-        small, large = await stored(store), await stored(store, LARGE_PLACE, LARGE)
-        await store.begin(Place("room", ID, "bob"), len(DATA))
+    async def test_snapshot_survives_removal(self, store: BlobStore, tmp_path: Path) -> None:
+        small, large = await put_blob(store), await put_blob(store, LARGE_KEY, LARGE)
+        await store.begin_upload(BlobKey("room", ID, "bob"), len(DATA))
         target = tmp_path / "snapshot"
-        seen = {held async for held in store.snapshot(target)}
-        assert seen == {small, large}
+        listing = {info async for info in store.snapshot(target)}
+        assert listing == {small, large}
         await store.remove("room", ID)
         with pytest.raises(StorageUnavailableError):
             await anext(store.snapshot(target))  # the target already exists
         contents = {path.name: path.read_bytes() for path in target.iterdir()}
-        assert contents == {f"room.{ID}": DATA, f"room.{LARGE_PLACE.blob}": LARGE}
+        assert contents == {f"room.{ID}": DATA, f"room.{LARGE_KEY.blob}": LARGE}
 
     @pytest.mark.parametrize(
         "parts",
@@ -275,15 +271,15 @@ class BlobConformance(BlobPartsConformance):
         ],
         ids=ascii,
     )
-    async def test_no_place_leads_elsewhere(
+    async def test_unsafe_keys_are_rejected(
         self, store: BlobStore, list_storage: ListStorage, parts: Sequence[str]
     ) -> None:
         scope, blob = parts
-        for place in (Place(scope, blob, "ada"), Place("room", ID, blob if scope == "room" else scope)):
-            for attempt in (store.begin(place, 5), store.upload(place), store.abandon(place)):
+        for key in (BlobKey(scope, blob, "ada"), BlobKey("room", ID, blob if scope == "room" else scope)):
+            for attempt in (store.begin_upload(key, 5), store.get_upload(key), store.abort_upload(key)):
                 with pytest.raises(InvalidInputError):
                     await attempt
-        for look in (store.find(scope, blob), store.remove(scope, blob), anext(store.read(scope, blob, 0, 1))):
+        for lookup in (store.find(scope, blob), store.remove(scope, blob), anext(store.read(scope, blob, 0, 1))):
             with pytest.raises(InvalidInputError):
-                await look
+                await lookup
         assert not await list_storage()

@@ -9,17 +9,17 @@ from dataclasses import dataclass, field
 import nats.errors
 from nats.aio.client import Client
 
-from tests.support.store.kv_servers import Server
+from tests.support.store.kv_servers import JetStreamServer
 from unibus.errors import StorageUnavailableError
 
-WAIT = 30.0
+TIMEOUT = 30.0
 
 
 @dataclass
-class Dial:
+class ClientProvider:
     """A reconnectable `client` callable for `ObjectBlobStore`."""
 
-    server: Server
+    server: JetStreamServer
     client: Client | None = field(default=None)
 
     def __call__(self) -> Client:
@@ -30,7 +30,7 @@ class Dial:
     async def connect(self) -> None:
         """Connect, retrying until the server is up."""
         await self.close()
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             while True:
                 try:
                     self.client = await self.server.dial()
@@ -39,9 +39,9 @@ class Dial:
                 else:
                     return
 
-    async def ready(self) -> None:
+    async def wait_ready(self) -> None:
         """Wait until JetStream is available."""
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             while "error" in await self.api("INFO"):  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.05)
 
@@ -49,11 +49,11 @@ class Dial:
         """Return the JetStream API response, including errors."""
         data = b"" if body is None else json.dumps(body).encode()
         try:
-            answer = json.loads((await self().request(f"$JS.API.{call}", data, timeout=5)).data)
+            response = json.loads((await self().request(f"$JS.API.{call}", data, timeout=5)).data)
         except nats.errors.Error as error:
             return {"error": repr(error)}
-        assert isinstance(answer, dict)
-        return answer
+        assert isinstance(response, dict)
+        return response
 
     async def close(self) -> None:
         if self.client is not None:
@@ -61,10 +61,10 @@ class Dial:
             self.client = None
 
 
-class DyingDial:
+class FailingClientProvider:
     """Simulates a node crash by failing permanently after `uses` requests."""
 
-    def __init__(self, dial: Dial, uses: int) -> None:
+    def __init__(self, dial: ClientProvider, uses: int) -> None:
         self._dial = dial
         self.uses = uses
 
@@ -76,12 +76,12 @@ class DyingDial:
 
 
 @asynccontextmanager
-async def dialled(server: Server) -> AsyncIterator[Dial]:
+async def open_provider(server: JetStreamServer) -> AsyncIterator[ClientProvider]:
     """Yield a connection once the server's JetStream is ready."""
-    dial = Dial(server)
+    dial = ClientProvider(server)
     try:
         await dial.connect()
-        await dial.ready()
+        await dial.wait_ready()
         yield dial
     finally:
         await dial.close()

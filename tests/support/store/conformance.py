@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.store.racing_conformance import OpenStore, RacingConformance, Reopen
 from unibus.errors import InvalidInputError, StorageUnavailableError
-from unibus.server.store.interface import PAGE_BYTES, Append, Entry, PositionTaken, Store
+from unibus.server.store.interface import PAGE_BYTES, Append, Entry, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
 # In byte order of their UTF-8. The names are traps: wildcards of LIKE and of NATS, case, a NUL, combining marks, and
@@ -47,14 +47,14 @@ async def fill(store: Store, log: str, length: int) -> None:
 class StoreConformance(RacingConformance):
     """Subclass this and override the `open_store` fixture."""
 
-    async def test_a_new_store_is_empty(self, store: Store) -> None:
+    async def test_new_store_is_empty(self, store: Store) -> None:
         assert await store.last("log") is None
         assert await store.entries("log", 0, 10) == []
         assert await store.logs("", "", 10) == []
         assert await store.attachments("log", "name", 0, 10) == []
-        assert await store.marks("", "", 10) == []
+        assert await store.index_entries("", "", 10) == []
 
-    async def test_entries_come_back_in_order_and_to_the_byte(self, store: Store) -> None:
+    async def test_entries_round_trip(self, store: Store) -> None:
         values = [b"", b"\0", b"'; DROP TABLE logs; --", bytes(range(256)), b"\xff" * MIB]
         for position, value in enumerate(values, 1):
             await store.append(Append("log", position, value))
@@ -62,11 +62,11 @@ class StoreConformance(RacingConformance):
         assert await store.entries("log", 0, 10) == expected
         assert await store.last("log") == expected[-1]
 
-    async def test_logs_and_entries_are_counted(self, store: Store, reopen: Reopen) -> None:
+    async def test_counts(self, store: Store, reopen: Reopen) -> None:
         assert await store.counts("") == (0, 0)
         await fill(store, "log", 5)
         await fill(store, "another", 2)
-        with pytest.raises(PositionTaken):
+        with pytest.raises(PositionConflictError):
             await store.append(Append("log", 1, b"again"))
         # An engine may count large ranges differently.
         await asyncio.gather(*(store.append(Append(f"room/{number}", 1, b"first")) for number in range(150)))
@@ -77,107 +77,107 @@ class StoreConformance(RacingConformance):
         assert await store.counts("log") == (2, 6)
         assert await store.counts("logs") == (0, 0)
 
-    async def test_after_and_limit_cut_out_a_page(self, store: Store) -> None:
+    async def test_entry_pagination(self, store: Store) -> None:
         await fill(store, "log", 5)
         assert [entry.position for entry in await store.entries("log", 2, 2)] == [3, 4]
         assert [entry.position for entry in await store.entries("log", 4, 9)] == [5]
         assert await store.entries("log", 5, 9) == []
 
-    async def test_a_page_is_bounded_in_bytes_and_has_one_entry_at_least(self, store: Store) -> None:
-        half, whole = b"x" * (PAGE_BYTES // 2), b"y" * PAGE_BYTES
-        for position, value in enumerate((b"v", half, half, half, whole, b"w"), 1):
+    async def test_page_byte_limit(self, store: Store) -> None:
+        half, full_page = b"x" * (PAGE_BYTES // 2), b"y" * PAGE_BYTES
+        for position, value in enumerate((b"v", half, half, half, full_page, b"w"), 1):
             await store.append(Append("log", position, value))
         pages, after = [], 0
-        while found := await store.entries("log", after, 500):
-            pages.append([entry.position for entry in found])
+        while batch := await store.entries("log", after, 500):
+            pages.append([entry.position for entry in batch])
             after = pages[-1][-1]
         assert pages == [[1, 2, 3], [4, 5], [6]]
         assert [entry.position for entry in await store.entries("log", 4, 500)] == [5]
 
     @pytest.mark.parametrize("number", [-1, -(2**63), -(2**80)])
-    async def test_numbers_below_zero_mean_the_beginning_and_nothing(self, store: Store, number: int) -> None:
+    async def test_negative_arguments(self, store: Store, number: int) -> None:
         await store.append(Append("log", 1, b"v", {"a": b"x"}, {"m": b"y"}))
         assert len(await store.entries("log", number, 10)) == 1
         assert len(await store.attachments("log", "a", number, 10)) == 1
         assert await store.entries("log", 0, number) == []
         assert await store.attachments("log", "a", 0, number) == []
         assert await store.logs("", "", number) == []
-        assert await store.marks("", "", number) == []
+        assert await store.index_entries("", "", number) == []
 
     @pytest.mark.parametrize("number", [2**63 - 1, 2**63, 2**80])
-    async def test_numbers_beyond_any_machine_word_are_served(self, store: Store, number: int) -> None:
+    async def test_huge_arguments(self, store: Store, number: int) -> None:
         await store.append(Append("log", 1, b"v", {"a": b"x"}, {"m": b"y"}))
         assert await store.entries("log", number, 10) == []
         assert await store.attachments("log", "a", number, 10) == []
         assert len(await store.entries("log", 0, number)) == 1
         assert await store.logs("", "", number) == ["log"]
-        assert await store.marks("", "", number) == [("m", b"y")]
+        assert await store.index_entries("", "", number) == [("m", b"y")]
         assert await store.claim("name", number)
         assert not await store.claim("name", number)
-        with pytest.raises(PositionTaken):
+        with pytest.raises(PositionConflictError):
             await store.append(Append("log", number, b"w"))
 
     @pytest.mark.parametrize("position", [-1, 0, 1, 2, 4, 2**70])
-    async def test_only_the_next_position_is_taken(self, store: Store, position: int) -> None:
+    async def test_only_next_position_is_accepted(self, store: Store, position: int) -> None:
         await fill(store, "log", 2)
         before = await store.entries("log", 0, 10)
-        with pytest.raises(PositionTaken) as refused:
+        with pytest.raises(PositionConflictError) as exc_info:
             await store.append(Append("log", position, b"other", {"name": b"x"}, {"mark": b"y"}))
-        assert refused.value.length == 2
+        assert exc_info.value.length == 2
         assert await store.entries("log", 0, 10) == before
         assert await store.attachments("log", "name", -1, 10) == []
-        assert await store.marks("", "", 10) == []
+        assert await store.index_entries("", "", 10) == []
         await store.append(Append("log", 3, b"3"))
 
-    async def test_a_refused_first_entry_makes_no_log(self, store: Store) -> None:
-        with pytest.raises(PositionTaken) as refused:
+    async def test_rejected_append_creates_no_log(self, store: Store) -> None:
+        with pytest.raises(PositionConflictError) as exc_info:
             await store.append(Append("log", 2, b"v"))
-        assert refused.value.length == 0
+        assert exc_info.value.length == 0
         assert await store.logs("", "", 10) == []
 
-    async def test_logs_do_not_touch_each_other(self, store: Store) -> None:
+    async def test_logs_are_independent(self, store: Store) -> None:
         for position in (1, 2):
             for name in NAMES:
                 await store.append(Append(name, position, name.encode() + b"%d" % position))
         for name in NAMES:
             assert await store.last(name) == Entry(2, name.encode() + b"2")
 
-    async def test_an_append_is_seen_by_its_writer_at_once(self, store: Store) -> None:
+    async def test_read_your_writes(self, store: Store) -> None:
         for position in range(1, 50):
             await store.append(Append("log", position, b"v"))
             last = await store.last("log")
             assert last is not None
             assert last.position == position
 
-    async def test_names_are_listed_by_prefix_in_byte_order(self, store: Store) -> None:
+    async def test_prefix_listing_in_byte_order(self, store: Store) -> None:
         assert sorted(NAMES, key=str.encode) == NAMES
         for name in reversed(NAMES):
-            await store.append(Append(name, 1, b"v", marks={name: b"m"}))
+            await store.append(Append(name, 1, b"v", index_updates={name: b"m"}))
         for prefix in ("", *NAMES, "a/b/c", "\x7f"):
             expected = [name for name in NAMES if name.startswith(prefix)]
             assert await store.logs(prefix, "", 100) == expected
-            assert await store.marks(prefix, "", 100) == [(name, b"m") for name in expected]
+            assert await store.index_entries(prefix, "", 100) == [(name, b"m") for name in expected]
 
-    async def test_lists_are_paged_by_the_last_name_seen(self, store: Store) -> None:
+    async def test_name_pagination(self, store: Store) -> None:
         for name in NAMES:
-            await store.append(Append(name, 1, b"v", marks={name: b"m"}))
+            await store.append(Append(name, 1, b"v", index_updates={name: b"m"}))
         logs: list[str] = []
         while page := await store.logs("", logs[-1] if logs else "", 3):
             assert len(page) <= 3
             logs += page
-        marks: list[str] = []
-        while found := await store.marks("", marks[-1] if marks else "", 3):
-            marks += [name for name, _ in found]
-        assert logs == marks == NAMES
+        index_names: list[str] = []
+        while batch := await store.index_entries("", index_names[-1] if index_names else "", 3):
+            index_names += [name for name, _ in batch]
+        assert logs == index_names == NAMES
 
-    async def test_after_may_lie_anywhere(self, store: Store) -> None:
+    async def test_arbitrary_cursor(self, store: Store) -> None:
         for name in NAMES:
             await store.append(Append(name, 1, b"v"))
         for after in ("", "0", "a", "a/a", "zz", "\U0010ffff"):
             expected = [name for name in NAMES if name.startswith("a") and name.encode() > after.encode()]
             assert await store.logs("a", after, 100) == expected
 
-    async def test_a_name_that_is_no_text_is_refused_by_name(self, store: Store) -> None:
+    async def test_invalid_unicode_is_rejected(self, store: Store) -> None:
         for change in (
             Append("\ud800", 1, b"v"),
             Append("log", 1, b"v", {"\ud800": b"x"}),
@@ -189,7 +189,7 @@ class StoreConformance(RacingConformance):
             await store.claim("\ud800", 1)
         assert await store.logs("", "", 10) == []
 
-    async def test_attachments_hang_on_their_entry_by_name(self, store: Store) -> None:
+    async def test_attachments(self, store: Store) -> None:
         await store.append(Append("log", 1, b"v", {"ann": b"1a", "bob": b""}))
         await store.append(Append("log", 2, b"v"))
         await store.append(Append("log", 3, b"v", {"ann": b"a" * MIB}))
@@ -201,41 +201,41 @@ class StoreConformance(RacingConformance):
         assert await store.attachments("log", "a%", 0, 10) == []
         assert await store.attachments("other", "ann", 0, 10) == [Entry(1, b"o")]
 
-    async def test_marks_are_set_replaced_and_removed_across_logs(self, store: Store) -> None:
-        await store.append(Append("one", 1, b"v", marks={"m/a": b"1", "m/b": b"", "gone": None}))
-        assert await store.marks("", "", 10) == [("m/a", b"1"), ("m/b", b"")]
-        await store.append(Append("two", 1, b"v", marks={"m/a": b"2", "m/b": None}))
-        assert await store.marks("", "", 10) == [("m/a", b"2")]
-        await store.append(Append("one", 2, b"v", marks={"m/b": b"3"}))
-        assert await store.marks("m/", "", 10) == [("m/a", b"2"), ("m/b", b"3")]
+    async def test_index_updates_across_logs(self, store: Store) -> None:
+        await store.append(Append("one", 1, b"v", index_updates={"m/a": b"1", "m/b": b"", "gone": None}))
+        assert await store.index_entries("", "", 10) == [("m/a", b"1"), ("m/b", b"")]
+        await store.append(Append("two", 1, b"v", index_updates={"m/a": b"2", "m/b": None}))
+        assert await store.index_entries("", "", 10) == [("m/a", b"2")]
+        await store.append(Append("one", 2, b"v", index_updates={"m/b": b"3"}))
+        assert await store.index_entries("m/", "", 10) == [("m/a", b"2"), ("m/b", b"3")]
 
-    async def test_a_thousand_attachments_and_marks_are_one_append(self, store: Store) -> None:
+    async def test_many_attachments_and_index_updates(self, store: Store) -> None:
         sealed = {f"member-{number:04}": b"%d" % number for number in range(1000)}
         await store.append(Append("log", 1, b"v", sealed, sealed))
-        assert await store.marks("member-", "", 2000) == list(sealed.items())
+        assert await store.index_entries("member-", "", 2000) == list(sealed.items())
         for name in ("member-0000", "member-0999"):
             assert await store.attachments("log", name, 0, 10) == [Entry(1, sealed[name])]
 
-    async def test_entries_of_one_append_are_written_all_or_none(self, store: Store, reopen: Reopen) -> None:
+    async def test_append_is_atomic(self, store: Store, reopen: Reopen) -> None:
         await store.append(Append("a", 1, b"a1", {"x": b"1"}, {"m": b"1"}), Append("tail", None, b"t1"))
         await store.append(Append("a", 2, b"a2"), Append("a", 3, b"a3"), Append("b", 1, b"b1", {}, {"m": b"2"}))
-        refused = [
+        conflicting = [
             (Append("tail", None, b"no", {"x": b"no"}, {"n": b"no"}), Append("a", 3, b"no")),
             (Append("a", 4, b"no"), Append("tail", 1, b"no")),
             (Append("new", 1, b"no"), Append("new", 3, b"no")),
         ]
-        for changes in refused:
-            with pytest.raises(PositionTaken):
+        for changes in conflicting:
+            with pytest.raises(PositionConflictError):
                 await store.append(*changes)
         await store.append(Append("tail", None, b"t2"))
         store = await reopen(store)
         assert [entry.value for entry in await store.entries("a", 0, 9)] == [b"a1", b"a2", b"a3"]
         assert await store.entries("tail", 0, 9) == [Entry(1, b"t1"), Entry(2, b"t2")]
         assert await store.logs("", "", 9) == ["a", "b", "tail"]
-        assert await store.marks("", "", 9) == [("m", b"2")]
+        assert await store.index_entries("", "", 9) == [("m", b"2")]
         assert await store.attachments("tail", "x", 0, 9) == []
 
-    async def test_a_name_is_claimed_once(self, store: Store, reopen: Reopen) -> None:
+    async def test_claim_succeeds_once(self, store: Store, reopen: Reopen) -> None:
         for name in ("", *NAMES):
             assert await store.claim(name, 100)
             assert not await store.claim(name, 100)
@@ -243,9 +243,7 @@ class StoreConformance(RacingConformance):
         for name in ("", *NAMES):
             assert not await store.claim(name, 200)
 
-    async def test_a_name_claimed_again_does_not_keep_others_from_theirs(
-        self, store: Store, open_store: OpenStore
-    ) -> None:
+    async def test_duplicate_claim_does_not_fail_batch(self, store: Store, open_store: OpenStore) -> None:
         other = await open_store()
         assert await other.claim("spent", 2**33)
         names = ["spent", *(f"{n}" for n in range(30)), "7"]
@@ -253,59 +251,59 @@ class StoreConformance(RacingConformance):
         assert claimed == [False, *[True] * 30, False]
         assert not any(await asyncio.gather(*(other.claim(name, 2**33) for name in names)))
 
-    async def test_only_what_expired_is_forgotten(self, store: Store) -> None:
+    async def test_only_expired_claims_are_pruned(self, store: Store) -> None:
         for expires_at in (99, 100, 101):
             assert await store.claim(f"until {expires_at}", expires_at)
-        assert await store.forget_claims(100) == 1
-        assert await store.forget_claims(100) == 0
-        assert [await store.claim(f"until {at}", 200) for at in (99, 100, 101)] == [True, False, False]
+        assert await store.prune_claims(100) == 1
+        assert await store.prune_claims(100) == 0
+        assert [await store.claim(f"until {expiry}", 200) for expiry in (99, 100, 101)] == [True, False, False]
 
-    async def test_a_later_attempt_does_not_prolong_a_claim(self, store: Store) -> None:
+    async def test_repeated_claim_does_not_extend_expiry(self, store: Store) -> None:
         assert await store.claim("name", 100)
         assert not await store.claim("name", 1000)
-        assert await store.forget_claims(101) == 1
+        assert await store.prune_claims(101) == 1
 
-    async def test_an_expired_claim_holds_until_it_is_forgotten(self, store: Store) -> None:
+    async def test_expired_claim_holds_until_pruned(self, store: Store) -> None:
         assert await store.claim("name", -5)
         assert not await store.claim("name", 100)
 
-    async def test_what_was_forgotten_is_not_good_again_on_a_clock_that_was_set_back(
+    async def test_clock_rollback_does_not_revive_pruned_claim(
         self, store: Store, reopen: Reopen, open_store: OpenStore
     ) -> None:
-        assert await store.forgotten() == 0
+        assert await store.pruned_until() == 0
         assert await store.claim("nonce", 99)
         assert await store.claim("later", 200)
-        assert await store.forget_claims(150) == 1
+        assert await store.prune_claims(150) == 1
         other = await open_store()
         store = await reopen(store)
-        assert await store.forget_claims(20) == 0
+        assert await store.prune_claims(20) == 0
         for handle in (store, other):
             await handle.sync()
-            assert 99 <= await handle.forgotten() < 150
+            assert 99 <= await handle.pruned_until() < 150
             assert not await handle.claim("nonce", 99)  # a replay whose timestamp looks fresh again
             assert not await handle.claim("another old nonce", 98)
             assert not await handle.claim("later", 200)
         assert await store.claim("new nonce", 150)
         assert await other.claim("nonce", 210)
 
-    async def test_everything_is_there_after_a_reopen(self, store: Store, reopen: Reopen) -> None:
+    async def test_data_survives_reopen(self, store: Store, reopen: Reopen) -> None:
         await store.append(Append("log", 1, b"v" * (MIB - 1), {"a": b"x"}, {"m": b"y", "n": b"z"}))
         await store.append(Append("log", 2, b"w", {}, {"n": None}))
         store = await reopen(store)
         assert await store.entries("log", 0, 10) == [Entry(1, b"v" * (MIB - 1)), Entry(2, b"w")]
         assert await store.attachments("log", "a", 0, 10) == [Entry(1, b"x")]
-        assert await store.marks("", "", 10) == [("m", b"y")]
-        with pytest.raises(PositionTaken):
+        assert await store.index_entries("", "", 10) == [("m", b"y")]
+        with pytest.raises(PositionConflictError):
             await store.append(Append("log", 2, b"w"))
 
-    async def test_closing_finishes_what_was_begun(self, store: Store, open_store: OpenStore) -> None:
-        begun = [asyncio.create_task(store.append(Append(f"{n}", 1, b"v"))) for n in range(20)]
+    async def test_close_finishes_pending_writes(self, store: Store, open_store: OpenStore) -> None:
+        tasks = [asyncio.create_task(store.append(Append(f"{n}", 1, b"v"))) for n in range(20)]
         await asyncio.sleep(0)
         await store.close()
-        await asyncio.gather(*begun)
+        await asyncio.gather(*tasks)
         assert len(await (await open_store()).logs("", "", 100)) == 20
 
-    async def test_a_snapshot_is_all_but_the_claims(self, store: Store, tmp_path: Path) -> None:
+    async def test_snapshot_has_everything_but_claims(self, store: Store, tmp_path: Path) -> None:
         for log in NAMES:
             await store.append(Append(log, 1, log.encode(), {name: b"x" + name.encode() for name in NAMES}))
         await store.append(Append("log", 1, b"v" * (MIB - 1), {"a": b"x"}, dict.fromkeys(NAMES, b"m")))
@@ -318,14 +316,14 @@ class StoreConformance(RacingConformance):
                 [("log", 2), *((name, 1) for name in NAMES)], key=lambda head: head[0].encode()
             )
             assert list(copy.entries("log")) == [(1, b"v" * (MIB - 1), {"a": b"x"}), (2, b"w", {})]
-            assert list(copy.marks()) == [(name, b"m") for name in NAMES[1:]]
+            assert list(copy.index_entries()) == [(name, b"m") for name in NAMES[1:]]
             for log in NAMES:
-                attached = {name: b"x" + name.encode() for name in NAMES}
-                assert list(copy.entries(log)) == [(1, log.encode(), attached)]
+                attachments = {name: b"x" + name.encode() for name in NAMES}
+                assert list(copy.entries(log)) == [(1, log.encode(), attachments)]
             assert list(copy.entries("none")) == []
         assert b"spent" not in (tmp_path / "copy").read_bytes()
 
-    async def test_a_snapshot_is_of_one_moment(self, store: Store, tmp_path: Path) -> None:
+    async def test_snapshot_is_consistent(self, store: Store, tmp_path: Path) -> None:
         writing = asyncio.Event()
 
         async def write(log: str) -> None:
@@ -340,13 +338,13 @@ class StoreConformance(RacingConformance):
         await load
         with read_snapshot(tmp_path / "copy") as copy:
             ((_, length, _),) = copy.heads()
-            assert [position for position, _, attached in copy.entries("log") if attached == {"a": b"x"}] == [
+            assert [position for position, _, attachments in copy.entries("log") if attachments == {"a": b"x"}] == [
                 *range(1, length + 1)
             ]
-            assert list(copy.marks()) == [("m", b"%d" % length)]
+            assert list(copy.index_entries()) == [("m", b"%d" % length)]
         assert 50 <= length < 300
 
-    async def test_a_closed_store_says_so(self, store: Store, tmp_path: Path) -> None:
+    async def test_closed_store_raises(self, store: Store, tmp_path: Path) -> None:
         await store.close()
         await store.close()
         for attempt in (
@@ -355,10 +353,10 @@ class StoreConformance(RacingConformance):
             store.entries("log", 0, 1),
             store.logs("", "", 1),
             store.attachments("log", "a", 0, 1),
-            store.marks("", "", 1),
+            store.index_entries("", "", 1),
             store.claim("name", 1),
-            store.forget_claims(1),
-            store.forgotten(),
+            store.prune_claims(1),
+            store.pruned_until(),
             store.sync(),
             store.snapshot(tmp_path / "copy"),
             store.posture(),
@@ -367,7 +365,7 @@ class StoreConformance(RacingConformance):
             with pytest.raises(StorageUnavailableError, match="closed"):
                 await attempt
 
-    async def test_the_posture_names_the_engine_and_is_durable(self, store: Store) -> None:
+    async def test_posture(self, store: Store) -> None:
         posture = await store.posture()
         assert isinstance(posture.engine, str)
         assert posture.durable is True

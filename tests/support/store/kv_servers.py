@@ -25,13 +25,13 @@ from nats.aio.client import Client
 from unibus.crypto.encoding import dump_json
 from unibus.deploy.ports import free_ports
 from unibus.server.broker.process import binary, launch
-from unibus.server.store.kv.engine import LEASE, KvStore, boottime
+from unibus.server.store.kv.engine import LEASE_SECONDS, KvStore, boottime
 
-WAIT = 30.0
+TIMEOUT = 30.0
 
 
 @dataclass
-class Server:
+class JetStreamServer:
     """One nats-server and its directory."""
 
     name: str
@@ -48,11 +48,11 @@ class Server:
         with (self.directory / "log").open("ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env={}, start_new_session=True)
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, signum: signal.Signals) -> None:
         """Send a signal, and wait for the server to exit if the signal is fatal."""
         assert self.process is not None
-        self.process.send_signal(number)
-        if number in (signal.SIGKILL, signal.SIGTERM):
+        self.process.send_signal(signum)
+        if signum in (signal.SIGKILL, signal.SIGTERM):
             self.process.wait()
             self.process = None
 
@@ -63,11 +63,11 @@ class Server:
     async def durable(self) -> bool:
         """Return whether the server reports that it syncs before acknowledging."""
 
-        def ask() -> bool:
-            with urlopen(f"http://127.0.0.1:{self.monitor}/varz") as answer:
-                return bool(json.load(answer)["jetstream"]["config"]["sync_always"])
+        def fetch() -> bool:
+            with urlopen(f"http://127.0.0.1:{self.monitor}/varz") as response:
+                return bool(json.load(response)["jetstream"]["config"]["sync_always"])
 
-        return await asyncio.to_thread(ask)
+        return await asyncio.to_thread(fetch)
 
 
 async def connect(port: int) -> Client:
@@ -92,10 +92,12 @@ async def connect(port: int) -> Client:
 
 
 @contextmanager
-def running(base: Path, count: int, **jetstream: object) -> Iterator[list[Server]]:
+def run_servers(base: Path, count: int, **jetstream: object) -> Iterator[list[JetStreamServer]]:
     """Run `count` servers, clustered if there are several, with extra `jetstream` settings."""
     ports, monitors, routes = (free_ports(count) for _ in range(3))
-    servers = [Server(f"n{number}", base / f"n{number}", ports[number], monitors[number]) for number in range(count)]
+    servers = [
+        JetStreamServer(f"n{number}", base / f"n{number}", ports[number], monitors[number]) for number in range(count)
+    ]
     for server, route in zip(servers, routes, strict=True):
         server.directory.mkdir(parents=True)
         settings: dict[str, object] = {
@@ -120,9 +122,9 @@ def running(base: Path, count: int, **jetstream: object) -> Iterator[list[Server
                 server.process.wait()
 
 
-async def jetstream(server: Server, call: str, body: object = None) -> dict[str, Any]:
+async def jetstream(server: JetStreamServer, call: str, body: object = None) -> dict[str, Any]:
     """Send a JetStream API request, retrying while there is no leader."""
-    async with asyncio.timeout(WAIT):
+    async with asyncio.timeout(TIMEOUT):
         while True:
             try:
                 client = await server.dial()
@@ -132,27 +134,27 @@ async def jetstream(server: Server, call: str, body: object = None) -> dict[str,
             try:
                 with contextlib.suppress(nats.errors.Error):
                     reply = await client.request(f"$JS.API.{call}", b"" if body is None else dump_json(body), timeout=2)
-                    found: dict[str, Any] = json.loads(reply.data)
-                    if found.get("error", {}).get("code") != 503:
-                        return found
+                    response: dict[str, Any] = json.loads(reply.data)
+                    if response.get("error", {}).get("code") != 503:
+                        return response
             finally:
                 await client.close()
             await asyncio.sleep(0.05)
 
 
 @asynccontextmanager
-async def node(
-    server: Server,
+async def open_kv_store(
+    server: JetStreamServer,
     replica: Path,
     bucket: str,
     *,
     name: str | None = None,
     replicas: int = 1,
-    lease: float = LEASE,
+    lease: float = LEASE_SECONDS,
     log: structlog.typing.FilteringBoundLogger | None = None,
     monotonic: Callable[[], float] = boottime,
     clock: Callable[[], float] = time.time,
-    current: bool = True,
+    wait_current: bool = True,
     dial: Callable[[], Awaitable[Client]] | None = None,
 ) -> AsyncIterator[KvStore]:
     """Open a store on `server` and, if `wait_current` is set, wait until it can serve."""
@@ -161,52 +163,52 @@ async def node(
         dial or server.dial,
         node=name or server.name,
         replicas=replicas,
-        log=log or quiet(),
+        log=log or null_logger(),
         clock=clock,
-        beat=lambda: b"beat of " + server.name.encode(),
+        heartbeat=lambda: b"beat of " + server.name.encode(),
         durable=server.durable,
         lease=lease,
         bucket=bucket,
         monotonic=monotonic,
     )
     try:
-        if current:
-            async with asyncio.timeout(WAIT):
+        if wait_current:
+            async with asyncio.timeout(TIMEOUT):
                 await store.wait_current()
         yield store
     finally:
         await store.close()
 
 
-def quiet() -> structlog.typing.FilteringBoundLogger:
+def null_logger() -> structlog.typing.FilteringBoundLogger:
     """Return a logger that discards everything."""
-    made: structlog.typing.FilteringBoundLogger = structlog.wrap_logger(
+    logger: structlog.typing.FilteringBoundLogger = structlog.wrap_logger(
         structlog.PrintLogger(), [_drop], wrapper_class=structlog.make_filtering_bound_logger(0)
     )
-    return made
+    return logger
 
 
 def _drop(_logger: object, _level: str, _event: structlog.typing.EventDict) -> structlog.typing.EventDict:
     raise structlog.DropEvent
 
 
-async def put_raw(server: Server, bucket: str, key: str, value: bytes, **headers: str) -> None:
+async def put_raw(server: JetStreamServer, bucket: str, key: str, value: bytes, **headers: str) -> None:
     """Write a key directly, as an attacker with the cluster's credentials could."""
     client = await server.dial()
     nats_headers = {name.replace("_", "-"): text for name, text in headers.items()}
-    await client.request(f"$KV.{bucket}.{key}", value, headers=nats_headers or None, timeout=WAIT)
+    await client.request(f"$KV.{bucket}.{key}", value, headers=nats_headers or None, timeout=TIMEOUT)
     await client.close()
 
 
-async def get_raw(server: Server, bucket: str, key: str) -> bytes:
+async def get_raw(server: JetStreamServer, bucket: str, key: str) -> bytes:
     """Read a key directly."""
     client = await server.dial()
-    reply = await client.request(f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.{key}", timeout=WAIT)
+    reply = await client.request(f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.{key}", timeout=TIMEOUT)
     await client.close()
     return reply.data
 
 
-async def list_keys(server: Server, bucket: str, pattern: str) -> dict[str, int]:
+async def list_keys(server: JetStreamServer, bucket: str, pattern: str) -> dict[str, int]:
     """Return the message count of each matching subject."""
     info = await jetstream(server, f"STREAM.INFO.KV_{bucket}", {"subjects_filter": f"$KV.{bucket}.{pattern}"})
     return dict(info["state"].get("subjects") or {})

@@ -11,31 +11,31 @@ from pathlib import Path
 import nats.errors
 import pytest
 
-from tests.integration.server.broker.cluster_stage import NAMES, ClusterStage, ready, trio, until, until_told
-from tests.integration.server.broker.stage import (
+from tests.support.broker.cluster import NAMES, BrokerCluster, is_ready, three_brokers, wait_until, wait_until_async
+from tests.support.broker.harness import (
     ROOM,
-    WAIT,
-    Connection,
-    Logbook,
-    Reading,
-    Stage,
+    TIMEOUT,
+    BrokerHarness,
+    DeliveryReader,
+    LogRecorder,
+    MemberConnection,
     can_connect,
     eventually,
 )
-from tests.support.builders import Story
-from tests.support.processes import freeze, nats_servers
+from tests.support.builders import DirectoryBuilder
+from tests.support.processes import freeze, nats_server_pids
 from unibus.deploy.ports import free_ports
 from unibus.errors import StartupError
-from unibus.model.health import ClusterStatus
+from unibus.model.api.health import ClusterStatus
 from unibus.model.records import read_record
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.settings.options import BrokerOptions
 
 
-async def ask(plane: Broker, call: str, body: object = None) -> dict[str, object]:
+async def call_api(broker: Broker, call: str, body: object = None) -> dict[str, object]:
     """Call the JetStream API over a separate connection."""
-    client = await plane.core_dial()
+    client = await broker.connect_core()
     try:
         reply = await client.request(f"$JS.API.{call}", json.dumps(body).encode() if body else b"", timeout=10)
         return dict(json.loads(reply.data))
@@ -43,230 +43,232 @@ async def ask(plane: Broker, call: str, body: object = None) -> dict[str, object
         await client.close()
 
 
-async def consumers(plane: Broker) -> object:
-    return (await ask(plane, f"CONSUMER.NAMES.{STREAM}"))["consumers"]
+async def consumers(broker: Broker) -> object:
+    return (await call_api(broker, f"CONSUMER.NAMES.{STREAM}"))["consumers"]
 
 
-async def lacks(plane: Broker, token: str) -> bool:
-    return token not in str(await consumers(plane))
+async def consumer_is_gone(broker: Broker, token: str) -> bool:
+    return token not in str(await consumers(broker))
 
 
-async def keeper(plane: Broker, token: str) -> object:
+async def consumer_host(broker: Broker, token: str) -> object:
     """Return the node that hosts a consumer."""
-    found = (await ask(plane, f"CONSUMER.INFO.{STREAM}.{token}"))["cluster"]
-    assert isinstance(found, dict)
-    return found["leader"]
+    placement = (await call_api(broker, f"CONSUMER.INFO.{STREAM}.{token}"))["cluster"]
+    assert isinstance(placement, dict)
+    return placement["leader"]
 
 
-async def publish(connection: Connection, body: bytes) -> None:
+async def publish(connection: MemberConnection, body: bytes) -> None:
     """Publish with retries, as clients do during an election."""
     async with asyncio.timeout(30):
         while True:
             try:
-                answer = await connection.publish(data=body, Nats_Msg_Id=body.decode())
+                response = await connection.publish(data=body, Nats_Msg_Id=body.decode())
             except nats.errors.Error:
-                answer = {"error": "not now"}
-            if "error" not in answer:
+                response = {"error": "not now"}
+            if "error" not in response:
                 return
             await asyncio.sleep(0.05)
 
 
-async def read(connection: Connection) -> Reading:
+async def read(connection: MemberConnection) -> DeliveryReader:
     """Open a delivery from the start, with retries."""
     async with asyncio.timeout(30):
-        while "error" in (reading := await connection.read()).answer:  # noqa: ASYNC110 - there is no event to wait for
+        while "error" in (delivery := await connection.read()).response:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.05)
-    return reading
+    return delivery
 
 
-async def test_what_is_sent_on_one_node_is_read_on_the_others(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
-        one, two, three = (cluster.stages[name] for name in NAMES)
+async def test_delivery_across_nodes(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster, AsyncExitStack() as stack:
+        one, two, three = (cluster.nodes[name] for name in NAMES)
         alice, bob = one.member(ROOM), two.member(ROOM)
-        a = await stack.enter_async_context(one.connect(alice))
-        b = await stack.enter_async_context(two.connect(bob))
-        again = await stack.enter_async_context(three.connect(alice))
-        readings = [await connection.read() for connection in (a, b, again)]
-        assert [reading.answer for reading in readings] == [{"after": 0}] * 3
-        await a.publish(data=b"from one")
-        await again.publish(data=b"from three")
-        for reading in readings:
-            assert await reading.bodies(2) == [b"from one", b"from three"]
+        alice_conn = await stack.enter_async_context(one.connect(alice))
+        bob_conn = await stack.enter_async_context(two.connect(bob))
+        second_conn = await stack.enter_async_context(three.connect(alice))
+        deliveries = [await connection.read() for connection in (alice_conn, bob_conn, second_conn)]
+        assert [delivery.response for delivery in deliveries] == [{"after": 0}] * 3
+        await alice_conn.publish(data=b"from one")
+        await second_conn.publish(data=b"from three")
+        for delivery in deliveries:
+            assert await delivery.bodies(2) == [b"from one", b"from three"]
         # Each daemon handles only its own server's connections and deliveries.
-        await eventually(lambda: all(stage.plane.status().connections == 1 for stage in (one, two, three)))
-        for stage in (one, two, three):
-            assert stage.plane.status().consumers == 1
-            assert "invalid callout request" not in {entry["event"] for entry in stage.log.entries}
-        assert cluster.policy.asked.qsize() == 3 + 2 * 3  # three logins, and two checks per delivery
-        await one.plane.announce({alice.user}, read_record(Story().records[0]), {})
-        for plane in (one.plane, three.plane):
-            await plane.cut(alice.user)
-        await a.closed.wait()
-        await again.closed.wait()
-        assert not b.closed.is_set()
-        assert await consumers(one.plane) == [readings[1].token]
+        await eventually(lambda: all(harness.broker.status().connections == 1 for harness in (one, two, three)))
+        for harness in (one, two, three):
+            assert harness.broker.status().consumers == 1
+            assert "invalid callout request" not in {entry["event"] for entry in harness.log.entries}
+        assert cluster.policy.calls.qsize() == 3 + 2 * 3  # three logins, and two checks per delivery
+        await one.broker.announce({alice.user}, read_record(DirectoryBuilder().records[0]), {})
+        for broker in (one.broker, three.broker):
+            await broker.disconnect(alice.user)
+        await alice_conn.closed.wait()
+        await second_conn.closed.wait()
+        assert not bob_conn.closed.is_set()
+        assert await consumers(one.broker) == [deliveries[1].token]
 
 
-async def test_what_a_node_says_of_the_others_is_what_their_servers_say(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster:
-        plane = cluster.stages["one"].plane
+async def test_cluster_status(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster:
+        broker = cluster.nodes["one"].broker
 
-        def seen() -> ClusterStatus:
-            view = plane.status().cluster
-            assert view is not None
-            return view
+        def current_status() -> ClusterStatus:
+            cluster_status = broker.status().cluster
+            assert cluster_status is not None
+            return cluster_status
 
-        await until(lambda: seen().size == 3 and len(seen().peers) == 2)  # two are enough to be ready
-        status, view = plane.status(), seen()
-        assert (view.name, view.quorum, view.ha) == ("trio", True, True)
-        assert view.route_tls is True
-        assert view.route_tls_not_after
-        assert view.leader in NAMES
-        assert [peer.name for peer in view.peers] == ["three", "two"]
-        assert view.streams[STREAM].replicas == 3
+        await wait_until(
+            lambda: current_status().size == 3 and len(current_status().peers) == 2
+        )  # two are enough to be ready
+        status, cluster_status = broker.status(), current_status()
+        assert (cluster_status.name, cluster_status.quorum, cluster_status.ha) == ("trio", True, True)
+        assert cluster_status.route_tls is True
+        assert cluster_status.route_tls_not_after
+        assert cluster_status.leader in NAMES
+        assert [peer.name for peer in cluster_status.peers] == ["three", "two"]
+        assert cluster_status.streams[STREAM].replicas == 3
         assert status.auth == "enforce"
 
 
-async def test_the_others_go_on_when_a_server_is_killed_and_it_comes_back(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
-        lost = cluster.leader
-        alive = next(name for name in NAMES if name != lost)
-        member = cluster.stages[alive].member(ROOM)
-        there = await stack.enter_async_context(cluster.stages[lost].connect(member))
-        here = await stack.enter_async_context(cluster.stages[alive].connect(member))
-        orphan = await there.read()
-        await publish(here, b"before")
-        os.kill(cluster.pid(lost), signal.SIGKILL)
-        await there.closed.wait()
+async def test_cluster_survives_killed_leader(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster, AsyncExitStack() as stack:
+        victim = cluster.leader
+        survivor = next(name for name in NAMES if name != victim)
+        member = cluster.nodes[survivor].member(ROOM)
+        victim_conn = await stack.enter_async_context(cluster.nodes[victim].connect(member))
+        survivor_conn = await stack.enter_async_context(cluster.nodes[survivor].connect(member))
+        orphan = await victim_conn.read()
+        await publish(survivor_conn, b"before")
+        os.kill(cluster.pid(victim), signal.SIGKILL)
+        await victim_conn.closed.wait()
         # Keep listening to the orphaned consumer through a node that does not track it.
-        await here.client.subscribe(f"dlv.{member.user}.{orphan.token}", cb=orphan.take)
-        await publish(here, b"after")
-        assert await (await read(here)).bodies(2) == [b"before", b"after"]
-        await cluster.all_ready()
-        assert cluster.stages[lost].plane.status().restarts == 1
-        assert cluster.stages[alive].plane.status().restarts == 0
+        await survivor_conn.client.subscribe(f"dlv.{member.user}.{orphan.token}", cb=orphan.on_message)
+        await publish(survivor_conn, b"after")
+        assert await (await read(survivor_conn)).bodies(2) == [b"before", b"after"]
+        await cluster.wait_ready()
+        assert cluster.nodes[victim].broker.status().restarts == 1
+        assert cluster.nodes[survivor].broker.status().restarts == 0
 
-        await until_told(lambda: lacks(cluster.stages[alive].plane, orphan.token))
-        while orphan.waiting:
+        await wait_until_async(lambda: consumer_is_gone(cluster.nodes[survivor].broker, orphan.token))
+        while orphan.pending:
             await orphan.next()
-        await publish(here, b"unheard")
-        assert orphan.waiting == 0
+        await publish(survivor_conn, b"unheard")
+        assert orphan.pending == 0
 
 
-async def test_without_a_quorum_a_node_waits_and_serves_again_with_it(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
-        one = cluster.stages["one"]
+async def test_node_recovers_after_quorum_loss(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster, AsyncExitStack() as stack:
+        one = cluster.nodes["one"]
         mallory, bob = one.member(ROOM), one.member(ROOM)
-        m = await stack.enter_async_context(one.connect(mallory))
-        b = await stack.enter_async_context(one.connect(bob))
-        while await keeper(one.plane, (reading := await m.read()).token) != "one":
+        mallory_conn = await stack.enter_async_context(one.connect(mallory))
+        bob_conn = await stack.enter_async_context(one.connect(bob))
+        while await consumer_host(one.broker, (delivery := await mallory_conn.read()).token) != "one":
             pass  # a consumer on another node would stop with that node
         pid = cluster.pid("one")
         for name in ("two", "three"):
             await cluster.stop(name)
-        await until(lambda: not ready(one))
-        await until(lambda: one.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
+        await wait_until(lambda: not is_ready(one))
+        await wait_until(lambda: one.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
         # The consumer cannot be deleted now, so its reader is disconnected and cannot log in.
         del one.policy.rooms[mallory.user]
-        await asyncio.wait_for(one.plane.withdraw(mallory.user, ROOM), 10)
-        await m.closed.wait()
+        await asyncio.wait_for(one.broker.revoke_room(mallory.user, ROOM), 10)
+        await mallory_conn.closed.wait()
         one.policy.rooms[mallory.user] = set()
         assert not await can_connect(one, mallory)
-        assert not b.closed.is_set()
+        assert not bob_conn.closed.is_set()
         assert cluster.pid("one") == pid
         for name in ("two", "three"):
             await cluster.start(name)
-        await cluster.all_ready()
-        assert one.plane.status().restarts == 0
-        await one.log.heard("cluster available")
-        await until_told(lambda: can_connect(one, mallory))
-        assert reading.token not in str(await consumers(one.plane))
-        back = await stack.enter_async_context(one.connect(mallory))
-        await back.client.subscribe(f"dlv.{mallory.user}.{reading.token}", cb=reading.take)
-        await back.client.flush()
-        await publish(b, b"later")
-        assert await (await read(b)).bodies(1) == [b"later"]
-        assert reading.waiting == 0
+        await cluster.wait_ready()
+        assert one.broker.status().restarts == 0
+        await one.log.wait_for("cluster available")
+        await wait_until_async(lambda: can_connect(one, mallory))
+        assert delivery.token not in str(await consumers(one.broker))
+        reconnected = await stack.enter_async_context(one.connect(mallory))
+        await reconnected.client.subscribe(f"dlv.{mallory.user}.{delivery.token}", cb=delivery.on_message)
+        await reconnected.client.flush()
+        await publish(bob_conn, b"later")
+        assert await (await read(bob_conn)).bodies(1) == [b"later"]
+        assert delivery.pending == 0
 
 
-async def test_a_leader_that_has_only_proposed_the_end_of_a_delivery_is_not_believed(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
-        leader = cluster.stages[name := cluster.leader]
+async def test_consumer_deletion_needs_a_quorum(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster, AsyncExitStack() as stack:
+        leader = cluster.nodes[name := cluster.leader]
         mallory, bob = leader.member(ROOM), leader.member(ROOM)
-        reading = await read(await stack.enter_async_context(leader.connect(mallory)))
+        delivery = await read(await stack.enter_async_context(leader.connect(mallory)))
         with ExitStack() as frozen:
             for pid in [cluster.pid(other) for other in NAMES if other != name]:
                 frozen.callback(os.kill, pid, signal.SIGCONT)
                 freeze(pid)
             leader.policy.rooms[mallory.user] = set()
-            await leader.plane.withdraw(mallory.user, ROOM)
+            await leader.broker.revoke_room(mallory.user, ROOM)
             await asyncio.sleep(4.5)  # meanwhile the leader reports "consumer not found"
             assert not await can_connect(leader, mallory)
             assert await can_connect(leader, bob)
-        await until_told(lambda: can_connect(leader, mallory))
-        assert await lacks(leader.plane, reading.token)
+        await wait_until_async(lambda: can_connect(leader, mallory))
+        assert await consumer_is_gone(leader.broker, delivery.token)
 
 
 @pytest.mark.slow
-async def test_a_second_node_of_a_name_gives_up_and_the_first_stays(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster:
-        told = replace(cluster.cluster("one"), port=free_ports(1)[0])
+async def test_duplicate_node_name_stops_newcomer(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster:
+        settings = replace(cluster.options("one"), port=free_ports(1)[0])
         (tmp_path / "impostor").mkdir()
-        options = BrokerOptions(tmp_path / "impostor", port=0, node="one", cluster=told)
-        second = Broker(options, cluster.policy, Logbook().logger)
+        options = BrokerOptions(tmp_path / "impostor", port=0, node="one", cluster=settings)
+        second = Broker(options, cluster.policy, LogRecorder().logger)
         await second.start()
         try:
             with pytest.raises(StartupError, match="a node called one already: choose another name with --node-name"):
-                await asyncio.wait_for(asyncio.shield(second.supervisor.failed), WAIT)
+                await asyncio.wait_for(asyncio.shield(second.supervisor.failed), TIMEOUT)
         finally:
             await second.stop()
-        assert nats_servers(tmp_path / "impostor") == []
-        await cluster.all_ready()
-        assert [stage.plane.status().restarts for stage in cluster.stages.values()] == [0, 0, 0]
+        assert nats_server_pids(tmp_path / "impostor") == []
+        await cluster.wait_ready()
+        assert [harness.broker.status().restarts for harness in cluster.nodes.values()] == [0, 0, 0]
 
 
-async def test_replicas_that_were_raised_in_place_stay(tmp_path: Path) -> None:
-    async with trio(tmp_path, replicas=1) as cluster:
-        one = cluster.stages["one"].plane
-        config = (await ask(one, f"STREAM.INFO.{STREAM}"))["config"]
+async def test_raised_replica_count_survives_restart(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path, replicas=1) as cluster:
+        one = cluster.nodes["one"].broker
+        config = (await call_api(one, f"STREAM.INFO.{STREAM}"))["config"]
         assert isinstance(config, dict)
         assert config["num_replicas"] == 1
-        await ask(one, f"STREAM.UPDATE.{STREAM}", {**config, "num_replicas": 3})
+        await call_api(one, f"STREAM.UPDATE.{STREAM}", {**config, "num_replicas": 3})
         await cluster.stop("two")
         two = await cluster.start("two")
-        await cluster.all_ready()
-        view = two.plane.status().cluster
-        assert view is not None
-        assert view.streams[STREAM].replicas == 3
+        await cluster.wait_ready()
+        cluster_status = two.broker.status().cluster
+        assert cluster_status is not None
+        assert cluster_status.streams[STREAM].replicas == 3
 
 
-async def test_a_renewed_route_certificate_is_taken_up_and_no_route_ends(tmp_path: Path) -> None:
-    async with trio(tmp_path) as cluster, AsyncExitStack() as stack:
-        one = cluster.stages["one"]
-        c = await stack.enter_async_context(one.connect(one.member(ROOM)))
-        before, closed = end_of_routes(one), await settled_routes(cluster)
+async def test_route_certificate_renewal_keeps_routes(tmp_path: Path) -> None:
+    async with three_brokers(tmp_path) as cluster, AsyncExitStack() as stack:
+        one = cluster.nodes["one"]
+        connection = await stack.enter_async_context(one.connect(one.member(ROOM)))
+        before, closed = route_certificate_expiry(one), await settled_routes(cluster)
         cluster.renew("one")
-        await cluster.certificates["one"].renew(one.plane.renew_certificate)
-        assert not cluster.certificates["one"].trouble
-        await until(lambda: end_of_routes(one) > before)
-        await publish(c, b"still")
-        assert not c.closed.is_set()
+        await cluster.certificates["one"].renew(one.broker.renew_certificate)
+        assert not cluster.certificates["one"].reload_error
+        await wait_until(lambda: route_certificate_expiry(one) > before)
+        await publish(connection, b"still")
+        assert not connection.closed.is_set()
         assert closed_routes(cluster) == closed
 
 
-def end_of_routes(stage: Stage) -> float:
-    view = stage.plane.status().cluster
-    assert view is not None
-    assert view.route_tls_not_after is not None
-    return view.route_tls_not_after
+def route_certificate_expiry(harness: BrokerHarness) -> float:
+    cluster_status = harness.broker.status().cluster
+    assert cluster_status is not None
+    assert cluster_status.route_tls_not_after is not None
+    return cluster_status.route_tls_not_after
 
 
-def closed_routes(cluster: ClusterStage) -> int:
-    lines = [str(entry.get("line")) for stage in cluster.stages.values() for entry in stage.log.entries]
+def closed_routes(cluster: BrokerCluster) -> int:
+    lines = [str(entry.get("line")) for harness in cluster.nodes.values() for entry in harness.log.entries]
     return sum("Router connection closed" in line for line in lines)
 
 
-async def settled_routes(cluster: ClusterStage) -> int:
+async def settled_routes(cluster: BrokerCluster) -> int:
     """Count closed routes once that is stable. Nodes that dial each other first create duplicates."""
     closed = -1
     while closed != (closed := closed_routes(cluster)):  # noqa: ASYNC110 - there is no event to wait for

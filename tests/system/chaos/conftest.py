@@ -8,78 +8,78 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import Cluster, cluster
-from tests.system.chaos.history import MESSAGES, faults, longest_wait
+from tests.support.cluster import Cluster, open_cluster
+from tests.system.chaos.history import MESSAGES, find_violations, longest_wait
 from tests.system.chaos.network import Network
 from tests.system.chaos.workload import workload
 from unibus.model.records import DIRECTORY
 
-STEADY = 2.0
+STEADY_SECONDS = 2.0
 """Seconds of normal load before and after a fault."""
-WELL_WITHIN = 100.0
+RECOVERY_TIMEOUT = 100.0
 _RESULTS: list[tuple[str, ...]] = []
-HEAD = ("fault", "longest message stall", "longest record stall", "recovery time", "writes")
+COLUMNS = ("fault", "longest message stall", "longest record stall", "recovery time", "writes")
 
 
 @dataclass
-class Stage:
+class ChaosHarness:
     """Runs a fault scenario against a cluster on `network`."""
 
     network: Network
     cluster: Cluster
 
-    async def play(
+    async def run(
         self,
         title: str,
-        break_it: Callable[[], Awaitable[None]],
-        mend: Callable[[], Awaitable[None]],
+        inject: Callable[[], Awaitable[None]],
+        repair: Callable[[], Awaitable[None]],
         *,
-        hold: float = 8.0,
+        duration: float = 8.0,
         started: bool = False,
     ) -> None:
         """Under load, inject a fault, remove a member, repair the fault, and check the history."""
         if not started:
             await self.cluster.start()
         async with workload(self.cluster) as load:
-            await asyncio.sleep(STEADY)
+            await asyncio.sleep(STEADY_SECONDS)
             since = time.monotonic()
-            await break_it()
-            removing = asyncio.create_task(load.remove_dave())
-            await asyncio.sleep(max(0.0, hold - (time.monotonic() - since)))
-            mended = time.monotonic()
-            await mend()
-            await self.cluster.well(WELL_WITHIN)
-            well = time.monotonic() - mended
-            await removing
-            await asyncio.sleep(STEADY)
+            await inject()
+            removal = asyncio.create_task(load.remove_dave())
+            await asyncio.sleep(max(0.0, duration - (time.monotonic() - since)))
+            repaired_at = time.monotonic()
+            await repair()
+            await self.cluster.wait_healthy(RECOVERY_TIMEOUT)
+            recovery_time = time.monotonic() - repaired_at
+            await removal
+            await asyncio.sleep(STEADY_SECONDS)
             until = time.monotonic()
             history = await load.finish()
-            shown = {node.name: await load.shown(node.name) for node in self.cluster.nodes}
+            states = {node.name: await load.read_state(node.name) for node in self.cluster.nodes}
         waits = [f"{longest_wait(history, where, since, until):.1f} s" for where in (MESSAGES, DIRECTORY)]
-        _RESULTS.append((title, *waits, f"{well:.1f} s", str(len(history.written))))
-        found = faults(history, shown)
-        assert not found, "\n".join(found[:20])
-        assert history.accepted
+        _RESULTS.append((title, *waits, f"{recovery_time:.1f} s", str(len(history.writes))))
+        violations = find_violations(history, states)
+        assert not violations, "\n".join(violations[:20])
+        assert history.requests
 
 
 @pytest.fixture(scope="session")
 def network() -> Network:
     """Three connected network namespaces."""
-    made = Network(["n1", "n2", "n3"])
-    made.make()
-    return made
+    instance = Network(["n1", "n2", "n3"])
+    instance.create()
+    return instance
 
 
 @pytest.fixture
-async def chaos(network: Network, tmp_path: Path) -> AsyncIterator[Stage]:
+async def chaos(network: Network, tmp_path: Path) -> AsyncIterator[ChaosHarness]:
     """A harness whose cluster is not started yet. Node logs are saved in `tmp_path`."""
-    async with cluster(tmp_path / "nodes", network.places()) as made:
-        for node in made.nodes:
-            node.before = network.inside(node.name)
-        yield Stage(network, made)
+    async with open_cluster(tmp_path / "nodes", network.nodes()) as instance:
+        for node in instance.nodes:
+            node.command_prefix = network.exec_prefix(node.name)
+        yield ChaosHarness(network, instance)
         network.heal()
-        for node in made.nodes:
-            (tmp_path / f"{node.name}.log").write_text("".join(life.said for life in node.lives))
+        for node in instance.nodes:
+            (tmp_path / f"{node.name}.log").write_text("".join(process.stderr for process in node.daemons))
 
 
 @pytest.fixture
@@ -92,15 +92,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Ignore the socket that aiohttp leaks when a connection completes just as it times out."""
     for item in items:
         if item.get_closest_marker("chaos"):
-            only = r"ignore:Exception ignored in. <socket\.socket:pytest.PytestUnraisableExceptionWarning"
-            item.add_marker(pytest.mark.filterwarnings(only))
+            warning_filter = r"ignore:Exception ignored in. <socket\.socket:pytest.PytestUnraisableExceptionWarning"
+            item.add_marker(pytest.mark.filterwarnings(warning_filter))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the results table."""
     if _RESULTS:
         terminalreporter.section("fault impact")
-        rows = [HEAD, *(row + ("",) * (len(HEAD) - len(row)) for row in _RESULTS)]
-        widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
+        rows = [COLUMNS, *(row + ("",) * (len(COLUMNS) - len(row)) for row in _RESULTS)]
+        widths = [max(len(row[column]) for row in rows) for column in range(len(COLUMNS))]
         for row in rows:
             terminalreporter.line("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)))

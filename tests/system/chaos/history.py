@@ -9,20 +9,20 @@ MESSAGES = "messages"
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class AckedWrite:
     """An acknowledged write to `log`, which is `MESSAGES` or a record log.
 
     `value` is unique and starts with the writer's name. Times are monotonic seconds.
     """
 
-    where: str
-    what: str
-    begun: float
-    done: float
+    log: str
+    value: str
+    started_at: float
+    acked_at: float
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class HeadRead:
     """A log length that a client observed."""
 
     client: str
@@ -31,7 +31,7 @@ class Seen:
 
 
 @dataclass(frozen=True, slots=True)
-class Accepted:
+class AcceptedRequest:
     """A signed request that a node accepted as fresh."""
 
     nonce: str
@@ -39,112 +39,114 @@ class Accepted:
 
 
 @dataclass(frozen=True, slots=True)
-class Failed:
+class FailedOperation:
     """A client operation that raised an error."""
 
-    what: str
+    operation: str
     error: str
-    at: float
+    timestamp: float
 
 
 @dataclass(slots=True)
 class History:
     """All observations. `received` has each reader's messages, and `removed` when its removal was acknowledged."""
 
-    written: list[Written] = field(default_factory=list)
-    seen: list[Seen] = field(default_factory=list)
-    accepted: list[Accepted] = field(default_factory=list)
-    failed: list[Failed] = field(default_factory=list)
-    got: dict[str, list[str]] = field(default_factory=dict)
-    refused: list[str] = field(default_factory=list)
+    writes: list[AckedWrite] = field(default_factory=list)
+    reads: list[HeadRead] = field(default_factory=list)
+    requests: list[AcceptedRequest] = field(default_factory=list)
+    failures: list[FailedOperation] = field(default_factory=list)
+    received: dict[str, list[str]] = field(default_factory=dict)
+    rejections: list[str] = field(default_factory=list)
     removed: dict[str, float] = field(default_factory=dict)
 
 
-Shown = Mapping[str, Sequence[str]]
+NodeState = Mapping[str, Sequence[str]]
 """One node's final contents, by log."""
 
 
-def faults(history: History, shown: Mapping[str, Shown]) -> list[str]:
+def find_violations(history: History, states: Mapping[str, NodeState]) -> list[str]:
     """Describe every consistency violation. `states` must include all nodes, by name."""
     return [
         *_failures(history),
-        *(fault for node, found in shown.items() for fault in _lost(history, node, found)),
-        *_differences(shown),
-        *_readers(history, next(iter(shown.values()))),
+        *(violation for node, contents in states.items() for violation in _lost_writes(history, node, contents)),
+        *_differences(states),
+        *_delivery_errors(history, next(iter(states.values()))),
         *_replays(history),
-        *_backwards(history),
+        *_rollbacks(history),
     ]
 
 
-def longest_wait(history: History, where: str, since: float, until: float) -> float:
+def longest_wait(history: History, log: str, since: float, until: float) -> float:
     """Return the longest time, in seconds, that any writer went without a success in the interval."""
     waits = [0.0]
-    for writer in {_writer(written.what) for written in history.written if written.where == where}:
-        mine = (one.done for one in history.written if one.where == where and _writer(one.what) == writer)
-        edges = [since, *sorted(done for done in mine if since < done < until), until]
+    for writer in {_writer(write.value) for write in history.writes if write.log == log}:
+        ack_times = (write.acked_at for write in history.writes if write.log == log and _writer(write.value) == writer)
+        edges = [since, *sorted(acked_at for acked_at in ack_times if since < acked_at < until), until]
         waits += [later - earlier for earlier, later in pairwise(edges)]
     return max(waits)
 
 
 def _failures(history: History) -> Iterator[str]:
-    yield from (f"{failed.what} failed at {failed.at:.2f}: {failed.error}" for failed in history.failed)
-    yield from (f"a message was rejected: {refusal}" for refusal in history.refused)
+    yield from (
+        f"{failure.operation} failed at {failure.timestamp:.2f}: {failure.error}" for failure in history.failures
+    )
+    yield from (f"a message was rejected: {reason}" for reason in history.rejections)
 
 
-def _lost(history: History, node: str, shown: Shown) -> Iterator[str]:
-    for where in sorted({written.where for written in history.written}):
-        acknowledged = [written.what for written in history.written if written.where == where]
-        found = shown.get(where, ())
-        counted = Counter(found)
-        yield from (f"{node} shows {what} {times} times in {where}" for what, times in counted.items() if times > 1)
+def _lost_writes(history: History, node: str, state: NodeState) -> Iterator[str]:
+    for log in sorted({write.log for write in history.writes}):
+        acknowledged = [write.value for write in history.writes if write.log == log]
+        contents = state.get(log, ())
+        counts = Counter(contents)
+        yield from (f"{node} shows {value} {times} times in {log}" for value, times in counts.items() if times > 1)
         yield from (
-            f"{node} lost an acknowledged write in {where}: {what}" for what in acknowledged if not counted[what]
+            f"{node} lost an acknowledged write in {log}: {value}" for value in acknowledged if not counts[value]
         )
-        place = {what: number for number, what in enumerate(found)}
-        for writer in sorted({_writer(what) for what in acknowledged}):
-            order = [place[what] for what in acknowledged if _writer(what) == writer and what in place]
+        positions = {value: number for number, value in enumerate(contents)}
+        for writer in sorted({_writer(value) for value in acknowledged}):
+            order = [positions[value] for value in acknowledged if _writer(value) == writer and value in positions]
             if order != sorted(order):
-                yield f"{node} reordered the writes of {writer} in {where}"
+                yield f"{node} reordered the writes of {writer} in {log}"
 
 
-def _differences(shown: Mapping[str, Shown]) -> Iterator[str]:
-    (first, one), *others = shown.items()
+def _differences(states: Mapping[str, NodeState]) -> Iterator[str]:
+    (first, reference), *others = states.items()
     for name, other in others:
-        for where in sorted(one.keys() | other.keys()):
-            if list(one.get(where, ())) != list(other.get(where, ())):
-                yield f"{first} and {name} diverge in {where}"
+        for log in sorted(reference.keys() | other.keys()):
+            if list(reference.get(log, ())) != list(other.get(log, ())):
+                yield f"{first} and {name} diverge in {log}"
 
 
-def _readers(history: History, shown: Shown) -> Iterator[str]:
-    kept = shown[MESSAGES]
-    begun = {written.what: written.begun for written in history.written if written.where == MESSAGES}
-    for reader, got in history.got.items():
-        if list(kept[: len(got)]) != got:
-            wrong = next((n for n, (a, b) in enumerate(zip(kept, got, strict=False)) if a != b), len(kept))
-            yield f"{reader} received the wrong message at index {wrong} of {len(got)}"
-        end = history.removed.get(reader)
-        if end is None and len(got) < len(kept):
-            yield f"{reader} received {len(got)} of {len(kept)} messages"
-        late = [what for what in got if end is not None and begun.get(what, 0.0) > end]
-        yield from (f"{reader} received a message sent after the removal: {what}" for what in late)
+def _delivery_errors(history: History, state: NodeState) -> Iterator[str]:
+    messages = state[MESSAGES]
+    started_at = {write.value: write.started_at for write in history.writes if write.log == MESSAGES}
+    for reader, received in history.received.items():
+        if list(messages[: len(received)]) != received:
+            wrong = next((n for n, (a, b) in enumerate(zip(messages, received, strict=False)) if a != b), len(messages))
+            yield f"{reader} received the wrong message at index {wrong} of {len(received)}"
+        removed_at = history.removed.get(reader)
+        if removed_at is None and len(received) < len(messages):
+            yield f"{reader} received {len(received)} of {len(messages)} messages"
+        late = [value for value in received if removed_at is not None and started_at.get(value, 0.0) > removed_at]
+        yield from (f"{reader} received a message sent after the removal: {value}" for value in late)
 
 
 def _replays(history: History) -> Iterator[str]:
-    taken = Counter(accepted.nonce for accepted in history.accepted)
-    for nonce, times in taken.items():
+    counts = Counter(request.nonce for request in history.requests)
+    for nonce, times in counts.items():
         if times > 1:
-            nodes = ", ".join(accepted.node for accepted in history.accepted if accepted.nonce == nonce)
+            nodes = ", ".join(request.node for request in history.requests if request.nonce == nonce)
             yield f"one signed request was accepted {times} times, by {nodes}"
 
 
-def _backwards(history: History) -> Iterator[str]:
-    reached: dict[tuple[str, str], int] = {}
-    for seen in history.seen:
-        before = reached.get((seen.client, seen.log), 0)
-        if seen.sequence < before:
-            yield f"{seen.client} read {seen.log} up to {seen.sequence}, after {before}"
-        reached[seen.client, seen.log] = max(before, seen.sequence)
+def _rollbacks(history: History) -> Iterator[str]:
+    highest: dict[tuple[str, str], int] = {}
+    for read in history.reads:
+        before = highest.get((read.client, read.log), 0)
+        if read.sequence < before:
+            yield f"{read.client} read {read.log} up to {read.sequence}, after {before}"
+        highest[read.client, read.log] = max(before, read.sequence)
 
 
-def _writer(what: str) -> str:
-    return what.partition(" ")[0]
+def _writer(value: str) -> str:
+    return value.partition(" ")[0]

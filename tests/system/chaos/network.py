@@ -17,9 +17,9 @@ NET = "10.77.0"
 
 def run(*command: str | Path) -> str:
     """Run a command that must succeed and return its output."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{' '.join(map(str, command))}: {done.stderr}"
-    return done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, f"{' '.join(map(str, command))}: {result.stderr}"
+    return result.stdout
 
 
 class Network:
@@ -32,15 +32,15 @@ class Network:
         """Return a namespace's IP address."""
         return f"{NET}.{self.names.index(name) + 1}"
 
-    def places(self) -> list[LocalNode]:
+    def nodes(self) -> list[LocalNode]:
         """Return one node per namespace, on the default ports."""
         return [LocalNode(name, 8470, 4250, 6250, self.address(name)) for name in self.names]
 
-    def inside(self, name: str) -> tuple[str, ...]:
+    def exec_prefix(self, name: str) -> tuple[str, ...]:
         """Return the command prefix that runs a program in a namespace."""
         return ("ip", "netns", "exec", name)
 
-    def make(self) -> None:
+    def create(self) -> None:
         """Create the network. The current network namespace must be empty."""
         assert [name for _, name in socket.if_nameindex()] == ["lo"], "run these tests with `make chaos`"
         run("mount", "--make-rprivate", "/")
@@ -60,22 +60,22 @@ class Network:
 
     def drop(self, source: str, target: str) -> None:
         """Drop all packets from `source` to `target`."""
-        run(*self.inside(target), "iptables", "-w", "-A", "INPUT", "-s", self.address(source), "-j", "DROP")
+        run(*self.exec_prefix(target), "iptables", "-w", "-A", "INPUT", "-s", self.address(source), "-j", "DROP")
 
-    def lose(self, source: str, share: float) -> None:
+    def add_loss(self, source: str, probability: float) -> None:
         """Randomly drop packets from `source` to the other nodes."""
-        chance = ("-m", "statistic", "--mode", "random", "--probability", f"{share}")
+        chance = ("-m", "statistic", "--mode", "random", "--probability", f"{probability}")
         for target in self.names:
             if target != source:
-                dropping = ("-s", self.address(source), *chance, "-j", "DROP")
-                run(*self.inside(target), "iptables", "-w", "-A", "INPUT", *dropping)
+                rule = ("-s", self.address(source), *chance, "-j", "DROP")
+                run(*self.exec_prefix(target), "iptables", "-w", "-A", "INPUT", *rule)
 
-    def cut(self, one: str, other: str) -> None:
+    def partition(self, first: str, second: str) -> None:
         """Drop all packets between two nodes."""
-        self.drop(one, other)
-        self.drop(other, one)
+        self.drop(first, second)
+        self.drop(second, first)
 
-    def slow(self, name: str, rate: str) -> None:
+    def throttle(self, name: str, rate: str) -> None:
         """Limit a node's outgoing bandwidth to `rate`, such as 1mbit."""
         shaping = ("root", "tbf", "rate", rate, "burst", "32kbit", "latency", "400ms")
         run("tc", "-n", name, "qdisc", "replace", "dev", "eth0", *shaping)
@@ -83,19 +83,19 @@ class Network:
     def heal(self) -> None:
         """Remove all faults."""
         for name in self.names:
-            run(*self.inside(name), "iptables", "-w", "-F", "INPUT")
+            run(*self.exec_prefix(name), "iptables", "-w", "-F", "INPUT")
             run("tc", "-n", name, "qdisc", "replace", "dev", "eth0", "root", "pfifo")
 
 
 @contextmanager
-def mounted(*options: str | Path, at: Path) -> Iterator[None]:
+def mounted(*options: str | Path, target: Path) -> Iterator[None]:
     """Mount a file system for the duration of the block."""
-    at.mkdir(exist_ok=True)
-    run("mount", *options, at)
+    target.mkdir(exist_ok=True)
+    run("mount", *options, target)
     try:
         yield
     finally:
-        run("umount", "--lazy", at)
+        run("umount", "--lazy", target)
 
 
 def fill(directory: Path) -> Path:

@@ -19,39 +19,39 @@ import pytest
 
 from tests.support.builders import identity
 from tests.support.store import kv_servers
-from tests.support.store.kv_servers import Server
-from tests.system.chaos.conftest import Stage
+from tests.support.store.kv_servers import JetStreamServer
+from tests.system.chaos.conftest import ChaosHarness
 from unibus import Client
 from unibus.deploy.ports import free_ports
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(420)]
 
 ROUNDS = 5
-_AGAIN = 0.02  # seconds
-_SHORT = 0.5  # seconds
+_RETRY_INTERVAL = 0.02  # seconds
+_ATTEMPT_TIMEOUT = 0.5  # seconds
 
 
 async def first_success(attempt: Callable[[], Awaitable[bool]], since: float) -> float:
     """Return the seconds from `since` until an attempt succeeds."""
     async with asyncio.timeout(60):
         while not await attempt():  # noqa: ASYNC110 - no event to wait for
-            await asyncio.sleep(_AGAIN)
+            await asyncio.sleep(_RETRY_INTERVAL)
     return time.monotonic() - since
 
 
 class RawKv:
     """Three nats-servers and one KV bucket of three replicas, written to through a server that is not its leader."""
 
-    def __init__(self, servers: list[Server]) -> None:
+    def __init__(self, servers: list[JetStreamServer]) -> None:
         self._servers = servers
-        self._written = 0
+        self._write_count = 0
 
-    async def begin(self) -> None:
-        wanted = {"name": "KV_raw", "subjects": ["$KV.raw.>"], "storage": "file", "num_replicas": 3}
-        created = await kv_servers.jetstream(self._servers[0], "STREAM.CREATE.KV_raw", wanted)
-        assert "error" not in created, created
+    async def create_bucket(self) -> None:
+        config = {"name": "KV_raw", "subjects": ["$KV.raw.>"], "storage": "file", "num_replicas": 3}
+        response = await kv_servers.jetstream(self._servers[0], "STREAM.CREATE.KV_raw", config)
+        assert "error" not in response, response
 
-    async def leader(self) -> Server:
+    async def leader(self) -> JetStreamServer:
         """Return the bucket's leader once all replicas are current."""
         async with asyncio.timeout(60):
             while True:
@@ -60,23 +60,25 @@ class RawKv:
                     return next(server for server in self._servers if server.name == group["leader"])
                 await asyncio.sleep(0.1)
 
-    async def round(self) -> float:
+    async def measure_failover(self) -> float:
         leader = await self.leader()
         other = next(server for server in self._servers if server is not leader)
         client = await other.dial()
 
         async def create() -> bool:
-            self._written += 1
+            self._write_count += 1
             headers = {"Nats-Expected-Last-Subject-Sequence": "0"}
             try:
-                reply = await client.request(f"$KV.raw.{self._written}", b"x" * 300, timeout=_SHORT, headers=headers)
+                reply = await client.request(
+                    f"$KV.raw.{self._write_count}", b"x" * 300, timeout=_ATTEMPT_TIMEOUT, headers=headers
+                )
             except nats.errors.Error:
                 return False
             return b'"seq"' in reply.data and b'"error"' not in reply.data
 
         try:
             assert await create()
-            leader.send(signal.SIGKILL)
+            leader.send_signal(signal.SIGKILL)
             return await first_success(create, time.monotonic())
         finally:
             await client.close()
@@ -92,7 +94,7 @@ class Etcd:
         self.urls = [f"http://127.0.0.1:{port}" for port in clients]
         self._peers = [f"http://127.0.0.1:{port}" for port in peers]
         self.processes: list[subprocess.Popen[bytes] | None] = [None] * 3
-        self._written = 0
+        self._write_count = 0
 
     def start(self, number: int) -> None:
         members = ",".join(f"e{other}={url}" for other, url in enumerate(self._peers))
@@ -108,31 +110,31 @@ class Etcd:
                 stderr=log,
             )
 
-    async def leader(self, wire: aiohttp.ClientSession) -> int:
+    async def leader(self, session: aiohttp.ClientSession) -> int:
         async with asyncio.timeout(60):
             while True:
                 with contextlib.suppress(aiohttp.ClientError, KeyError):
-                    told = [await self._ask(wire, number, "maintenance/status", {}) for number in range(3)]
-                    ids = [one["header"]["member_id"] for one in told]
-                    if len({one["leader"] for one in told}) == 1:
-                        return ids.index(told[0]["leader"])
+                    statuses = [await self._request(session, number, "maintenance/status", {}) for number in range(3)]
+                    ids = [status["header"]["member_id"] for status in statuses]
+                    if len({status["leader"] for status in statuses}) == 1:
+                        return ids.index(statuses[0]["leader"])
                 await asyncio.sleep(0.1)
 
-    async def _ask(self, wire: aiohttp.ClientSession, number: int, path: str, body: object) -> Any:
-        async with wire.post(f"{self.urls[number]}/v3/{path}", json=body) as answer:
-            answer.raise_for_status()
-            return await answer.json()
+    async def _request(self, session: aiohttp.ClientSession, number: int, path: str, body: object) -> Any:
+        async with session.post(f"{self.urls[number]}/v3/{path}", json=body) as response:
+            response.raise_for_status()
+            return await response.json()
 
-    async def round(self, wire: aiohttp.ClientSession) -> float:
-        leader = await self.leader(wire)
+    async def measure_failover(self, session: aiohttp.ClientSession) -> float:
+        leader = await self.leader(session)
         other = (leader + 1) % 3
 
         async def put() -> bool:
-            self._written += 1
-            key = base64.b64encode(f"{self._written}".encode()).decode()
+            self._write_count += 1
+            key = base64.b64encode(f"{self._write_count}".encode()).decode()
             try:
-                async with asyncio.timeout(_SHORT):
-                    await self._ask(wire, other, "kv/put", {"key": key, "value": "eA=="})
+                async with asyncio.timeout(_ATTEMPT_TIMEOUT):
+                    await self._request(session, other, "kv/put", {"key": key, "value": "eA=="})
             except (aiohttp.ClientError, TimeoutError):
                 return False
             return True
@@ -142,59 +144,59 @@ class Etcd:
         assert process is not None
         process.kill()
         process.wait()
-        took = await first_success(put, time.monotonic())
+        downtime = await first_success(put, time.monotonic())
         self.start(leader)
-        return took
+        return downtime
 
 
 @contextmanager
 def etcd(binary: str, base: Path) -> Iterator[Etcd]:
     """Run an etcd cluster for the duration of the block."""
     base.mkdir()
-    made = Etcd(binary, base)
+    cluster = Etcd(binary, base)
     try:
         for number in range(3):
-            made.start(number)
-        yield made
+            cluster.start(number)
+        yield cluster
     finally:
-        for process in made.processes:
+        for process in cluster.processes:
             if process is not None:
                 process.kill()
                 process.wait()
 
 
-async def unibus_round(chaos: Stage, ada: Client, number: int) -> float:
+async def measure_unibus_failover(chaos: ChaosHarness, ada: Client, number: int) -> float:
     """Kill the leader's node and time the next `add_user`."""
-    await chaos.cluster.well()
+    await chaos.cluster.wait_healthy()
     leader = await chaos.cluster.leader()
-    began = time.monotonic()
+    started_at = time.monotonic()
     await leader.kill()
     name = f"user-{number}"
     await ada.add_user(name, identity(name).card())
-    took = time.monotonic() - began
+    downtime = time.monotonic() - started_at
     await leader.start()
-    return took
+    return downtime
 
 
-async def test_the_leader_is_killed_again_and_again(chaos: Stage, tmp_path: Path, report: Callable[..., None]) -> None:
+async def test_repeated_leader_kills(chaos: ChaosHarness, tmp_path: Path, report: Callable[..., None]) -> None:
     """No client operation may fail. Downtime is reported, not asserted."""
-    took: dict[str, list[float]] = {"unibus": [], "JetStream KV": [], "etcd": []}
+    downtime: dict[str, list[float]] = {"unibus": [], "JetStream KV": [], "etcd": []}
     binary = shutil.which("etcd")
     assert binary is not None, "run these tests with `make chaos`, which fetches etcd"
     await chaos.cluster.start()
-    await chaos.cluster.found()
+    await chaos.cluster.bootstrap()
     with ExitStack() as stack:
-        raw = RawKv(stack.enter_context(kv_servers.running(tmp_path / "raw", 3)))
-        other = stack.enter_context(etcd(binary, tmp_path / "etcd"))
-        await raw.begin()
-        async with chaos.cluster.enter("ada") as ada, aiohttp.ClientSession() as wire:
+        raw = RawKv(stack.enter_context(kv_servers.run_servers(tmp_path / "raw", 3)))
+        etcd_cluster = stack.enter_context(etcd(binary, tmp_path / "etcd"))
+        await raw.create_bucket()
+        async with chaos.cluster.connect_as("ada") as ada, aiohttp.ClientSession() as session:
             for number in range(ROUNDS):
-                took["unibus"].append(await unibus_round(chaos, ada, number))
-                took["JetStream KV"].append(await raw.round())
-                took["etcd"].append(await other.round(wire))
-            await chaos.cluster.well()
+                downtime["unibus"].append(await measure_unibus_failover(chaos, ada, number))
+                downtime["JetStream KV"].append(await raw.measure_failover())
+                downtime["etcd"].append(await etcd_cluster.measure_failover(session))
+            await chaos.cluster.wait_healthy()
             assert {user.handle for user in await ada.users()} == {"ada", *(f"user-{n}" for n in range(ROUNDS))}
-    medians = {name: statistics.median(times) for name, times in took.items()}
-    for name, times in took.items():
-        spread = ", ".join(f"{one:.1f}" for one in sorted(times))
+    medians = {name: statistics.median(times) for name, times in downtime.items()}
+    for name, times in downtime.items():
+        spread = ", ".join(f"{seconds:.1f}" for seconds in sorted(times))
         report(f"leader killed {ROUNDS} times, {name}", "", f"median {medians[name]:.1f} s", "", spread)

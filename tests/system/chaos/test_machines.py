@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import ClusterNode
-from tests.system.chaos.conftest import Stage
+from tests.system.chaos.conftest import ChaosHarness
 from tests.system.chaos.network import fill, mounted, run
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
 
 FAKETIME = Path("/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1")
-IMAGE = 256 * 2**20
+IMAGE_BYTES = 256 * 2**20
 
 
 @pytest.fixture
@@ -25,87 +25,87 @@ def mounts() -> Iterator[ExitStack]:
         yield stack
 
 
-async def test_clocks_are_apart(chaos: Stage, tmp_path: Path) -> None:
+async def test_clock_skew(chaos: ChaosHarness, tmp_path: Path) -> None:
     """One running node's clock jumps 45 s ahead and another's 45 s back."""
     clocks = {}
     for node in chaos.cluster.nodes[1:]:
         clocks[node.name] = tmp_path / f"clock-of-{node.name}"
         clocks[node.name].write_text("+0")
-        node.variables |= {
+        node.env |= {
             "LD_PRELOAD": str(FAKETIME),
             "FAKETIME_TIMESTAMP_FILE": str(clocks[node.name]),
             "FAKETIME_CACHE_DURATION": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         }
 
-    async def part() -> None:
+    async def skew() -> None:
         clocks["n2"].write_text("+45")
         clocks["n3"].write_text("-45")
 
-    async def agree() -> None:
+    async def reset() -> None:
         for clock in clocks.values():
             clock.write_text("+0")
 
-    await chaos.play("clocks 45 s ahead and 45 s behind", part, agree)
+    await chaos.run("clocks 45 s ahead and 45 s behind", skew, reset)
 
 
-async def test_a_disk_is_full(mounts: ExitStack, chaos: Stage) -> None:
+async def test_full_disk(mounts: ExitStack, chaos: ChaosHarness) -> None:
     node = chaos.cluster["n3"]
-    mounts.enter_context(mounted("-t", "tmpfs", "-o", "size=256m,mode=700", "tmpfs", at=node.data_dir))
+    mounts.enter_context(mounted("-t", "tmpfs", "-o", "size=256m,mode=700", "tmpfs", target=node.data_dir))
     filler: list[Path] = []
 
-    async def fill_it() -> None:
+    async def fill_disk() -> None:
         filler.append(fill(node.data_dir))
 
-    async def make_room() -> None:
+    async def free_space() -> None:
         filler[0].unlink()
 
-    await chaos.play("a full disk on one node", fill_it, make_room, hold=10.0)
+    await chaos.run("a full disk on one node", fill_disk, free_space, duration=10.0)
 
 
-class Disk:
+class DiskImage:
     """A node's ext4 image. A copy of it lacks unsynced data, like a disk after power loss."""
 
     def __init__(self, node: ClusterNode, images: Path) -> None:
         self._node = node
         self._image, self._copy = images / f"{node.name}.image", images / f"{node.name}.copy"
         with self._image.open("wb") as file:
-            file.truncate(IMAGE)
+            file.truncate(IMAGE_BYTES)
         run("mkfs.ext4", "-q", "-F", self._image)
 
     def attach(self, mounts: ExitStack) -> None:
         """Mount the image as the node's data directory."""
-        mounts.enter_context(mounted("-o", "loop", self._image, at=self._node.data_dir))
+        mounts.enter_context(mounted("-o", "loop", self._image, target=self._node.data_dir))
         self._node.data_dir.chmod(0o700)
 
-    def copy(self) -> None:
+    def snapshot(self) -> None:
         """Snapshot the image."""
         run("cp", "--sparse=always", self._image, self._copy)
 
-    def go_back(self, mounts: ExitStack) -> None:
+    def restore(self, mounts: ExitStack) -> None:
         """Mount the snapshot over the data directory."""
-        mounts.enter_context(mounted("-o", "loop", self._copy, at=self._node.data_dir))
+        mounts.enter_context(mounted("-o", "loop", self._copy, target=self._node.data_dir))
 
 
 @pytest.mark.parametrize("names", [["n1"], ["n1", "n2", "n3"]], ids=["of one node", "of all nodes"])
-async def test_the_power_goes(mounts: ExitStack, chaos: Stage, tmp_path: Path, names: list[str]) -> None:
+async def test_power_loss(mounts: ExitStack, chaos: ChaosHarness, tmp_path: Path, names: list[str]) -> None:
     """The nodes stop simultaneously and lose all unsynced data."""
     nodes = [chaos.cluster[name] for name in names]
-    disks = [Disk(node, tmp_path) for node in nodes]
+    disks = [DiskImage(node, tmp_path) for node in nodes]
     for disk in disks:
         disk.attach(mounts)
 
-    async def cut() -> None:
+    async def power_off() -> None:
         for node in nodes:
-            node.send(signal.SIGSTOP)
+            node.send_signal(signal.SIGSTOP)
         for disk in disks:
-            disk.copy()
+            disk.snapshot()
         await asyncio.gather(*(node.kill() for node in nodes))
         for disk in disks:
-            disk.go_back(mounts)
+            disk.restore(mounts)
 
     async def start() -> None:
         await asyncio.gather(*(node.start() for node in nodes))
 
     title = "power cut of all nodes" if len(nodes) > 1 else "power cut of one node"
-    await chaos.play(title, cut, start, hold=2.0)
+    await chaos.run(title, power_off, start, duration=2.0)

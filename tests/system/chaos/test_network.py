@@ -4,101 +4,101 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.system.chaos.conftest import Stage
+from tests.system.chaos.conftest import ChaosHarness
 from tests.system.chaos.network import Network
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
 
-Shape = Callable[[Network, str, str, str], None]
+Partition = Callable[[Network, str, str, str], None]
 """Partitions a network, given the leader and the two followers."""
 
 
-def leader_alone(network: Network, leader: str, one: str, other: str) -> None:
-    network.cut(leader, one)
-    network.cut(leader, other)
+def isolate_leader(network: Network, leader: str, first: str, second: str) -> None:
+    network.partition(leader, first)
+    network.partition(leader, second)
 
 
-def follower_alone(network: Network, leader: str, one: str, other: str) -> None:
-    network.cut(one, leader)
-    network.cut(one, other)
+def isolate_follower(network: Network, leader: str, first: str, second: str) -> None:
+    network.partition(first, leader)
+    network.partition(first, second)
 
 
-def leader_unheard(network: Network, leader: str, one: str, other: str) -> None:
-    network.drop(leader, one)
-    network.drop(leader, other)
+def drop_from_leader(network: Network, leader: str, first: str, second: str) -> None:
+    network.drop(leader, first)
+    network.drop(leader, second)
 
 
-def leader_deaf(network: Network, leader: str, one: str, other: str) -> None:
-    network.drop(one, leader)
-    network.drop(other, leader)
+def drop_to_leader(network: Network, leader: str, first: str, second: str) -> None:
+    network.drop(first, leader)
+    network.drop(second, leader)
 
 
-def follower_deaf(network: Network, leader: str, one: str, other: str) -> None:
-    assert other
-    network.drop(leader, one)
+def drop_leader_to_follower(network: Network, leader: str, first: str, second: str) -> None:
+    assert second
+    network.drop(leader, first)
 
 
-def all_alone(network: Network, leader: str, one: str, other: str) -> None:
-    network.cut(leader, one)
-    network.cut(leader, other)
-    network.cut(one, other)
+def isolate_all(network: Network, leader: str, first: str, second: str) -> None:
+    network.partition(leader, first)
+    network.partition(leader, second)
+    network.partition(first, second)
 
 
-def follower_bridges(network: Network, leader: str, one: str, other: str) -> None:
-    assert other
-    network.cut(leader, one)
+def follower_bridges(network: Network, leader: str, first: str, second: str) -> None:
+    assert second
+    network.partition(leader, first)
 
 
-def leader_bridges(network: Network, leader: str, one: str, other: str) -> None:
+def leader_bridges(network: Network, leader: str, first: str, second: str) -> None:
     assert leader
-    network.cut(one, other)
+    network.partition(first, second)
 
 
-SHAPES: dict[str, Shape] = {
-    "leader isolated": leader_alone,
-    "follower isolated": follower_alone,
-    "leader cannot send": leader_unheard,
-    "leader cannot receive": leader_deaf,
-    "one follower cannot receive from the leader": follower_deaf,
+PARTITIONS: dict[str, Partition] = {
+    "leader isolated": isolate_leader,
+    "follower isolated": isolate_follower,
+    "leader cannot send": drop_from_leader,
+    "leader cannot receive": drop_to_leader,
+    "one follower cannot receive from the leader": drop_leader_to_follower,
     "only one follower reaches both peers": follower_bridges,
     "only the leader reaches both peers": leader_bridges,
-    "all nodes isolated": all_alone,
+    "all nodes isolated": isolate_all,
 }
 
 
-@pytest.mark.parametrize("title", SHAPES)
-async def test_a_partition(chaos: Stage, title: str) -> None:
+@pytest.mark.parametrize("title", PARTITIONS)
+async def test_partition(chaos: ChaosHarness, title: str) -> None:
     await chaos.cluster.start()
     leader = (await chaos.cluster.leader()).name
-    one, other = (node.name for node in chaos.cluster.others(leader))
+    first, second = (node.name for node in chaos.cluster.others(leader))
 
-    async def break_it() -> None:
-        SHAPES[title](chaos.network, leader, one, other)
-
-    async def heal() -> None:
-        chaos.network.heal()
-
-    await chaos.play(title, break_it, heal, hold=12.0, started=True)
-
-
-async def test_a_slow_link(chaos: Stage) -> None:
-    async def slow() -> None:
-        chaos.network.slow("n3", "256kbit")
+    async def inject() -> None:
+        PARTITIONS[title](chaos.network, leader, first, second)
 
     async def heal() -> None:
         chaos.network.heal()
 
-    await chaos.play("a node sends at 256 kbit/s", slow, heal)
+    await chaos.run(title, inject, heal, duration=12.0, started=True)
 
 
-async def test_a_link_loses_packets(chaos: Stage) -> None:
+async def test_slow_link(chaos: ChaosHarness) -> None:
+    async def throttle() -> None:
+        chaos.network.throttle("n3", "256kbit")
+
+    async def heal() -> None:
+        chaos.network.heal()
+
+    await chaos.run("a node sends at 256 kbit/s", throttle, heal)
+
+
+async def test_packet_loss(chaos: ChaosHarness) -> None:
     await chaos.cluster.start()
     leader = (await chaos.cluster.leader()).name
 
-    async def lose() -> None:
-        chaos.network.lose(leader, 0.2)
+    async def add_loss() -> None:
+        chaos.network.add_loss(leader, 0.2)
 
     async def heal() -> None:
         chaos.network.heal()
 
-    await chaos.play("20% packet loss from the leader", lose, heal, started=True)
+    await chaos.run("20% packet loss from the leader", add_loss, heal, started=True)

@@ -6,52 +6,56 @@ import pytest
 
 from tests.support.cluster import ClusterNode
 from tests.support.internals import context_of
-from tests.system.chaos.conftest import Stage
+from tests.system.chaos.conftest import ChaosHarness
 from unibus.errors import ConstraintError
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(240)]
 
 
-async def test_everything_goes_onto_three_nodes(chaos: Stage) -> None:
+async def test_scale_to_three_replicas(chaos: ChaosHarness) -> None:
     for node in chaos.cluster.nodes:
-        node.variables["UNIBUS_KV_REPLICAS"] = "1"
+        node.env["UNIBUS_KV_REPLICAS"] = "1"
 
     async def scale() -> None:
-        async with chaos.cluster.enter("ada") as ada:
-            await context_of(ada).api.keep_on(3)
+        async with chaos.cluster.connect_as("ada") as ada:
+            await context_of(ada).api.set_replicas(3)
 
-    async def kept() -> None:
-        await chaos.cluster.until(lambda told: told["store"].get("ha") and told["status"] == "ok")
+    async def restart_leader() -> None:
+        await chaos.cluster.wait_for(lambda health: health["store"].get("ha") and health["status"] == "ok")
         await (await chaos.cluster.leader()).kill()
         for node in chaos.cluster.nodes:
             if node.running.process.returncode is not None:
                 await node.start()
 
-    await chaos.play("scale from one replica to three, then kill -9 of the leader's node", scale, kept, hold=4.0)
+    await chaos.run(
+        "scale from one replica to three, then kill -9 of the leader's node", scale, restart_leader, duration=4.0
+    )
 
 
-async def test_a_node_is_gone_for_good_and_another_takes_its_place(chaos: Stage) -> None:
-    made = chaos.cluster
-    gone = made["n3"]
+async def test_replace_node(chaos: ChaosHarness) -> None:
+    cluster = chaos.cluster
+    old_node = cluster["n3"]
 
-    async def lose() -> None:
-        await gone.kill()
+    async def kill() -> None:
+        await old_node.kill()
 
     async def replace() -> None:
-        async with made.enter("ada", "n1") as ada:
+        async with cluster.connect_as("ada", "n1") as ada:
             async with asyncio.timeout(30):
                 while True:
                     try:
-                        await context_of(ada).api.give_up("n3")
+                        await context_of(ada).api.remove_peer("n3")
                         break
                     except ConstraintError:  # its last heartbeat is too recent
                         await asyncio.sleep(0.5)
-        new = ClusterNode(made.base, [node.place for node in made.nodes], gone.place)
-        new.name, new.data_dir, new.before = "n4", made.base / "n4", gone.before
-        new.variables |= {"UNIBUS_NODE_NAME": "n4", "UNIBUS_DATA_DIR": str(new.data_dir)}
-        made.nodes[2] = new
-        await new.start()
-        told = await made.until(lambda one: one["status"] == "ok" and one["store"]["current_replicas"] == 3)
-        assert {node["name"] for node in told["n4"]["cluster"]["nodes"]} == {"n1", "n2", "n4"}
+        new_node = ClusterNode(cluster.base, [node.spec for node in cluster.nodes], old_node.spec)
+        new_node.name, new_node.data_dir, new_node.command_prefix = "n4", cluster.base / "n4", old_node.command_prefix
+        new_node.env |= {"UNIBUS_NODE_NAME": "n4", "UNIBUS_DATA_DIR": str(new_node.data_dir)}
+        cluster.nodes[2] = new_node
+        await new_node.start()
+        health = await cluster.wait_for(
+            lambda status: status["status"] == "ok" and status["store"]["current_replicas"] == 3
+        )
+        assert {node["name"] for node in health["n4"]["cluster"]["nodes"]} == {"n1", "n2", "n4"}
 
-    await chaos.play("a lost node is replaced", lose, replace)
+    await chaos.run("a lost node is replaced", kill, replace)

@@ -15,49 +15,57 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 import aiohttp
 
 from tests.support.builders import identity
-from tests.support.captured import Captured, session
+from tests.support.captured_requests import CapturedRequest, tls_session
+from tests.support.clients import Tail
 from tests.support.cluster import Cluster
 from tests.support.internals import context_of
-from tests.support.people import Tail
-from tests.system.chaos.history import MESSAGES, Accepted, Failed, History, Seen, Shown, Written
+from tests.system.chaos.history import (
+    MESSAGES,
+    AcceptedRequest,
+    AckedWrite,
+    FailedOperation,
+    HeadRead,
+    History,
+    NodeState,
+)
 from unibus import Client, Room
 from unibus.errors import NotFoundError, UnibusError
 from unibus.model.bodies import UserAdmit, UserRename
 from unibus.model.records import DIRECTORY, read_record
 
-PAUSE = 0.01
+WRITE_INTERVAL = 0.01
 """Seconds between one client's operations. The goal is steady load, not peak throughput."""
-ASK_PAUSE = 0.05
-OVERHEARD = 800
-LAST = "ada says goodbye"
+REQUEST_INTERVAL = 0.05
+MAX_CAPTURED = 800
+LAST_MESSAGE = "ada says goodbye"
 READERS = ("bob", "carol")
-PEOPLE = (*READERS, "dave", "erin")
+USERS = (*READERS, "dave", "erin")
 
 
 class Workload:
     """Background client activity that is recorded in `history`. Create it with `workload`."""
 
-    def __init__(self, cluster: Cluster, buses: dict[str, Client], room: str) -> None:
+    def __init__(self, cluster: Cluster, clients: dict[str, Client], room: str) -> None:
         self.cluster = cluster
         self.history = History()
-        self._buses = buses
+        self._clients = clients
         self._room = room
         self._rooms: dict[str, Room] = {}
         self._tails: dict[str, Tail] = {}
-        self._over = asyncio.Event()
-        self._overheard: deque[Captured] = deque(maxlen=OVERHEARD)
+        self._stop = asyncio.Event()
+        self._captured: deque[CapturedRequest] = deque(maxlen=MAX_CAPTURED)
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Start all background tasks."""
-        for name, bus in self._buses.items():
+        for name, client in self._clients.items():
             if name != "erin":
-                self._rooms[name] = await bus.room("ops")
+                self._rooms[name] = await client.room("ops")
         self._tails = {name: Tail(self._rooms[name]) for name in (*READERS, "dave")}
-        wire = session(self.cluster.tls)
-        ada, bob = self._buses["ada"], self._buses["bob"]
+        http = tls_session(self.cluster.tls)
+        ada, bob = self._clients["ada"], self._clients["bob"]
 
-        async def admit(number: int) -> None:
+        async def add_user(number: int) -> None:
             await ada.add_user(f"user-{number}", identity(f"user-{number}").card())
 
         async def rename(number: int) -> None:
@@ -66,10 +74,10 @@ class Workload:
         loops: list[Awaitable[None]] = [
             self._send("ada"),
             self._send("carol"),
-            self._append("ada", admit, "admits user"),
+            self._append("ada", add_user, "admits user"),
             self._append("bob", rename, "is bob"),
-            self._ask_heads(),
-            self._ask_raw(wire),
+            self._poll_heads(),
+            self._replay_requests(http),
         ]
         self._tasks = [asyncio.ensure_future(loop) for loop in loops]
 
@@ -80,119 +88,130 @@ class Workload:
 
     async def finish(self) -> History:
         """Stop writing, wait for the readers to catch up, and return the history."""
-        self._over.set()
+        self._stop.set()
         await asyncio.gather(*self._tasks)
-        begun = time.monotonic()
-        await self._rooms["ada"].send(LAST)
-        self.history.written.append(Written(MESSAGES, LAST, begun, time.monotonic()))
+        started_at = time.monotonic()
+        await self._rooms["ada"].send(LAST_MESSAGE)
+        self.history.writes.append(AckedWrite(MESSAGES, LAST_MESSAGE, started_at, time.monotonic()))
         for name, tail in self._tails.items():
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(10):
-                    while LAST not in tail.texts[-1:] and name not in self.history.removed:
-                        await tail.until(len(tail.got) + 1)
+                    while LAST_MESSAGE not in tail.texts[-1:] and name not in self.history.removed:
+                        await tail.wait_for(len(tail.messages) + 1)
             if name in self.history.removed:
-                ended = await tail.end()
-                if not isinstance(ended, NotFoundError):
-                    self.history.failed.append(Failed(f"{name}'s reading after the removal", repr(ended), begun))
+                error = await tail.wait_error()
+                if not isinstance(error, NotFoundError):
+                    self.history.failures.append(
+                        FailedOperation(f"{name}'s reading after the removal", repr(error), started_at)
+                    )
             await tail.close()
-            self.history.got[name] = tail.texts
-            self.history.refused += [f"{refusal.error.code} {refusal.error.message}" for refusal in tail.refused]
+            self.history.received[name] = tail.texts
+            self.history.rejections += [
+                f"{rejection.error.code} {rejection.error.message}" for rejection in tail.rejected
+            ]
         return self.history
 
-    async def shown(self, node: str) -> Shown:
+    async def read_state(self, node: str) -> NodeState:
         """Read one node's final state."""
-        async with self.cluster.enter("bob", node, only=True) as bus:
-            room = await bus.room("ops")
+        async with self.cluster.connect_as("bob", node, only=True) as client:
+            room = await client.room("ops")
             texts: list[str] = []
             async with asyncio.timeout(20), aclosing(room.messages("start")) as messages:
                 async for message in messages:
                     texts.append(message.text)
-                    if texts[-1] == LAST:
+                    if texts[-1] == LAST_MESSAGE:
                         break
-            return {MESSAGES: texts, DIRECTORY: await self._directory(bus)}
+            return {MESSAGES: texts, DIRECTORY: await self._directory(client)}
 
-    async def _directory(self, bus: Client) -> list[str]:
-        found: list[str] = []
+    async def _directory(self, client: Client) -> list[str]:
+        records: list[str] = []
         after = 0
-        while (page := await context_of(bus).api.records(DIRECTORY, after)).records:
+        while (page := await context_of(client).api.get_records(DIRECTORY, after)).records:
             for text in page.records:
                 after += 1
                 body = read_record(text.encode()).body
                 if isinstance(body, UserAdmit) and body.handle.startswith("user-"):
-                    found.append(f"ada admits user {body.handle.removeprefix('user-')}")
+                    records.append(f"ada admits user {body.handle.removeprefix('user-')}")
                 elif isinstance(body, UserRename):
-                    found.append(f"bob is bob {body.handle.removeprefix('bob-')}")
+                    records.append(f"bob is bob {body.handle.removeprefix('bob-')}")
                 else:
-                    found.append(f"somebody wrote {after}")
-        return found
+                    records.append(f"somebody wrote {after}")
+        return records
 
-    async def _write(self, where: str, what: str, work: Callable[[], Awaitable[object]]) -> None:
-        begun = time.monotonic()
+    async def _write(self, log: str, value: str, operation: Callable[[], Awaitable[object]]) -> None:
+        started_at = time.monotonic()
         try:
-            await work()
+            await operation()
         except UnibusError as error:
-            self.history.failed.append(Failed(what, f"{error.code}: {error.message}", time.monotonic()))
+            self.history.failures.append(FailedOperation(value, f"{error.code}: {error.message}", time.monotonic()))
         else:
-            self.history.written.append(Written(where, what, begun, time.monotonic()))
-        await asyncio.sleep(PAUSE)
+            self.history.writes.append(AckedWrite(log, value, started_at, time.monotonic()))
+        await asyncio.sleep(WRITE_INTERVAL)
 
     async def _send(self, name: str) -> None:
         number = 0
-        while not self._over.is_set():
+        while not self._stop.is_set():
             text = f"{name} says {number}"
             await self._write(MESSAGES, text, lambda text=text: self._rooms[name].send(text))  # type: ignore[misc]  # bound now
             number += 1
 
-    async def _append(self, name: str, append: Callable[[int], Awaitable[None]], what: str) -> None:
+    async def _append(self, name: str, append: Callable[[int], Awaitable[None]], value: str) -> None:
         number = 0
-        while not self._over.is_set():
-            await self._write(DIRECTORY, f"{name} {what} {number}", lambda number=number: append(number))  # type: ignore[misc]  # bound now
+        while not self._stop.is_set():
+            await self._write(DIRECTORY, f"{name} {value} {number}", lambda number=number: append(number))  # type: ignore[misc]  # bound now
             number += 1
 
-    async def _ask_heads(self) -> None:
+    async def _poll_heads(self) -> None:
         """Poll the directory head, switching nodes after each request."""
-        api, known = context_of(self._buses["erin"]).api, 0
-        while not self._over.is_set():
+        api, sequence = context_of(self._clients["erin"]).api, 0
+        while not self._stop.is_set():
             try:
-                known = (await api.records(DIRECTORY, known, known)).head.sequence
-                self.history.seen.append(Seen("erin", DIRECTORY, known))
+                sequence = (await api.get_records(DIRECTORY, sequence, sequence)).head.sequence
+                self.history.reads.append(HeadRead("erin", DIRECTORY, sequence))
             except UnibusError as error:
-                self.history.failed.append(Failed("erin reads", f"{error.code}: {error.message}", time.monotonic()))
-            api.nodes.leave(api.nodes.current)
-            await asyncio.sleep(ASK_PAUSE)
+                self.history.failures.append(
+                    FailedOperation("erin reads", f"{error.code}: {error.message}", time.monotonic())
+                )
+            api.nodes.demote(api.nodes.current)
+            await asyncio.sleep(REQUEST_INTERVAL)
 
-    async def _ask_raw(self, wire: aiohttp.ClientSession) -> None:
+    async def _replay_requests(self, http: aiohttp.ClientSession) -> None:
         """Send each signed request to all nodes at once, and replay old ones at random."""
-        asking: set[asyncio.Task[None]] = set()
-        async with wire:
-            while not self._over.is_set():
-                fresh = Captured.by(identity("bob"), self._buses["bob"].id)
+        tasks: set[asyncio.Task[None]] = set()
+        async with http:
+            while not self._stop.is_set():
+                fresh = CapturedRequest.create(identity("bob"), self._clients["bob"].id)
                 for node in self.cluster.nodes:
-                    asking.add(asyncio.create_task(self._present(wire, fresh, node.name)))
-                if self._overheard:
-                    old = random.choice(self._overheard)  # noqa: S311 - not used for security
-                    asking.add(asyncio.create_task(self._present(wire, old, random.choice(self.cluster.nodes).name)))  # noqa: S311 - same
-                self._overheard.append(fresh)
-                await asyncio.sleep(ASK_PAUSE)
-                asking = {task for task in asking if not task.done()}
-            await asyncio.gather(*asking)
+                    tasks.add(asyncio.create_task(self._replay(http, fresh, node.name)))
+                if self._captured:
+                    old = random.choice(self._captured)  # noqa: S311 - not used for security
+                    tasks.add(asyncio.create_task(self._replay(http, old, random.choice(self.cluster.nodes).name)))  # noqa: S311 - same
+                self._captured.append(fresh)
+                await asyncio.sleep(REQUEST_INTERVAL)
+                tasks = {task for task in tasks if not task.done()}
+            await asyncio.gather(*tasks)
 
-    async def _present(self, wire: aiohttp.ClientSession, captured: Captured, node: str) -> None:
+    async def _replay(self, http: aiohttp.ClientSession, captured: CapturedRequest, node: str) -> None:
         with contextlib.suppress(aiohttp.ClientError, OSError, TimeoutError):
-            if await captured.send(wire, self.cluster[node].url, 5.0) == 200:
-                self.history.accepted.append(Accepted(captured.nonce, node))
+            if await captured.send(http, self.cluster[node].url, 5.0) == 200:
+                self.history.requests.append(AcceptedRequest(captured.nonce, node))
 
 
 @asynccontextmanager
 async def workload(cluster: Cluster) -> AsyncIterator[Workload]:
     """Create a bus and start a workload whose clients are spread across the nodes."""
-    await cluster.found(*PEOPLE)
+    await cluster.bootstrap(*USERS)
     async with AsyncExitStack() as stack:
-        at = dict(zip(("ada", "bob", "carol", "dave", "erin"), ("n1", "n2", "n3", "n2", "n3"), strict=True))
-        buses = {name: await stack.enter_async_context(cluster.enter(name, node)) for name, node in at.items()}
-        room = await buses["ada"].create_room("ops")
+        preferred_nodes = dict(
+            zip(("ada", "bob", "carol", "dave", "erin"), ("n1", "n2", "n3", "n2", "n3"), strict=True)
+        )
+        clients = {
+            name: await stack.enter_async_context(cluster.connect_as(name, node))
+            for name, node in preferred_nodes.items()
+        }
+        room = await clients["ada"].create_room("ops")
         for name in (*READERS, "dave"):
             await room.add(name)
-        made = Workload(cluster, buses, room.id)
-        await made.begin()
-        yield made
+        load = Workload(cluster, clients, room.id)
+        await load.start()
+        yield load

@@ -5,48 +5,50 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import UNIBUS
 from tests.support.builders import identity
-from tests.support.cluster import Cluster, cluster
+from tests.support.cli import UNIBUS
+from tests.support.cluster import Cluster, open_cluster
 from tests.support.internals import context_of
-from unibus.client.identities.identity_file import keep_identity
+from unibus.client.identities.identity_file import save_identity
 from unibus.errors import ConstraintError, ForbiddenError, NotFoundError
 
 pytestmark = pytest.mark.slow
 
 
-def scale(made: Cluster, ada: Path, replicas: str) -> subprocess.CompletedProcess[str]:
+def scale(nodes: Cluster, ada: Path, replicas: str) -> subprocess.CompletedProcess[str]:
     """Run `unibus cluster scale` as ada."""
-    command = [UNIBUS, "--ca", made.ca, "--url", made.urls("n2"), "--identity", ada, "cluster", "scale"]
-    words = [*map(str, command), "--replicas", replicas]
-    return subprocess.run(words, capture_output=True, text=True, timeout=30, check=False)
+    command = [UNIBUS, "--ca", nodes.ca, "--url", nodes.urls("n2"), "--identity", ada, "cluster", "scale"]
+    arguments = [*map(str, command), "--replicas", replicas]
+    return subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
 
 
-async def test_everything_is_kept_on_more_nodes_and_no_node_that_is_there_is_given_up(tmp_path: Path) -> None:
-    async with cluster(tmp_path / "cluster") as made:
-        for node in made.nodes:
-            node.variables["UNIBUS_KV_REPLICAS"] = "1"
-        await made.start()
-        await made.found("bob")
-        told = (await made.nodes[0].health())["store"]
-        assert (told["replicas"], told["ha"]) == (1, False)
-        async with made.enter("bob") as bob:
-            for refused in (context_of(bob).api.keep_on(3), context_of(bob).api.give_up("n3")):
+async def test_scaling_and_node_removal_rules(tmp_path: Path) -> None:
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        for node in nodes.nodes:
+            node.env["UNIBUS_KV_REPLICAS"] = "1"
+        await nodes.start()
+        await nodes.bootstrap("bob")
+        store = (await nodes.nodes[0].health())["store"]
+        assert (store["replicas"], store["ha"]) == (1, False)
+        async with nodes.connect_as("bob") as bob:
+            for call in (context_of(bob).api.set_replicas(3), context_of(bob).api.remove_peer("n3")):
                 with pytest.raises(ForbiddenError):
-                    await refused
-        keep_identity(identity("ada"), tmp_path / "ada.nk")
-        assert scale(made, tmp_path / "ada.nk", "3").returncode == 0
-        await made.until(lambda one: one["status"] == "ok" and one["store"]["ha"] and one["cluster"]["ha"])
-        async with made.enter("ada") as ada:
-            await context_of(ada).api.keep_on(3)
+                    await call
+        save_identity(identity("ada"), tmp_path / "ada.nk")
+        assert scale(nodes, tmp_path / "ada.nk", "3").returncode == 0
+        await nodes.wait_for(
+            lambda health: health["status"] == "ok" and health["store"]["ha"] and health["cluster"]["ha"]
+        )
+        async with nodes.connect_as("ada") as ada:
+            await context_of(ada).api.set_replicas(3)
             with pytest.raises(ConstraintError, match="the cluster has 3 nodes"):
-                await context_of(ada).api.keep_on(5)
+                await context_of(ada).api.set_replicas(5)
             with pytest.raises(ConstraintError, match="cannot lower the replica count from 3"):
-                await context_of(ada).api.keep_on(1)
+                await context_of(ada).api.set_replicas(1)
             with pytest.raises(ConstraintError, match="n3 is still running"):
-                await context_of(ada).api.give_up("n3")
+                await context_of(ada).api.remove_peer("n3")
             with pytest.raises(NotFoundError, match="n7"):
-                await context_of(ada).api.give_up("n7")
+                await context_of(ada).api.remove_peer("n7")
             room = await ada.create_room("kept")
-            await (await made.leader()).kill()
+            await (await nodes.leader()).kill()
             await room.send("still there")

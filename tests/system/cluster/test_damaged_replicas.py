@@ -10,9 +10,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.support.cluster import WAIT, Cluster, ClusterNode, Health, cluster
+from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, Health, open_cluster
 from tests.support.disk_damage import first_block, flip_bit, truncate
-from unibus.deploy.health import damage_refusal, judge
+from unibus.deploy.health import describe_damage, parse_health
 from unibus.errors import BrokerUnavailableError, ConstraintError
 
 pytestmark = pytest.mark.timeout(240)
@@ -24,20 +24,20 @@ BLOB = os.urandom(600_000)
 @pytest.fixture
 async def nodes(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
     """Three nodes with 200 messages and a blob. The optional parameter is the scrub interval."""
-    async with cluster(tmp_path / "cluster") as running:
+    async with open_cluster(tmp_path / "cluster") as running:
         for node in running.nodes:
-            node.variables["UNIBUS_SCRUB_INTERVAL"] = str(getattr(request, "param", 3600))
+            node.env["UNIBUS_SCRUB_INTERVAL"] = str(getattr(request, "param", 3600))
         await running.start()
-        await running.found()
+        await running.bootstrap()
         (tmp_path / "blob").write_bytes(BLOB)
-        async with running.enter("ada") as ada:
+        async with running.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             for message in MESSAGES:
                 await room.send(message)
             await (await ada.create_room("files")).put_blob(tmp_path / "blob", "blob")
         yield running
         for node in running.nodes:
-            (tmp_path / f"{node.name}.log").write_text("".join(life.said for life in node.lives))
+            (tmp_path / f"{node.name}.log").write_text("".join(run.stderr for run in node.daemons))
 
 
 def states(health: Health) -> dict[tuple[str, str], str]:
@@ -49,14 +49,14 @@ def logged(node: ClusterNode, event: str) -> set[object]:
 
 
 async def wait_intact(nodes: Cluster) -> None:
-    await nodes.until(
-        lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9, within=2 * WAIT
+    await nodes.wait_for(
+        lambda health: health["status"] == "ok" and list(states(health).values()) == ["intact"] * 9, timeout=2 * TIMEOUT
     )
 
 
 async def assert_complete_reads(nodes: Cluster) -> None:
     """Read often enough that JetStream picks every replica."""
-    async with nodes.enter("ada") as ada:
+    async with nodes.connect_as("ada") as ada:
         room = await ada.room("ops")
 
         async def read() -> list[bytes]:
@@ -96,19 +96,21 @@ async def test_damage_is_reported_and_kept_while_a_peer_is_down(nodes: Cluster) 
     flip_bit(first_block(victim.data_dir, "records"), b".log.", occurrence=1)
     flip_bit(first_block(victim.data_dir, "blobs"), b"-blobs.C.", occurrence=1)
     await victim.start()
-    reports = await nodes.until(lambda health: list(states(health).values()).count("damaged") == 3, nodes.others("n3"))
+    reports = await nodes.wait_for(
+        lambda health: list(states(health).values()).count("damaged") == 3, nodes.others("n3")
+    )
     for health in reports.values():
         assert "the messages replica on n2 is damaged: it has lost at least 1 of its entries" in health["reasons"]
     async with aiohttp.ClientSession() as session, session.get(f"{victim.url}/metrics", ssl=nodes.tls) as response:
         assert 'unibus_replica_damaged{content="blobs",node="n2"} 1.0' in await response.text()
     await assert_complete_reads(nodes)
-    async with nodes.enter("ada") as ada:
+    async with nodes.connect_as("ada") as ada:
         with pytest.raises(ConstraintError, match="replica on n2 is damaged"):
             await ada.remove_node("n3")
         damaged = {item.name for item in await ada.verify_storage() if "is damaged" in item.detail}
         assert damaged == {"n2/messages", "n2/records", "n2/blobs"}
         await ada.backup(nodes.base / "backup")
-    assert "n2 is damaged" in damage_refusal({"n1": judge(503, json.dumps(reports["n1"]).encode())})
+    assert "n2 is damaged" in describe_damage({"n1": parse_health(503, json.dumps(reports["n1"]).encode())})
     assert not logged(victim, "replica rebuilding")
     await nodes["n3"].start()
     await wait_intact(nodes)
@@ -130,9 +132,9 @@ async def test_nothing_is_discarded_without_an_intact_replica(nodes: Cluster) ->
     for number, node in enumerate(nodes.nodes):
         flip_bit(first_block(node.data_dir, "messages"), occurrence=number)
     await asyncio.gather(*(node.start() for node in nodes.nodes))
-    await nodes.until(lambda health: "no other replica of ROOMS is intact" in str(health["reasons"]))
+    await nodes.wait_for(lambda health: "no other replica of ROOMS is intact" in str(health["reasons"]))
     assert not any(logged(node, "replica rebuilding") for node in nodes.nodes)
-    async with nodes.enter("ada") as ada:
+    async with nodes.connect_as("ada") as ada:
         with pytest.raises(BrokerUnavailableError, match="cannot back up while the messages replica"):
             await ada.backup(nodes.base / "backup")
 
@@ -147,7 +149,7 @@ async def test_periodic_scrub_repairs_a_running_leader(nodes: Cluster, fault: st
     truncate(block)  # deletion alone does no harm until nats-server closes the file
     if fault == "deleted":
         shutil.rmtree(block.parent)
-    await nodes.until(lambda _: bool(logged(victim, "replica damaged")), [victim], within=2 * WAIT)
+    await nodes.wait_for(lambda _: bool(logged(victim, "replica damaged")), [victim], timeout=2 * TIMEOUT)
     await wait_intact(nodes)
     await assert_complete_reads(nodes)
 
@@ -155,7 +157,7 @@ async def test_periodic_scrub_repairs_a_running_leader(nodes: Cluster, fault: st
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1], indirect=True)
 async def test_retention_and_deletion_are_not_damage(nodes: Cluster, tmp_path: Path) -> None:
-    async with nodes.enter("ada") as ada:
+    async with nodes.connect_as("ada") as ada:
         room = await ada.create_room("short-lived")
         for round_number in range(12):
             if round_number == 4:
@@ -168,7 +170,7 @@ async def test_retention_and_deletion_are_not_damage(nodes: Cluster, tmp_path: P
             await asyncio.sleep(0.2)
         assert len([message async for message in room.messages("start", follow=False)]) < 12
     await wait_intact(nodes)
-    assert not any("replica damaged" in life.said for node in nodes.nodes for life in node.lives)
+    assert not any("replica damaged" in run.stderr for node in nodes.nodes for run in node.daemons)
 
     # Truncation also removes the markers of deleted messages. Their return must not discredit the other replicas.
     await nodes["n3"].stop()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import Person
+from tests.support.cli import CliUser
 from tests.support.processes import all_exited
 from unibus.deploy.ports import free_ports
 
@@ -19,7 +19,7 @@ WAIT = 50.0
 
 
 @contextmanager
-def local(person: Person, base: Path, port: int) -> Iterator[tuple[subprocess.Popen[bytes], list[str]]]:
+def run_local_cluster(person: CliUser, base: Path, port: int) -> Iterator[tuple[subprocess.Popen[bytes], list[str]]]:
     """Start the command and yield it with its startup output."""
     process = person.start("cluster", "local", "--dir", str(base), "--base-port", str(port))
     lines: list[str] = []
@@ -38,14 +38,14 @@ def local(person: Person, base: Path, port: int) -> Iterator[tuple[subprocess.Po
 @pytest.fixture
 def port() -> int:
     """The first of 30 consecutive free ports."""
-    while (found := free_ports(30)) != [*range(found[0], found[0] + 30)]:
+    while (ports := free_ports(30)) != [*range(ports[0], ports[0] + 30)]:
         pass
-    return found[0]
+    return ports[0]
 
 
-def test_a_cluster_is_tried_out_and_taken_up_again(tmp_path: Path, port: int) -> None:
-    base, person = tmp_path / "cluster", Person(tmp_path / "home")
-    with local(person, base, port) as (process, lines):
+def test_start_stop_and_resume(tmp_path: Path, port: int) -> None:
+    base, person = tmp_path / "cluster", CliUser(tmp_path / "home")
+    with run_local_cluster(person, base, port) as (process, lines):
         assert [line.split()[0] for line in lines[:4]] == ["n1", "n2", "n3", "ca"]
         export = dict(part.split("=", 1) for part in lines[-1].split()[1:])
         person.environment |= export
@@ -58,18 +58,18 @@ def test_a_cluster_is_tried_out_and_taken_up_again(tmp_path: Path, port: int) ->
         process.send_signal(signal.SIGTERM)
         assert process.wait(WAIT) == 0
     assert all_exited(base)
-    with local(person, base, port) as (process, lines):
+    with run_local_cluster(person, base, port) as (process, lines):
         assert "ada" in person.run("user", "list").out
         process.kill()
         process.wait(WAIT)
         assert all_exited(base)
 
 
-def test_a_port_that_is_taken_ends_all_with_words(tmp_path: Path, port: int) -> None:
+def test_port_conflict_stops_all_nodes(tmp_path: Path, port: int) -> None:
     with socket.create_server(("127.0.0.1", port + 10)):
-        person = Person(tmp_path / "home")
-        ran = person.run("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))
-    assert ran.status == 1
-    assert "n2 exited with status 1" in ran.err
-    assert f"127.0.0.1:{port + 10}" in ran.err
+        person = CliUser(tmp_path / "home")
+        result = person.run("cluster", "local", "--dir", str(tmp_path / "cluster"), "--base-port", str(port))
+    assert result.status == 1
+    assert "n2 exited with status 1" in result.err
+    assert f"127.0.0.1:{port + 10}" in result.err
     assert all_exited(tmp_path / "cluster")

@@ -12,97 +12,99 @@ import pytest
 from nats.js import JetStreamContext
 from nats.js.errors import APIError
 
-from tests.support.cluster import Cluster, Health, cluster
+from tests.support.clients import tail
+from tests.support.cluster import Cluster, Health, open_cluster
 from tests.support.internals import context_of
-from tests.support.load import each_once_and_in_order, post
-from tests.support.people import tail
+from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.system.cluster.workload import add_users_until
 from unibus.crypto.nkeys import SigningKey, encode_seed
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.monitor import BLOBS, RECORDS
+from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
 MESSAGES = 6_000
-STREAMS = {STREAM, RECORDS, BLOBS}
+STREAMS = {STREAM, RECORDS_STREAM, BLOBS_STREAM}
 
 
 @asynccontextmanager
-async def stock(made: Cluster, node: str, operator: SigningKey) -> AsyncIterator[JetStreamContext]:
-    url = f"tls://127.0.0.1:{made[node].place.nats_port}"
+async def connect_operator(nodes: Cluster, node: str, operator: SigningKey) -> AsyncIterator[JetStreamContext]:
+    url = f"tls://127.0.0.1:{nodes[node].spec.nats_port}"
     seed = encode_seed("U", operator.seed)
-    client = await nats.connect(url, tls=made.tls, nkeys_seed_str=seed, allow_reconnect=False)
+    client = await nats.connect(url, tls=nodes.tls, nkeys_seed_str=seed, allow_reconnect=False)
     try:
         yield client.jetstream()
     finally:
         await client.close()
 
 
-def copies(told: Health) -> dict[str, int]:
-    return {name: one["replicas"] for name, one in told["cluster"]["streams"].items()}
+def replica_counts(health: Health) -> dict[str, int]:
+    return {name: item["replicas"] for name, item in health["cluster"]["streams"].items()}
 
 
-def available(told: Health) -> bool:
-    return bool(told["status"] == "ok" and told["store"]["ha"] and told["cluster"]["ha"])
+def is_highly_available(health: Health) -> bool:
+    return bool(health["status"] == "ok" and health["store"]["ha"] and health["cluster"]["ha"])
 
 
-async def test_a_stock_client_has_everything_kept_on_three_nodes_under_load(tmp_path: Path) -> None:
+async def test_operator_scales_under_load(tmp_path: Path) -> None:
     operator = SigningKey.from_seed(os.urandom(32))
     content = os.urandom(3_000_000)
-    async with cluster(tmp_path / "cluster") as made:
-        for node in made.nodes:
-            node.variables["UNIBUS_KV_REPLICAS"] = "1"
-        made["n2"].variables["UNIBUS_NATS_OPERATOR"] = operator.public  # it need not be the same on all nodes
-        await made.start()
-        assert {name: one["broker"]["operator"] for name, one in (await made.well()).items()} == {
+    async with open_cluster(tmp_path / "cluster") as nodes:
+        for node in nodes.nodes:
+            node.env["UNIBUS_KV_REPLICAS"] = "1"
+        nodes["n2"].env["UNIBUS_NATS_OPERATOR"] = operator.public  # it need not be the same on all nodes
+        await nodes.start()
+        assert {name: item["broker"]["operator"] for name, item in (await nodes.wait_healthy()).items()} == {
             "n1": False,
             "n2": True,
             "n3": False,
         }
-        await made.found("bob")
+        await nodes.bootstrap("bob")
         async with AsyncExitStack() as stack:
-            ada = await stack.enter_async_context(made.enter("ada", "n1"))
-            bob = await stack.enter_async_context(made.enter("bob", "n3"))
+            ada = await stack.enter_async_context(nodes.connect_as("ada", "n1"))
+            bob = await stack.enter_async_context(nodes.connect_as("bob", "n3"))
             room = await ada.create_room("growing")
             await room.add("bob")
             blob = await room.put_blob(BytesIO(content), "a file")
-            alone = await made.until(lambda told: set(copies(told)) == STREAMS)
-            assert [copies(told) for told in alone.values()] == [dict.fromkeys(STREAMS, 1)] * 3
-            assert not any(told["store"]["ha"] or told["cluster"]["ha"] for told in alone.values())
-            reading = await stack.enter_async_context(tail(await bob.room("growing")))
-            over = asyncio.Event()
-            admitting = asyncio.create_task(add_users_until(ada, over))
-            posting = asyncio.create_task(post(room, MESSAGES))
-            await reading.until(MESSAGES // 10)
-            tool = await stack.enter_async_context(stock(made, "n2", operator))
+            before = await nodes.wait_for(lambda health: set(replica_counts(health)) == STREAMS)
+            assert [replica_counts(health) for health in before.values()] == [dict.fromkeys(STREAMS, 1)] * 3
+            assert not any(health["store"]["ha"] or health["cluster"]["ha"] for health in before.values())
+            reader = await stack.enter_async_context(tail(await bob.room("growing")))
+            stop = asyncio.Event()
+            add_task = asyncio.create_task(add_users_until(ada, stop))
+            send_task = asyncio.create_task(send_numbered(room, MESSAGES))
+            await reader.wait_for(MESSAGES // 10)
+            jetstream = await stack.enter_async_context(connect_operator(nodes, "n2", operator))
             for name in sorted(STREAMS):
-                found = await tool.stream_info(name)
-                raised = await tool.update_stream(found.config, num_replicas=3)
-                assert (found.config.num_replicas, raised.config.num_replicas) == (1, 3)
-            acknowledged = await posting
-            over.set()
-            admitted = await admitting
-            await made.until(available)
-            await reading.until(MESSAGES)
-            each_once_and_in_order(acknowledged, reading)
-            found = await tool.stream_info(BLOBS)
+                info = await jetstream.stream_info(name)
+                updated = await jetstream.update_stream(info.config, num_replicas=3)
+                assert (info.config.num_replicas, updated.config.num_replicas) == (1, 3)
+            positions = await send_task
+            stop.set()
+            handles = await add_task
+            await nodes.wait_for(is_highly_available)
+            await reader.wait_for(MESSAGES)
+            assert_delivered_once_in_order(positions, reader)
+            info = await jetstream.stream_info(BLOBS_STREAM)
             with pytest.raises(APIError, match="cannot lower the replica count from 3"):
-                await tool.update_stream(found.config, num_replicas=1)
-            asked = await stack.enter_async_context(made.enter("ada", "n2", only=True))
-            trail = [one for one in (await context_of(asked).api.audit(0, 0)).entries if one.action == "bus.scale"]
-            assert {(one.actor, one.target, one.origin, one.facts["replicas"]) for one in trail} == {
+                await jetstream.update_stream(info.config, num_replicas=1)
+            admin = await stack.enter_async_context(nodes.connect_as("ada", "n2", only=True))
+            entries = [
+                item for item in (await context_of(admin).api.get_audit_log(0, 0)).entries if item.action == "bus.scale"
+            ]
+            assert {(item.actor, item.target, item.origin, item.facts["replicas"]) for item in entries} == {
                 (operator.public, name, "127.0.0.1", 3) for name in STREAMS
             }
-        (await made.leader()).kill_child()
-        await made["n3"].stop()
-        await made["n3"].start()  # still configured with one replica
-        told = await made.until(available)
-        assert [copies(one) for one in told.values()] == [dict.fromkeys(STREAMS, 3)] * 3
-        async with made.enter("bob", "n3", only=True) as bob:
+        (await nodes.leader()).kill_broker()
+        await nodes["n3"].stop()
+        await nodes["n3"].start()  # still configured with one replica
+        health = await nodes.wait_for(is_highly_available)
+        assert [replica_counts(item) for item in health.values()] == [dict.fromkeys(STREAMS, 3)] * 3
+        async with nodes.connect_as("bob", "n3", only=True) as bob:
             room = await bob.room("growing")
-            assert {user.handle for user in await bob.users()} >= set(admitted)
+            assert {user.handle for user in await bob.users()} >= set(handles)
             await room.get_blob(blob, tmp_path / "copy")
-            async with tail(room) as again:
-                await again.until(MESSAGES)
-                each_once_and_in_order(acknowledged, again)
+            async with tail(room) as second_reader:
+                await second_reader.wait_for(MESSAGES)
+                assert_delivered_once_in_order(positions, second_reader)
     assert (tmp_path / "copy").read_bytes() == content

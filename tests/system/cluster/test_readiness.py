@@ -6,42 +6,44 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.support.cluster import WAIT, Cluster, ClusterNode, cluster
+from tests.support.cluster import TIMEOUT, Cluster, ClusterNode, open_cluster
 
 pytestmark = pytest.mark.slow
 
 
-async def ready(found: Cluster, node: ClusterNode) -> tuple[int, str]:
+async def get_readyz(nodes: Cluster, node: ClusterNode) -> tuple[int, str]:
     async with (
-        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=found.tls)) as session,
+        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=nodes.tls)) as session,
         session.get(f"{node.url}/readyz") as response,
     ):
         return response.status, (await response.text()).strip()
 
 
-async def ready_where(found: Cluster, node: ClusterNode, status: int) -> str:
-    async with asyncio.timeout(WAIT):
+async def wait_for_readyz(nodes: Cluster, node: ClusterNode, status: int) -> str:
+    async with asyncio.timeout(TIMEOUT):
         while True:
-            said = await ready(found, node)
-            if said[0] == status:
-                return said[1]
+            result = await get_readyz(nodes, node)
+            if result[0] == status:
+                return result[1]
             await asyncio.sleep(0.02)
 
 
-async def test_a_dead_node_makes_no_other_unready(tmp_path: Path) -> None:
-    async with cluster(tmp_path) as made:
-        await made.start()
-        await made.found()
-        n1, n2, n3 = made.nodes
-        assert [await ready(made, node) for node in made.nodes] == [(200, "ready")] * 3
+async def test_dead_peer_does_not_affect_readiness(tmp_path: Path) -> None:
+    async with open_cluster(tmp_path) as nodes:
+        await nodes.start()
+        await nodes.bootstrap()
+        n1, n2, n3 = nodes.nodes
+        assert [await get_readyz(nodes, node) for node in nodes.nodes] == [(200, "ready")] * 3
         await n3.kill()
-        await made.until(lambda told: any("node n3 was last seen" in reason for reason in told["reasons"]), (n1, n2))
-        assert [await ready_where(made, node, 200) for node in (n1, n2)] == ["ready"] * 2
+        await nodes.wait_for(
+            lambda health: any("node n3 was last seen" in reason for reason in health["reasons"]), (n1, n2)
+        )
+        assert [await wait_for_readyz(nodes, node, 200) for node in (n1, n2)] == ["ready"] * 2
         await n3.start()
-        status, said = await ready(made, n3)
-        assert (status, "ready" in said.splitlines()) == (503, False)  # it has not joined the cluster yet
-        assert await ready_where(made, n3, 200) == "ready"
-        ending = asyncio.create_task(n3.stop())
-        assert "this node is shutting down: use another node" in await ready_where(made, n3, 503)
-        assert await ending == 0
-        assert [await ready_where(made, node, 200) for node in (n1, n2)] == ["ready"] * 2
+        status, text = await get_readyz(nodes, n3)
+        assert (status, "ready" in text.splitlines()) == (503, False)  # it has not joined the cluster yet
+        assert await wait_for_readyz(nodes, n3, 200) == "ready"
+        stop_task = asyncio.create_task(n3.stop())
+        assert "this node is shutting down: use another node" in await wait_for_readyz(nodes, n3, 503)
+        assert await stop_task == 0
+        assert [await wait_for_readyz(nodes, node, 200) for node in (n1, n2)] == ["ready"] * 2

@@ -5,27 +5,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import cluster
+from tests.support.clients import tail
+from tests.support.cluster import open_cluster
 from tests.support.internals import context_of
-from tests.support.people import tail
 from unibus import PublishFuture
 
 pytestmark = pytest.mark.slow
 
 
 async def test_order_is_kept_while_scaling_to_three_replicas(tmp_path: Path) -> None:
-    async with cluster(tmp_path / "cluster") as nodes:
+    async with open_cluster(tmp_path / "cluster") as nodes:
         for node in nodes.nodes:
-            node.variables["UNIBUS_KV_REPLICAS"] = "1"
+            node.env["UNIBUS_KV_REPLICAS"] = "1"
         await nodes.start()
-        await nodes.found()
-        async with nodes.enter("ada") as ada:
+        await nodes.bootstrap()
+        async with nodes.connect_as("ada") as ada:
             room = await ada.create_room("ops")
             await room.send("start")
 
             async def scale() -> None:
-                await context_of(ada).api.keep_on(3)
-                await nodes.until(lambda health: health["status"] == "ok" and health["cluster"]["ha"])
+                await context_of(ada).api.set_replicas(3)
+                await nodes.wait_for(lambda health: health["status"] == "ok" and health["cluster"]["ha"])
 
             sent: list[PublishFuture] = []
             async with asyncio.TaskGroup() as tasks:
@@ -36,5 +36,5 @@ async def test_order_is_kept_while_scaling_to_three_replicas(tmp_path: Path) -> 
             positions = [await message for message in sent]
             assert positions == sorted(set(positions))
             async with tail(room) as reader:
-                assert await reader.until(len(sent) + 1) == ["start", *map(str, range(len(sent)))]
-                assert reader.refused == []
+                assert await reader.wait_for(len(sent) + 1) == ["start", *map(str, range(len(sent)))]
+                assert reader.rejected == []

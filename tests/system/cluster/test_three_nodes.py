@@ -13,16 +13,16 @@ from pathlib import Path
 import pytest
 from yarl import URL
 
-from tests.integration.cli.commands import UNIBUS
 from tests.support.builders import identity
-from tests.support.captured import Captured, session
+from tests.support.captured_requests import CapturedRequest, tls_session
+from tests.support.cli import UNIBUS
+from tests.support.clients import tail
 from tests.support.cluster import Cluster, ClusterNode
-from tests.support.daemon import refused
-from tests.support.load import each_once_and_in_order, post
-from tests.support.people import tail
-from tests.support.processes import nats_servers
+from tests.support.daemon import run_until_exit
+from tests.support.load import assert_delivered_once_in_order, send_numbered
+from tests.support.processes import nats_server_pids
 from tests.system.cluster.workload import add_users_until
-from unibus.client._http.exchange import Exchange
+from unibus.client._http.session import SignedSession
 from unibus.client.identities.bootstrap import create_bus
 from unibus.crypto.httpsig import NONCE_HEADER
 from unibus.deploy.ports import free_nodes
@@ -40,80 +40,89 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 MESSAGES = 6_000
 
 
-async def test_a_token_that_was_not_used_is_good_for_nothing(whole: Cluster) -> None:
+async def test_unused_bootstrap_tokens_are_invalidated(shared_cluster: Cluster) -> None:
     with pytest.raises(BootstrapTokenError):
-        await create_bus(whole["n1"].url, identity("mallory"), whole.spent, "mallory", tls=whole.tls)
-    assert not any(whole.token(node.name).exists() for node in whole.nodes)
+        await create_bus(
+            shared_cluster["n1"].url, identity("mallory"), shared_cluster.used_token, "mallory", tls=shared_cluster.tls
+        )
+    assert not any(shared_cluster.token_path(node.name).exists() for node in shared_cluster.nodes)
 
 
 @pytest.mark.smoke
-async def test_removal_disconnects_reader_on_another_node(whole: Cluster) -> None:
+async def test_removal_disconnects_reader_on_another_node(shared_cluster: Cluster) -> None:
     async with AsyncExitStack() as stack:
-        ada = await stack.enter_async_context(whole.enter("ada", "n1"))
-        bob = await stack.enter_async_context(whole.enter("bob", "n2", only=True))
+        ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1"))
+        bob = await stack.enter_async_context(shared_cluster.connect_as("bob", "n2", only=True))
         room = await ada.create_room("removal")
         await room.add("bob")
-        reading = await stack.enter_async_context(tail(await bob.room("removal")))
+        reader = await stack.enter_async_context(tail(await bob.room("removal")))
         await room.send("with bob")
-        await reading.until(1)
+        await reader.wait_for(1)
         await room.remove("bob")
         await room.send("without bob")
-        assert isinstance(await reading.end(), NotFoundError)
-        assert reading.texts == ["with bob"]
+        assert isinstance(await reader.wait_error(), NotFoundError)
+        assert reader.texts == ["with bob"]
         with pytest.raises(NotFoundError):
             await bob.room("removal")
 
 
-async def test_a_revocation_cuts_who_is_on_another_node(whole: Cluster) -> None:
+async def test_revocation_disconnects_user_on_another_node(shared_cluster: Cluster) -> None:
     async with AsyncExitStack() as stack:
-        ada = await stack.enter_async_context(whole.enter("ada", "n1"))
-        dave = await stack.enter_async_context(whole.enter("dave", "n3", only=True))
+        ada = await stack.enter_async_context(shared_cluster.connect_as("ada", "n1"))
+        dave = await stack.enter_async_context(shared_cluster.connect_as("dave", "n3", only=True))
         room = await ada.create_room("revocation")
         await room.add("dave")
-        reading = await stack.enter_async_context(tail(await dave.room("revocation")))
+        reader = await stack.enter_async_context(tail(await dave.room("revocation")))
         await room.send("with dave")
-        await reading.until(1)
+        await reader.wait_for(1)
         await ada.revoke_user("dave")
         await room.send("without dave")
-        assert isinstance(await reading.end(), UnknownUserError | NotFoundError)
-        assert reading.texts == ["with dave"]
-    for node in whole.nodes:
+        assert isinstance(await reader.wait_error(), UnknownUserError | NotFoundError)
+        assert reader.texts == ["with dave"]
+    for node in shared_cluster.nodes:
         with pytest.raises(UnknownUserError):
-            async with whole.enter("dave", node.name, only=True):
+            async with shared_cluster.connect_as("dave", node.name, only=True):
                 pass
 
 
-async def test_a_request_is_taken_by_one_node_once(whole: Cluster) -> None:
+async def test_replay_is_rejected_cluster_wide(shared_cluster: Cluster) -> None:
     """The signed URL is valid for all nodes, as behind a load balancer."""
-    async with whole.enter("bob") as bob, session(whole.tls) as wire:
-        captured = Captured.by(identity("bob"), bob.id)
-        answers = await asyncio.gather(*(captured.send(wire, node.url) for node in whole.nodes * 3))
-    assert sorted(answers) == [200] + [401] * 8
+    async with shared_cluster.connect_as("bob") as bob, tls_session(shared_cluster.tls) as http:
+        captured = CapturedRequest.create(identity("bob"), bob.id)
+        statuses = await asyncio.gather(*(captured.send(http, node.url) for node in shared_cluster.nodes * 3))
+    assert sorted(statuses) == [200] + [401] * 8
 
 
-async def test_a_request_that_names_a_nodes_nonce_is_taken_by_that_node_alone(whole: Cluster) -> None:
+async def test_server_nonce_is_valid_only_on_its_node(shared_cluster: Cluster) -> None:
     """The signed URL is valid for all nodes, as behind a load balancer."""
-    async with whole.enter("bob") as bob, session(whole.tls) as wire:
-        async with wire.get(f"{whole['n2'].url}/v1/bus") as answer:
-            given = answer.headers[NONCE_HEADER]
-        captured = Captured.by(identity("bob"), bob.id, given=given)
-        answers = await asyncio.gather(*(captured.send(wire, node.url) for node in whole.nodes * 3))
-        assert sorted(answers) == [200] + [401] * 8
-        assert [answers[at] for at, node in enumerate(whole.nodes * 3) if node.name != "n2"] == [401] * 6
+    async with shared_cluster.connect_as("bob") as bob, tls_session(shared_cluster.tls) as http:
+        async with http.get(f"{shared_cluster['n2'].url}/v1/bus") as response:
+            server_nonce = response.headers[NONCE_HEADER]
+        captured = CapturedRequest.create(identity("bob"), bob.id, server_nonce=server_nonce)
+        statuses = await asyncio.gather(*(captured.send(http, node.url) for node in shared_cluster.nodes * 3))
+        assert sorted(statuses) == [200] + [401] * 8
+        assert [statuses[index] for index, node in enumerate(shared_cluster.nodes * 3) if node.name != "n2"] == [
+            401
+        ] * 6
 
 
-async def test_a_node_that_has_not_heard_of_what_was_acknowledged_does_not_answer(whole: Cluster) -> None:
+async def test_stale_node_does_not_serve(shared_cluster: Cluster) -> None:
     """This must hold even if the nonce is claimed in memory, without contacting other nodes."""
-    leader = await whole.leader()
-    deaf = next(node for node in whole.nodes if node is not leader)
-    async with whole.enter("ada", leader.name, only=True) as ada, asking(whole, "erin") as exchange:
+    leader = await shared_cluster.leader()
+    stale_node = next(node for node in shared_cluster.nodes if node is not leader)
+    async with (
+        shared_cluster.connect_as("ada", leader.name, only=True) as ada,
+        open_exchange(shared_cluster, "erin") as exchange,
+    ):
 
         async def head() -> int:
-            async with exchange.ask(URL(deaf.url), "GET", URL("/v1/directory/records?after=0"), bus=ada.id) as answer:
-                return int((await answer.json())["head"]["sequence"])
+            async with exchange.request(
+                URL(stale_node.url), "GET", URL("/v1/directory/records?after=0"), bus=ada.id
+            ) as response:
+                return int((await response.json())["head"]["sequence"])
 
         before = await head()
-        servers = nats_servers(deaf.data_dir)
+        servers = nats_server_pids(stale_node.data_dir)
         assert servers
         try:
             for server in servers:
@@ -124,13 +133,16 @@ async def test_a_node_that_has_not_heard_of_what_was_acknowledged_does_not_answe
         finally:
             for server in servers:
                 os.kill(server, signal.SIGCONT)
-        await whole.well()
+        await shared_cluster.wait_healthy()
         assert await head() == before + 1
 
 
-async def test_a_blob_is_fetched_from_another_node(whole: Cluster, tmp_path: Path) -> None:
+async def test_a_blob_is_fetched_from_another_node(shared_cluster: Cluster, tmp_path: Path) -> None:
     content = os.urandom(3_000_000)
-    async with whole.enter("ada", "n1", only=True) as ada, whole.enter("carol", "n3", only=True) as carol:
+    async with (
+        shared_cluster.connect_as("ada", "n1", only=True) as ada,
+        shared_cluster.connect_as("carol", "n3", only=True) as carol,
+    ):
         room = await ada.create_room("blobs")
         await room.add("carol")
         blob = await room.put_blob(BytesIO(content), "a file")
@@ -138,49 +150,49 @@ async def test_a_blob_is_fetched_from_another_node(whole: Cluster, tmp_path: Pat
     assert (tmp_path / "copy").read_bytes() == content
 
 
-def posture(whole: Cluster, *urls: str) -> subprocess.CompletedProcess[str]:
-    command = [str(UNIBUS), "--ca", str(whole.ca), "posture", *urls]
+def run_posture(shared_cluster: Cluster, *urls: str) -> subprocess.CompletedProcess[str]:
+    command = [str(UNIBUS), "--ca", str(shared_cluster.ca), "posture", *urls]
     return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
 
 
-async def test_the_leaders_node_is_killed_under_load_and_nothing_fails(whole: Cluster) -> None:
-    leader = await whole.leader()
+async def test_leader_crash_under_load(shared_cluster: Cluster) -> None:
+    leader = await shared_cluster.leader()
     async with AsyncExitStack() as stack:
-        ada = await stack.enter_async_context(whole.enter("ada", leader.name))
-        carol = await stack.enter_async_context(whole.enter("carol", leader.name))
+        ada = await stack.enter_async_context(shared_cluster.connect_as("ada", leader.name))
+        carol = await stack.enter_async_context(shared_cluster.connect_as("carol", leader.name))
         room = await ada.create_room("load")
         await room.add("carol")
-        reading = await stack.enter_async_context(tail(await carol.room("load")))
-        over = asyncio.Event()
-        admitting = asyncio.create_task(add_users_until(ada, over))
-        posting = asyncio.create_task(post(room, MESSAGES))
-        await reading.until(MESSAGES // 10)
+        reader = await stack.enter_async_context(tail(await carol.room("load")))
+        stop = asyncio.Event()
+        add_task = asyncio.create_task(add_users_until(ada, stop))
+        send_task = asyncio.create_task(send_numbered(room, MESSAGES))
+        await reader.wait_for(MESSAGES // 10)
         await leader.kill()
-        acknowledged = await posting
-        over.set()
-        admitted = await admitting
-        await reading.until(MESSAGES)
-        each_once_and_in_order(acknowledged, reading)
-        assert {user.handle for user in await ada.users()} >= set(admitted)
-        assert len(admitted) > 1
-        urls = [node.url for node in whole.nodes]
-        missing = await asyncio.to_thread(posture, whole, *urls)
-        assert (missing.returncode, "unreachable" in missing.stdout) == (1, True)
+        positions = await send_task
+        stop.set()
+        handles = await add_task
+        await reader.wait_for(MESSAGES)
+        assert_delivered_once_in_order(positions, reader)
+        assert {user.handle for user in await ada.users()} >= set(handles)
+        assert len(handles) > 1
+        urls = [node.url for node in shared_cluster.nodes]
+        degraded = await asyncio.to_thread(run_posture, shared_cluster, *urls)
+        assert (degraded.returncode, "unreachable" in degraded.stdout) == (1, True)
         await leader.start()
-        await whole.well()
-        async with whole.enter("carol", leader.name, only=True) as again:
-            assert {user.handle for user in await again.users()} >= set(admitted)
-            async with tail(await again.room("load")) as once_more:
-                await once_more.until(MESSAGES)
-                each_once_and_in_order(acknowledged, once_more)
-    green = await asyncio.to_thread(posture, whole, *urls)
-    assert (green.returncode, green.stderr) == (0, "")
+        await shared_cluster.wait_healthy()
+        async with shared_cluster.connect_as("carol", leader.name, only=True) as reconnected:
+            assert {user.handle for user in await reconnected.users()} >= set(handles)
+            async with tail(await reconnected.room("load")) as second_reader:
+                await second_reader.wait_for(MESSAGES)
+                assert_delivered_once_in_order(positions, second_reader)
+    healthy = await asyncio.to_thread(run_posture, shared_cluster, *urls)
+    assert (healthy.returncode, healthy.stderr) == (0, "")
 
 
 @asynccontextmanager
-async def asking(whole: Cluster, name: str) -> AsyncIterator[Exchange]:
+async def open_exchange(shared_cluster: Cluster, name: str) -> AsyncIterator[SignedSession]:
     """Open a signing HTTP client without failover."""
-    exchange = Exchange(identity(name).signing, time.time, 10.0, whole.tls)
+    exchange = SignedSession(identity(name).signing, time.time, 10.0, shared_cluster.tls)
     await exchange.open()
     try:
         yield exchange
@@ -188,80 +200,86 @@ async def asking(whole: Cluster, name: str) -> AsyncIterator[Exchange]:
         await exchange.close()
 
 
-async def ask(whole: Cluster, node: ClusterNode, bus: str) -> list[UnibusError | None]:
+async def request_errors(shared_cluster: Cluster, node: ClusterNode, bus: str) -> list[UnibusError | None]:
     """Send one request without a server nonce and one with, and return their errors."""
 
-    async def refusal(*, named: bool) -> UnibusError | None:
-        async with asking(whole, "ada") as exchange:
-            if named:
+    async def attempt(*, with_server_nonce: bool) -> UnibusError | None:
+        async with open_exchange(shared_cluster, "ada") as exchange:
+            if with_server_nonce:
                 with suppress(UnibusError):
-                    async with exchange.ask(URL(node.url), "GET", URL("/v1/bus"), bus=None):
+                    async with exchange.request(URL(node.url), "GET", URL("/v1/bus"), bus=None):
                         pass
             try:
-                async with exchange.ask(URL(node.url), "GET", URL("/v1/directory/records?after=0"), bus=bus):
+                async with exchange.request(URL(node.url), "GET", URL("/v1/directory/records?after=0"), bus=bus):
                     return None
             except UnibusError as error:
                 return error
 
-    return list(await asyncio.gather(refusal(named=False), refusal(named=True)))
+    return list(await asyncio.gather(attempt(with_server_nonce=False), attempt(with_server_nonce=True)))
 
 
-async def test_without_a_quorum_all_fails_closed_with_words_and_comes_back_by_itself(whole: Cluster) -> None:
-    left, *lost = whole.nodes
-    async with whole.enter("ada", "n1") as ada:
+async def test_quorum_loss_fails_closed_and_recovers(shared_cluster: Cluster) -> None:
+    survivor, *lost = shared_cluster.nodes
+    async with shared_cluster.connect_as("ada", "n1") as ada:
         room = await ada.create_room("quorum")
         await asyncio.gather(*(node.kill() for node in lost))
         try:
-            refusals = await ask(whole, left, ada.id)
-            assert all(isinstance(refusal, NoQuorumError | StorageUnavailableError) for refusal in refusals), refusals
-            alone = "the broker is down: waiting for the cluster: 1 of 3 nodes"
-            await whole.until(lambda told: not told["store"]["quorum"] and alone in told["reasons"], [left])
-            assert (await left.health())["status"] == "degraded"
-            assert all(isinstance(refusal, NoQuorumError) for refusal in await ask(whole, left, ada.id))
-            assert (await asyncio.to_thread(posture, whole, left.url)).returncode == 1
-            sending = asyncio.create_task(room.send("waits"))
+            errors = await request_errors(shared_cluster, survivor, ada.id)
+            assert all(isinstance(error, NoQuorumError | StorageUnavailableError) for error in errors), errors
+            reason = "the broker is down: waiting for the cluster: 1 of 3 nodes"
+            await shared_cluster.wait_for(
+                lambda health: not health["store"]["quorum"] and reason in health["reasons"], [survivor]
+            )
+            assert (await survivor.health())["status"] == "degraded"
+            assert all(
+                isinstance(error, NoQuorumError) for error in await request_errors(shared_cluster, survivor, ada.id)
+            )
+            assert (await asyncio.to_thread(run_posture, shared_cluster, survivor.url)).returncode == 1
+            send_task = asyncio.create_task(room.send("waits"))
         finally:
             await asyncio.gather(*(node.start() for node in lost))
-            await whole.well()
-        await sending
-        assert await ask(whole, left, ada.id) == [None, None]
+            await shared_cluster.wait_healthy()
+        await send_task
+        assert await request_errors(shared_cluster, survivor, ada.id) == [None, None]
 
 
-async def refusal_of(node: ClusterNode, *flags: str) -> str:
+async def startup_error(node: ClusterNode, *flags: str) -> str:
     """Start a node that must exit, and return its last line of output."""
     daemon = await node.spawn(*flags)
-    assert await daemon.ended() == 1
-    return daemon.said.splitlines()[-1]
+    assert await daemon.wait() == 1
+    return daemon.stderr.splitlines()[-1]
 
 
-async def test_a_node_that_does_not_agree_does_not_serve(whole: Cluster) -> None:
-    node = whole["n3"]
+async def test_mismatched_settings_prevent_startup(shared_cluster: Cluster) -> None:
+    node = shared_cluster["n3"]
     assert await node.stop() == 0
-    told = node.variables
+    environment = node.env
     try:
-        node.variables = {name: value for name, value in told.items() if not name.startswith("UNIBUS_TLS")}
-        assert "tls is off here and on on n" in await refusal_of(node)
-        assert "--bus-auth enforce" in await refusal_of(node, "--bus-auth", "warn")
-        status, said = await refused(node.data_dir, "--store", "kv")  # without its cluster flags
-        assert (status, "belongs to a cluster node" in said) == (1, True)
+        node.env = {name: value for name, value in environment.items() if not name.startswith("UNIBUS_TLS")}
+        assert "tls is off here and on on n" in await startup_error(node)
+        assert "--bus-auth enforce" in await startup_error(node, "--bus-auth", "warn")
+        status, text = await run_until_exit(node.data_dir, "--store", "kv")  # without its cluster flags
+        assert (status, "belongs to a cluster node" in text) == (1, True)
     finally:
-        node.variables = told
+        node.env = environment
         await node.start()
-        await whole.well()
+        await shared_cluster.wait_healthy()
 
 
-async def test_a_name_that_is_taken_is_refused(whole: Cluster) -> None:
+async def test_duplicate_node_name_is_rejected(shared_cluster: Cluster) -> None:
     (free,) = free_nodes(1)
-    second = ClusterNode(whole.base, [node.place for node in whole.nodes], whole["n2"].place)
-    second.data_dir = whole.base / "another"
-    second.variables |= {
-        "UNIBUS_DATA_DIR": str(second.data_dir),
+    duplicate = ClusterNode(
+        shared_cluster.base, [node.spec for node in shared_cluster.nodes], shared_cluster["n2"].spec
+    )
+    duplicate.data_dir = shared_cluster.base / "another"
+    duplicate.env |= {
+        "UNIBUS_DATA_DIR": str(duplicate.data_dir),
         "UNIBUS_HTTP_BIND": f"127.0.0.1:{free.http_port}",
         "UNIBUS_NATS_BIND": f"127.0.0.1:{free.nats_port}",
         "UNIBUS_CLUSTER_BIND": f"127.0.0.1:{free.route_port}",
     }
     try:
-        assert "called n2" in await refusal_of(second)
+        assert "called n2" in await startup_error(duplicate)
     finally:
-        await second.end()
-    await whole.well()
+        await duplicate.close()
+    await shared_cluster.wait_healthy()

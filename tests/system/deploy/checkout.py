@@ -16,30 +16,30 @@ from tests.system.deploy.hosts import Hosts
 PROGRAMS = Path(sys.executable).parent
 BUNDLE = "deploy/cluster/build/bundle"
 _FILES = (".gitignore", "LICENSE", "Makefile", "README.md", "pyproject.toml", "requirements.lock")
-_MADE = ("__pycache__", "*.egg-info", "build", "out", "secrets", "tls")
+_GENERATED = ("__pycache__", "*.egg-info", "build", "out", "secrets", "tls")
 
 
-def make_origin(at: Path) -> None:
+def create_origin(path: Path) -> None:
     """Create a repository with one commit of the files that the deployment tools need."""
-    at.mkdir()
+    path.mkdir()
     for name in _FILES:
-        shutil.copy(ROOT / name, at)
+        shutil.copy(ROOT / name, path)
     for name in ("src", "deploy"):
-        shutil.copytree(ROOT / name, at / name, ignore=shutil.ignore_patterns(*_MADE))
-    git(at, "init", "--quiet")
-    commit(at, "Initial commit")
+        shutil.copytree(ROOT / name, path / name, ignore=shutil.ignore_patterns(*_GENERATED))
+    git(path, "init", "--quiet")
+    commit(path, "Initial commit")
 
 
-def commit(at: Path, what: str) -> None:
+def commit(path: Path, message: str) -> None:
     """Commit everything."""
-    git(at, "add", "--all")
-    git(at, "-c", "user.name=ada", "-c", "user.email=ada@bus.example", "commit", "--quiet", "-m", what)
+    git(path, "add", "--all")
+    git(path, "-c", "user.name=ada", "-c", "user.email=ada@bus.example", "commit", "--quiet", "-m", message)
 
 
-def git(at: Path, *arguments: str | Path) -> None:
+def git(path: Path, *arguments: str | Path) -> None:
     """Run git, ignoring this machine's configuration."""
-    own = {"HOME": str(at), "PATH": os.defpath, "GIT_CONFIG_NOSYSTEM": "1"}
-    subprocess.run(["git", *arguments], cwd=at, env=own, check=True)  # noqa: S607 - found on PATH
+    environment = {"HOME": str(path), "PATH": os.defpath, "GIT_CONFIG_NOSYSTEM": "1"}
+    subprocess.run(["git", *arguments], cwd=path, env=environment, check=True)  # noqa: S607 - found on PATH
 
 
 def build_bundle(checkout: Path) -> None:
@@ -55,46 +55,46 @@ class Operator:
         self.home, self.origin, self.hosts = home, origin, hosts
         self.checkout = home / "checkout"
         self.base = self.checkout / "deploy"
-        self.settings = {"HOME": str(home), "PATH": f"{home}/bin:{os.defpath}", "GIT_CONFIG_NOSYSTEM": "1"}
+        self.environment = {"HOME": str(home), "PATH": f"{home}/bin:{os.defpath}", "GIT_CONFIG_NOSYSTEM": "1"}
         git(home, "clone", "--quiet", origin, self.checkout)
         shutil.copytree(bundle, self.checkout / BUNDLE)
-        tools, own = self.checkout / ".venv/bin", home / "bin"
-        for directory in (tools, own):
+        tools, user_bin = self.checkout / ".venv/bin", home / "bin"
+        for directory in (tools, user_bin):
             directory.mkdir(parents=True)
         (tools / "unibus").symlink_to(PROGRAMS / "unibus")
         (tools.parent / ".installed").touch()
-        (own / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{hosts.ssh_config}" "$@"\n')
-        (own / "ssh").chmod(0o755)
+        (user_bin / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F "{hosts.ssh_config}" "$@"\n')
+        (user_bin / "ssh").chmod(0o755)
 
-    def types(self, command: str) -> subprocess.CompletedProcess[str]:
+    def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a shell command in the clone."""
-        settings = [f"{name}={value}" for name, value in self.settings.items()]
-        shell = ["env", "-i", "-C", str(self.checkout), *settings, "bash", "-u", "-o", "pipefail", "-c", command]
+        environment = [f"{name}={value}" for name, value in self.environment.items()]
+        shell = ["env", "-i", "-C", str(self.checkout), *environment, "bash", "-u", "-o", "pipefail", "-c", command]
         return self.hosts.run(*shell)
 
-    def does(self, command: str) -> subprocess.CompletedProcess[str]:
+    def run_ok(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a command and assert that it succeeds."""
-        outcome = self.types(command)
-        assert outcome.returncode == 0, f"{command}: {outcome.stdout}{outcome.stderr}{self._logs()}"
-        return outcome
+        result = self.run(command)
+        assert result.returncode == 0, f"{command}: {result.stdout}{result.stderr}{self._logs()}"
+        return result
 
-    def refused(self, command: str) -> str:
+    def run_error(self, command: str) -> str:
         """Assert that a command fails, and return its standard error."""
-        outcome = self.types(command)
-        assert outcome.returncode == 1, f"{command}: {outcome.stdout}{outcome.stderr}"
-        return outcome.stderr
+        result = self.run(command)
+        assert result.returncode == 1, f"{command}: {result.stdout}{result.stderr}"
+        return result.stderr
 
-    def is_green(self) -> bool:
+    def wait_healthy(self) -> bool:
         """Wait up to a minute for `unibus posture` to pass."""
-        until = time.monotonic() + 60
-        while (outcome := self.types(POSTURE)).returncode:
-            assert time.monotonic() < until, outcome.stdout + outcome.stderr + self._logs()
+        deadline = time.monotonic() + 60
+        while (result := self.run(POSTURE)).returncode:
+            assert time.monotonic() < deadline, result.stdout + result.stderr + self._logs()
             time.sleep(0.5)
         return True
 
     def _logs(self) -> str:
         journal = "journalctl --no-pager --lines 8 --unit membershipd-cluster || true"
-        return "".join(f"\n{name}:\n{self.hosts.on(name, journal)}" for name in self.hosts.running)
+        return "".join(f"\n{name}:\n{self.hosts.run_on(name, journal)}" for name in self.hosts.running)
 
 
 POSTURE = ".venv/bin/unibus --ca deploy/tls/ca.crt posture deploy/cluster/nodes.env"

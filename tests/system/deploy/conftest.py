@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.deploy.checkout import BUNDLE, build_bundle, git, make_origin
+from tests.system.deploy.checkout import BUNDLE, build_bundle, create_origin, git
 
 
 @pytest.fixture(scope="session")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory that contains the `origin` repository and its `bundle`."""
     home = tmp_path_factory.mktemp("source")
-    make_origin(home / "origin")
+    create_origin(home / "origin")
     git(home, "clone", "--quiet", home / "origin", home / "clone")
     build_bundle(home / "clone")
     shutil.move(home / "clone" / BUNDLE, home / "bundle")

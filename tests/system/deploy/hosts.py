@@ -13,12 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from tests.support.cgroups import cgroups, remove_cgroup
-from tests.support.user_manager import until
+from tests.support.cgroups import cgroup_root, remove_cgroup
+from tests.support.user_manager import wait_until
 
-WAIT = 60.0  # seconds
+COMMAND_TIMEOUT = 60.0  # seconds
 
-_WORLD = """\
+_NETWORK_SCRIPT = """\
 set -eu
 mount --make-rprivate /
 mkdir -p /run/netns
@@ -31,7 +31,7 @@ ip link set bridge up
 echo ready
 exec sleep infinity
 """
-_HOST = """\
+_HOST_SCRIPT = """\
 set -eu
 name=$1 public=$2 wireguard=$3 cgroup=$4
 shift 4
@@ -50,7 +50,7 @@ exec nsenter "--net=/run/netns/$name" unshare --mount --pid --uts --ipc --cgroup
 _BOOT = Path(__file__).with_name("boot-host.sh")
 
 
-class Place(NamedTuple):
+class HostAddresses(NamedTuple):
     """A host's IP addresses."""
 
     public: str
@@ -60,45 +60,45 @@ class Place(NamedTuple):
 class Hosts:
     """A context manager that boots one host per entry of `addresses`, with ssh access for root."""
 
-    def __init__(self, home: Path, places: Mapping[str, Place]) -> None:
-        self.home, self.places = home, places
+    def __init__(self, home: Path, addresses: Mapping[str, HostAddresses]) -> None:
+        self.home, self.addresses = home, addresses
         self.ssh_config = home / "ssh_config"
-        self._cgroup = cgroups() / f"unibus-hosts-{os.getpid()}-{time.monotonic_ns()}"
-        self._world: subprocess.Popen[bytes]
+        self._cgroup = cgroup_root() / f"unibus-hosts-{os.getpid()}-{time.monotonic_ns()}"
+        self._network: subprocess.Popen[bytes]
         self._hosts: dict[str, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> Self:
         scratch, ssh = self.home / "scratch", self.home / "ssh"
         scratch.mkdir(parents=True)
         ssh.mkdir()
-        self._make_keys(ssh)
+        self._generate_keys(ssh)
         namespaces = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        world = ["setpriv", "--pdeathsig", "KILL", *namespaces, "sh", "-c", _WORLD, "world", str(scratch)]
-        self._world = self._spawn(world, "world")
+        network = ["setpriv", "--pdeathsig", "KILL", *namespaces, "sh", "-c", _NETWORK_SCRIPT, "world", str(scratch)]
+        self._network = self._spawn(network, "world")
         try:
-            until(lambda: self._said("world") == "ready\n", "the network namespace", WAIT)
-            for name, place in self.places.items():
+            wait_until(lambda: self._read_log("world") == "ready\n", "the network namespace", COMMAND_TIMEOUT)
+            for name, address in self.addresses.items():
                 cgroup = self._cgroup / name
                 cgroup.mkdir(parents=True)
                 boot = ["sh", str(_BOOT), name, str(ssh), str(scratch / name)]
-                host = ["sh", "-c", _HOST, "host", name, *place, str(cgroup), *boot]
-                self._hosts[name] = self._spawn(self._inside(host), name)
-            for name in self.places:
-                until(partial(self._is_up, name), f"the host {name}", WAIT)
+                host = ["sh", "-c", _HOST_SCRIPT, "host", name, *address, str(cgroup), *boot]
+                self._hosts[name] = self._spawn(self._in_namespace(host), name)
+            for name in self.addresses:
+                wait_until(partial(self._is_up, name), f"the host {name}", COMMAND_TIMEOUT)
         except BaseException:
-            self._end()
+            self._stop()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._end()
+        self._stop()
 
     @property
     def running(self) -> list[str]:
         """The names of the hosts that have not been destroyed."""
         return list(self._hosts)
 
-    def lose(self, name: str) -> None:
+    def destroy(self, name: str) -> None:
         """Kill a host and remove its network link."""
         (self._cgroup / name / "cgroup.kill").write_text("1")
         self.run("ip", "link", "delete", name)
@@ -107,30 +107,30 @@ class Hosts:
 
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a command on the hosts' network, as the operator's machine."""
-        words = self._inside([str(word) for word in command])
-        return subprocess.run(words, capture_output=True, text=True, timeout=WAIT * 5, check=False)
+        arguments = self._in_namespace([str(word) for word in command])
+        return subprocess.run(arguments, capture_output=True, text=True, timeout=COMMAND_TIMEOUT * 5, check=False)
 
-    def on(self, name: str, script: str) -> str:
+    def run_on(self, name: str, script: str) -> str:
         """Run a shell script on a host, assert that it succeeds and return its output."""
-        outcome = self._ask(name, script)
-        assert outcome.returncode == 0, outcome.stdout + outcome.stderr
-        return outcome.stdout
+        result = self._ssh(name, script)
+        assert result.returncode == 0, result.stdout + result.stderr
+        return result.stdout
 
-    def _ask(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
-        return self.run("ssh", "-F", self.ssh_config, f"root@{self.places[name].public}", script)
+    def _ssh(self, name: str, script: str) -> subprocess.CompletedProcess[str]:
+        return self.run("ssh", "-F", self.ssh_config, f"root@{self.addresses[name].public}", script)
 
     def _is_up(self, name: str) -> bool:
-        assert self._hosts[name].poll() is None, self._said(name)
-        return self._ask(name, "systemctl is-system-running").stdout.strip() == "running"
+        assert self._hosts[name].poll() is None, self._read_log(name)
+        return self._ssh(name, "systemctl is-system-running").stdout.strip() == "running"
 
-    def _make_keys(self, ssh: Path) -> None:
+    def _generate_keys(self, ssh: Path) -> None:
         for key in (ssh / "host_key", self.home / "user_key"):
             keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", key.name, "-f", str(key)]
             subprocess.run(keygen, check=True)
         (ssh / "authorized_keys").write_text((self.home / "user_key.pub").read_text())
         key_line = (ssh / "host_key.pub").read_text().strip()
-        known = "".join(f"{place.public} {key_line}\n" for place in self.places.values())
-        (self.home / "known_hosts").write_text(known)
+        known_hosts = "".join(f"{address.public} {key_line}\n" for address in self.addresses.values())
+        (self.home / "known_hosts").write_text(known_hosts)
         home = shlex.quote(str(self.home))
         self.ssh_config.write_text(
             f"Host *\n  IdentityFile {home}/user_key\n  IdentitiesOnly yes\n  UserKnownHostsFile {home}/known_hosts\n"
@@ -141,21 +141,21 @@ class Hosts:
             "UsePAM no\nPermitRootLogin prohibit-password\nPasswordAuthentication no\nPidFile none\nMaxStartups 100\n"
         )
 
-    def _inside(self, command: list[str]) -> list[str]:
+    def _in_namespace(self, command: list[str]) -> list[str]:
         # setpriv has exec'd unshare, whose only child is the first process in the new namespaces.
-        (child,) = Path(f"/proc/{self._world.pid}/task/{self._world.pid}/children").read_text().split()
+        (child,) = Path(f"/proc/{self._network.pid}/task/{self._network.pid}/children").read_text().split()
         return ["nsenter", "--target", child, "--net", "--mount", "--pid", *command]
 
     def _spawn(self, command: list[str], name: str) -> subprocess.Popen[bytes]:
         with (self.home / f"{name}.log").open("wb") as log:
             return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
 
-    def _said(self, name: str) -> str:
+    def _read_log(self, name: str) -> str:
         return (self.home / f"{name}.log").read_text()
 
-    def _end(self) -> None:
-        for process in (self._world, *self._hosts.values()):
+    def _stop(self) -> None:
+        for process in (self._network, *self._hosts.values()):
             process.kill()
-        for process in (self._world, *self._hosts.values()):
+        for process in (self._network, *self._hosts.values()):
             process.wait()
         remove_cgroup(self._cgroup)

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.user_manager import until
+from tests.support.user_manager import wait_until
 from tests.system.deploy.checkout import Operator
-from tests.system.deploy.hosts import Hosts, Place
+from tests.system.deploy.hosts import HostAddresses, Hosts
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(600)]
 
 NAMES = ["magnus", "homer", "datardos"]
-PLACES = {name: Place(f"10.88.0.{number}", f"10.99.0.{number}") for number, name in enumerate(NAMES, 1)}
+ADDRESSES = {name: HostAddresses(f"10.88.0.{number}", f"10.99.0.{number}") for number, name in enumerate(NAMES, 1)}
 PATHS = {"magnus": "/opt/unibus", "homer": "/opt/unibus", "datardos": "/srv/unibus/node-3"}
 USERS = {"magnus": "root", "homer": "root", "datardos": "carol"}
 INSTALLED = ("cluster.env", "cluster.pass", "current", "installed", "tls/route.key", "tls/server.crt")
@@ -27,159 +27,162 @@ SHOW = "systemctl show membershipd-cluster --value --property"
 
 
 def url(name: str) -> str:
-    return f"https://{PLACES[name].public}:8470"
+    return f"https://{ADDRESSES[name].public}:8470"
 
 
-def state(operator: Operator) -> dict[str, str]:
+def snapshot(operator: Operator) -> dict[str, str]:
     """Snapshot everything on the hosts that a deployment could change."""
-    return {name: operator.hosts.on(name, STATE) for name in NAMES}
+    return {name: operator.hosts.run_on(name, STATE) for name in NAMES}
 
 
-def daemon(operator: Operator, name: str) -> int:
-    return int(operator.hosts.on(name, f"{SHOW} MainPID"))
+def daemon_pid(operator: Operator, name: str) -> int:
+    return int(operator.hosts.run_on(name, f"{SHOW} MainPID"))
 
 
 @pytest.fixture(scope="module")
 def operator(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     home = tmp_path_factory.mktemp("operator")
-    with Hosts(home / "hosts", PLACES) as hosts:
+    with Hosts(home / "hosts", ADDRESSES) as hosts:
         operator = Operator(home, source / "origin", source / "bundle", hosts)
-        hosts.on(
+        hosts.run_on(
             "datardos",
             "useradd --create-home --password '*' carol && echo 'carol ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/carol",
         )
-        rows = (f"NODE={name} {at.public} {at.wireguard} {USERS[name]} {PATHS[name]}\n" for name, at in PLACES.items())
+        rows = (
+            f"NODE={name} {address.public} {address.wireguard} {USERS[name]} {PATHS[name]}\n"
+            for name, address in ADDRESSES.items()
+        )
         (operator.base / "cluster" / "nodes.env").write_text("CLUSTER_NAME=trial\n" + "".join(rows))
         yield operator
 
 
-def test_a_cluster_is_installed_and_nothing_changes_without_being_told(operator: Operator) -> None:
+def test_dry_run_then_idempotent_install(operator: Operator) -> None:
     deploy = f"{CLUSTER} deploy --ssh-config {operator.hosts.ssh_config}"
-    assert "run generate-cluster-certs and generate-cluster-env first" in operator.refused(deploy)
-    operator.does(f"{CLUSTER} certs && {CLUSTER} env")
+    assert "run generate-cluster-certs and generate-cluster-env first" in operator.run_error(deploy)
+    operator.run_ok(f"{CLUSTER} certs && {CLUSTER} env")
 
-    before = state(operator)
-    dry = operator.does(deploy)
-    assert state(operator) == before
-    assert "nothing was changed" in dry.stderr
-    shown = [line for line in dry.stdout.splitlines() if line.startswith("HUMAN")]
-    assert len(shown) == 9  # three steps on each of three nodes
+    before = snapshot(operator)
+    dry_run = operator.run_ok(deploy)
+    assert snapshot(operator) == before
+    assert "nothing was changed" in dry_run.stderr
+    steps = [line for line in dry_run.stdout.splitlines() if line.startswith("HUMAN")]
+    assert len(steps) == 9  # three steps on each of three nodes
     secret = (operator.base / "cluster/secrets/cluster.pass").read_text().strip()
-    assert secret not in dry.stdout + dry.stderr
+    assert secret not in dry_run.stdout + dry_run.stderr
 
-    done = operator.does(f"{deploy} --yes")
-    assert [line for line in done.stdout.splitlines() if line.startswith("HUMAN")] == shown
-    after = state(operator)
+    result = operator.run_ok(f"{deploy} --yes")
+    assert [line for line in result.stdout.splitlines() if line.startswith("HUMAN")] == steps
+    after = snapshot(operator)
     for name in NAMES:
-        at = PATHS[name]
-        assert all(f"{at}/{path} " in after[name] for path in INSTALLED)
-        assert f"{at}/incoming" not in after[name]
-        keys = operator.hosts.on(name, f"stat -c '%a %U' {at}/cluster.pass {at}/tls/*.key")
+        prefix = PATHS[name]
+        assert all(f"{prefix}/{path} " in after[name] for path in INSTALLED)
+        assert f"{prefix}/incoming" not in after[name]
+        keys = operator.hosts.run_on(name, f"stat -c '%a %U' {prefix}/cluster.pass {prefix}/tls/*.key")
         assert set(keys.splitlines()) == {"600 unibus"}
-        assert operator.hosts.on(name, f"cat {at}/cluster.pass").strip() == secret
-        assert operator.hosts.on(name, f"{SHOW} LoadState,ActiveState,UnitFileState").split() == [
+        assert operator.hosts.run_on(name, f"cat {prefix}/cluster.pass").strip() == secret
+        assert operator.hosts.run_on(name, f"{SHOW} LoadState,ActiveState,UnitFileState").split() == [
             "loaded",
             "inactive",
             "disabled",
         ]
         # The service user must not be able to modify the installation.
-        write = f"touch {at}/x {at}/tls/x {at}/current/venv/x"
-        told = operator.hosts.on(name, f"setpriv --reuid unibus --clear-groups sh -c '{write}' 2>&1 || echo no")
-        assert told.count("Permission denied") == 3
-        assert told.endswith("no\n")
+        write = f"touch {prefix}/x {prefix}/tls/x {prefix}/current/venv/x"
+        output = operator.hosts.run_on(name, f"setpriv --reuid unibus --clear-groups sh -c '{write}' 2>&1 || echo no")
+        assert output.count("Permission denied") == 3
+        assert output.endswith("no\n")
 
-    again = operator.does(f"{deploy} --yes")
-    assert again.stdout == ""
-    assert "nothing to do" in again.stderr
-    assert state(operator) == after
+    rerun = operator.run_ok(f"{deploy} --yes")
+    assert rerun.stdout == ""
+    assert "nothing to do" in rerun.stderr
+    assert snapshot(operator) == after
 
-    operator.hosts.on("homer", "echo UNIBUS_BUS_AUTH=off >>/opt/unibus/cluster.env")
-    mended = operator.does(f"{deploy} --yes")
-    assert [line for line in mended.stdout.splitlines() if line.startswith("HUMAN")] == [
+    operator.hosts.run_on("homer", "echo UNIBUS_BUS_AUTH=off >>/opt/unibus/cluster.env")
+    repair = operator.run_ok(f"{deploy} --yes")
+    assert [line for line in repair.stdout.splitlines() if line.startswith("HUMAN")] == [
         "HUMAN  homer: upload files cluster.env",
         "HUMAN  homer: install",
     ]
-    assert "UNIBUS_BUS_AUTH=off" not in operator.hosts.on("homer", "cat /opt/unibus/cluster.env")
+    assert "UNIBUS_BUS_AUTH=off" not in operator.hosts.run_on("homer", "cat /opt/unibus/cluster.env")
 
 
-def test_a_stopped_cluster_that_has_served_is_changed_by_a_persons_word_only(operator: Operator) -> None:
-    operator.hosts.on("homer", "mkdir -p /var/lib/unibus/nats && echo >>/opt/unibus/cluster.env")
-    assert "lacks quorum" in operator.refused("deploy/cluster/deploy-cluster --yes")
-    assert operator.hosts.on("homer", "tail -c 1 /opt/unibus/cluster.env | od -An -c").split() == ["\\n"]
-    operator.does("deploy/cluster/deploy-cluster --yes --cluster-is-stopped")
-    operator.hosts.on("homer", "rm -r /var/lib/unibus")
+def test_stopped_cluster_requires_confirmation(operator: Operator) -> None:
+    operator.hosts.run_on("homer", "mkdir -p /var/lib/unibus/nats && echo >>/opt/unibus/cluster.env")
+    assert "lacks quorum" in operator.run_error("deploy/cluster/deploy-cluster --yes")
+    assert operator.hosts.run_on("homer", "tail -c 1 /opt/unibus/cluster.env | od -An -c").split() == ["\\n"]
+    operator.run_ok("deploy/cluster/deploy-cluster --yes --cluster-is-stopped")
+    operator.hosts.run_on("homer", "rm -r /var/lib/unibus")
 
 
-def test_it_is_rolled_up_a_node_at_a_time_and_its_first_admin_logs_in(operator: Operator) -> None:
-    before = state(operator)
-    planned = operator.does(f"{CLUSTER} roll")
-    assert "nothing was changed" in planned.stderr
-    assert state(operator) == before
-    done = operator.does(f"{CLUSTER} roll --yes")
-    assert done.stdout == planned.stdout
-    assert [line for line in done.stdout.splitlines() if line.startswith("HUMAN")] == [
+def test_roll_starts_nodes_in_order(operator: Operator) -> None:
+    before = snapshot(operator)
+    dry_run = operator.run_ok(f"{CLUSTER} roll")
+    assert "nothing was changed" in dry_run.stderr
+    assert snapshot(operator) == before
+    result = operator.run_ok(f"{CLUSTER} roll --yes")
+    assert result.stdout == dry_run.stdout
+    assert [line for line in result.stdout.splitlines() if line.startswith("HUMAN")] == [
         f"HUMAN  {name}: start" for name in NAMES
     ]
-    began = [int(operator.hosts.on(name, f"{SHOW} ActiveEnterTimestampMonotonic")) for name in NAMES]
-    assert began == sorted(began)
-    assert operator.is_green()
+    start_times = [int(operator.hosts.run_on(name, f"{SHOW} ActiveEnterTimestampMonotonic")) for name in NAMES]
+    assert start_times == sorted(start_times)
+    assert operator.wait_healthy()
     for name in NAMES:
-        health = operator.does(f".venv/bin/unibus --json --ca deploy/tls/ca.crt --url {url(name)} health").stdout
+        health = operator.run_ok(f".venv/bin/unibus --json --ca deploy/tls/ca.crt --url {url(name)} health").stdout
         assert '"replicas":3' in health.replace(" ", "")
-        assert operator.hosts.on(name, "systemctl is-enabled membershipd-cluster") == "enabled\n"
+        assert operator.hosts.run_on(name, "systemctl is-enabled membershipd-cluster") == "enabled\n"
 
-    token = operator.hosts.on("homer", "cat /var/lib/unibus/bootstrap-token").strip()
-    shared = ".venv/bin/unibus --ca deploy/tls/ca.crt --url"
-    operator.does(f"echo {token} | {shared} {url('homer')} init ada --token-file -")
+    token = operator.hosts.run_on("homer", "cat /var/lib/unibus/bootstrap-token").strip()
+    base_command = ".venv/bin/unibus --ca deploy/tls/ca.crt --url"
+    operator.run_ok(f"echo {token} | {base_command} {url('homer')} init ada --token-file -")
     for name in NAMES:
-        assert "ada" in operator.does(f"{shared} {url(name)} user list").stdout
-    assert operator.is_green()
+        assert "ada" in operator.run_ok(f"{base_command} {url(name)} user list").stdout
+    assert operator.wait_healthy()
 
 
-def test_the_daemon_runs_closed_in(operator: Operator) -> None:
+def test_daemon_is_sandboxed(operator: Operator) -> None:
     for name in NAMES:
-        pid = daemon(operator, name)
-        child = int(operator.hosts.on(name, f"pgrep --parent {pid} nats-server"))
+        pid = daemon_pid(operator, name)
+        child = int(operator.hosts.run_on(name, f"pgrep --parent {pid} nats-server"))
         for process in (pid, child):
             status = dict(
-                line.split(":\t", 1) for line in operator.hosts.on(name, f"cat /proc/{process}/status").splitlines()
+                line.split(":\t", 1) for line in operator.hosts.run_on(name, f"cat /proc/{process}/status").splitlines()
             )
             assert (status["NoNewPrivs"], status["Seccomp"], int(status["CapBnd"], 16)) == ("1", "2", 0)
-            assert status["Uid"].split()[0] == operator.hosts.on(name, "id -u unibus").strip()
+            assert status["Uid"].split()[0] == operator.hosts.run_on(name, "id -u unibus").strip()
         # Inside the sandbox the system is read-only, and home directories and devices are hidden.
         inside = f"nsenter --target {pid} --mount --user --setuid $(id -u unibus)"
-        operator.hosts.on(name, "touch /srv/left && chown unibus /srv/left")
-        seen = operator.hosts.on(name, f"{inside} sh -c 'echo >/srv/left; ls -A /root /home /dev' 2>&1 || true")
-        assert "/srv/left: Read-only file system" in seen
-        assert "/root': Permission denied" in seen
-        assert "tty1" not in seen
+        operator.hosts.run_on(name, "touch /srv/left && chown unibus /srv/left")
+        output = operator.hosts.run_on(name, f"{inside} sh -c 'echo >/srv/left; ls -A /root /home /dev' 2>&1 || true")
+        assert "/srv/left: Read-only file system" in output
+        assert "/root': Permission denied" in output
+        assert "tty1" not in output
 
 
-def test_a_killed_daemon_comes_back_and_so_does_a_killed_server(operator: Operator) -> None:
-    pid = daemon(operator, "magnus")
-    operator.hosts.on("magnus", f"kill -9 {pid}")
-    until(lambda: operator.hosts.on("magnus", f"{SHOW} NRestarts") == "1\n", "systemd to restart it")
-    assert operator.is_green()
-    pid = daemon(operator, "magnus")
-    operator.hosts.on("magnus", f"pkill -9 --parent {pid} nats-server")
-    assert operator.is_green()
-    assert daemon(operator, "magnus") == pid
+def test_killed_processes_are_restarted(operator: Operator) -> None:
+    pid = daemon_pid(operator, "magnus")
+    operator.hosts.run_on("magnus", f"kill -9 {pid}")
+    wait_until(lambda: operator.hosts.run_on("magnus", f"{SHOW} NRestarts") == "1\n", "systemd to restart it")
+    assert operator.wait_healthy()
+    pid = daemon_pid(operator, "magnus")
+    operator.hosts.run_on("magnus", f"pkill -9 --parent {pid} nats-server")
+    assert operator.wait_healthy()
+    assert daemon_pid(operator, "magnus") == pid
 
 
-def test_a_hung_daemon_is_ended_and_nobody_rolls_meanwhile(operator: Operator) -> None:
-    operator.hosts.on("homer", f"kill -STOP {daemon(operator, 'homer')}")
-    assert "the cluster lacks quorum without magnus" in operator.refused(f"{CLUSTER} roll --all --yes")
-    until(lambda: operator.hosts.on("homer", f"{SHOW} NRestarts") == "1\n", "the watchdog", 60)
-    assert "watchdog" in operator.hosts.on("homer", "journalctl --no-pager --unit membershipd-cluster").lower()
-    assert operator.is_green()
+def test_hung_daemon_blocks_roll_until_watchdog_fires(operator: Operator) -> None:
+    operator.hosts.run_on("homer", f"kill -STOP {daemon_pid(operator, 'homer')}")
+    assert "the cluster lacks quorum without magnus" in operator.run_error(f"{CLUSTER} roll --all --yes")
+    wait_until(lambda: operator.hosts.run_on("homer", f"{SHOW} NRestarts") == "1\n", "the watchdog", 60)
+    assert "watchdog" in operator.hosts.run_on("homer", "journalctl --no-pager --unit membershipd-cluster").lower()
+    assert operator.wait_healthy()
 
 
-def test_a_node_that_was_lost_is_replaced_while_the_others_may_not_be_touched(operator: Operator) -> None:
-    operator.hosts.on("homer", "systemctl stop membershipd-cluster && rm -rf /var/lib/unibus /opt/unibus/*")
-    replaced = operator.does("deploy/cluster/deploy-cluster --node homer --yes")
-    assert replaced.stdout.count("HUMAN  homer: ") == 3
-    operator.hosts.on("magnus", "echo >>/opt/unibus/cluster.env")
-    assert "magnus: the cluster lacks quorum without it" in operator.refused("deploy/cluster/deploy-cluster --yes")
-    operator.does(f"{CLUSTER} roll --yes")
-    assert operator.is_green()
-    assert "HUMAN  magnus: upload files cluster.env" in operator.does("deploy/cluster/deploy-cluster --yes").stdout
+def test_lost_node_is_replaced_before_others_change(operator: Operator) -> None:
+    operator.hosts.run_on("homer", "systemctl stop membershipd-cluster && rm -rf /var/lib/unibus /opt/unibus/*")
+    result = operator.run_ok("deploy/cluster/deploy-cluster --node homer --yes")
+    assert result.stdout.count("HUMAN  homer: ") == 3
+    operator.hosts.run_on("magnus", "echo >>/opt/unibus/cluster.env")
+    assert "magnus: the cluster lacks quorum without it" in operator.run_error("deploy/cluster/deploy-cluster --yes")
+    operator.run_ok(f"{CLUSTER} roll --yes")
+    assert operator.wait_healthy()
+    assert "HUMAN  magnus: upload files cluster.env" in operator.run_ok("deploy/cluster/deploy-cluster --yes").stdout

@@ -5,31 +5,33 @@ import re
 from pathlib import Path
 
 from tests.support.paths import ROOT
-from tests.system.deploy.runbook import commands
+from tests.system.deploy.runbook import parse_commands
 
 TEXT = (ROOT / "deploy/cluster/README.md").read_text()
-TYPED = Path(__file__).with_name("test_runbook_hosts.py")
+TEST_MODULE = Path(__file__).with_name("test_runbook_hosts.py")
 SUITE = "make chaos"
 
 
 def literals(path: Path) -> dict[str, set[str]]:
     """Return the string literals in each `with section(operator, TITLE)` block, by title."""
-    found: dict[str, set[str]] = {}
+    by_title: dict[str, set[str]] = {}
     for node in ast.walk(ast.parse(path.read_text())):
         match node:
             case ast.With(items=[ast.withitem(ast.Call(ast.Name("section"), [_, ast.Constant(str(title))]))]):
-                found[title] = {text for one in ast.walk(node) if isinstance(text := getattr(one, "value", None), str)}
-    return found
+                by_title[title] = {
+                    text for child in ast.walk(node) if isinstance(text := getattr(child, "value", None), str)
+                }
+    return by_title
 
 
-def test_every_section_is_typed_and_every_command_in_it() -> None:
-    typed = literals(TYPED)
-    assert set(typed) == set(commands(TEXT))
-    for title, wanted in commands(TEXT).items():
-        assert {part for command in wanted for part in command.split(" | ")} <= typed[title], title
+def test_every_command_is_covered() -> None:
+    covered = literals(TEST_MODULE)
+    assert set(covered) == set(parse_commands(TEXT))
+    for title, expected in parse_commands(TEXT).items():
+        assert {part for command in expected for part in command.split(" | ")} <= covered[title], title
 
 
-def test_commands_are_in_fences() -> None:
+def test_commands_are_fenced() -> None:
     prose = re.sub(r"^```sh\n.*?^```$", "", TEXT, flags=re.MULTILINE | re.DOTALL)
     assert "```" not in prose
     spans = re.findall(r"`([^`]+)`", prose)

@@ -13,17 +13,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon
-from tests.support.health_checks import begin, health, health_where, serves, well
-from tests.support.moved import migrate
-from tests.support.node_options import options
-from tests.support.people import Place
-from tests.support.processes import no_nats_server
+from tests.support.health_checks import assert_serving, get_health, is_healthy, populate_bus, wait_for_health
+from tests.support.migration import migrate
+from tests.support.node_options import node_options
+from tests.support.processes import wait_nats_server_exit
 from unibus.errors import BrokerUnavailableError, LimitReachedError
 from unibus.server.daemon.node import open_node
 
-DISK = 24 * 2**20
-SPARE = 2**20
+DISK_SIZE = 24 * 2**20
+FREE_BYTES = 2**20
 
 
 @pytest.fixture
@@ -32,18 +32,18 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def messages(data_dir: Path) -> Path:
-    found = data_dir / "nats"
-    found.mkdir(parents=True, mode=0o700)
+def nats_dir(data_dir: Path) -> Path:
+    path = data_dir / "nats"
+    path.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)
-    return found
+    return path
 
 
 @asynccontextmanager
-async def on_small_disk(data_dir: Path, place: Path, size: int, *flags: str) -> AsyncIterator[Daemon]:
+async def on_small_disk(data_dir: Path, mount_point: Path, size: int, *flags: str) -> AsyncIterator[Daemon]:
     """Run a daemon with a tmpfs of `size` bytes at `mount_point`."""
-    mount = f'mount -t tmpfs -o size={size},mode=700 tmpfs "{place}" && exec "$@"'
-    own = {name: value for name, value in os.environ.items() if not name.startswith("UNIBUS_")}
+    mount = f'mount -t tmpfs -o size={size},mode=700 tmpfs "{mount_point}" && exec "$@"'
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("UNIBUS_")}
     process = await asyncio.create_subprocess_exec(
         *("unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"),
         *(sys.executable, "-m", "unibus.server.daemon", "--data-dir", str(data_dir)),
@@ -51,37 +51,37 @@ async def on_small_disk(data_dir: Path, place: Path, size: int, *flags: str) -> 
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        env=own,
+        env=environment,
     )
     daemon = Daemon(process, data_dir)
     try:
-        await daemon.ready()
+        await daemon.wait_ready()
         yield daemon
     finally:
         if process.returncode is None:
             await daemon.kill()
-        await no_nats_server(data_dir)
+        await wait_nats_server_exit(data_dir)
 
 
 @pytest.fixture
-async def daemon(data_dir: Path, messages: Path) -> AsyncIterator[Daemon]:
+async def daemon(data_dir: Path, nats_dir: Path) -> AsyncIterator[Daemon]:
     """A daemon with 24 MiB for messages."""
-    async with on_small_disk(data_dir, messages, DISK) as daemon:
+    async with on_small_disk(data_dir, nats_dir, DISK_SIZE) as daemon:
         yield daemon
 
 
 def fill(daemon: Daemon) -> Path:
     """Fill the disk except for `FREE_BYTES`, and return the filler's path outside the namespace."""
     disk = Path(f"/proc/{daemon.process.pid}/root{daemon.data_dir}/nats")
-    facts = os.statvfs(disk)
+    stats = os.statvfs(disk)
     filler = disk / "filler"
-    filler.write_bytes(bytes(facts.f_bavail * facts.f_frsize - SPARE))
+    filler.write_bytes(bytes(stats.f_bavail * stats.f_frsize - FREE_BYTES))
     return filler
 
 
-async def send_until_refused(place: Place) -> int:
+async def send_until_rejected(endpoint: BusEndpoint) -> int:
     """Send large messages until one fails, and return how many were stored."""
-    async with place.enter("ada") as ada:
+    async with endpoint.connect_as("ada") as ada:
         room = await ada.room("ops")
         for number in range(20):
             try:
@@ -94,73 +94,71 @@ async def send_until_refused(place: Place) -> int:
 
 @pytest.mark.faults
 @pytest.mark.timeout(120)
-async def test_a_full_disk_is_named_and_passes(daemon: Daemon) -> None:
-    await begin(daemon)
+async def test_full_disk_is_reported_and_recovers(daemon: Daemon) -> None:
+    await populate_bus(daemon)
     filler = fill(daemon)
-    (reason,) = (await health(daemon))["reasons"]
+    (reason,) = (await get_health(daemon))["reasons"]
     assert reason == "the disk for messages has 1 MiB left: free up disk space"
-    stored = await send_until_refused(Place(daemon.url, daemon.data_dir))
+    stored = await send_until_rejected(BusEndpoint(daemon.url, daemon.data_dir))
     assert stored < 3
-    (reason,) = (await health(daemon))["reasons"]
+    (reason,) = (await get_health(daemon))["reasons"]
     assert reason == "the disk for messages has 0 MiB left: free up disk space"
-    told = [str(entry["line"]) for entry in daemon.log if "no space left on device" in str(entry.get("line"))]
-    assert told
+    log_lines = [str(entry["line"]) for entry in daemon.log if "no space left on device" in str(entry.get("line"))]
+    assert log_lines
     filler.unlink()
-    shown = await health_where(
-        daemon, lambda found: not well(found) and "recover from a failed write" in found["reasons"][0]
+    report = await wait_for_health(
+        daemon, lambda status: not is_healthy(status) and "recover from a failed write" in status["reasons"][0]
     )
-    assert not shown["broker"]["ready"]
-    await health_where(daemon, well)
-    await serves(daemon)
+    assert not report["broker"]["ready"]
+    await wait_for_health(daemon, is_healthy)
+    await assert_serving(daemon)
     assert await daemon.stop() == 0
 
 
 @pytest.mark.faults
-async def test_a_bus_that_does_not_fit_onto_its_new_node_is_told_so(
-    data_dir: Path, messages: Path, tmp_path: Path
-) -> None:
+async def test_migration_reports_a_full_target_disk(data_dir: Path, nats_dir: Path, tmp_path: Path) -> None:
     source = tmp_path / "source"
-    async with open_node(options(source)) as node:
-        place = Place(f"http://127.0.0.1:{node.http_port}", source)
-        await place.found()
-        async with place.enter("ada") as ada:
-            await (await ada.create_room("ops")).put_blob(io.BytesIO(os.urandom(DISK)), "large")
-    async with on_small_disk(data_dir, messages, DISK, "--store", "kv") as daemon:
-        await daemon.heard("this bus has no users yet")
-        ran = await migrate(source, daemon.url, data_dir / "bootstrap-token")
-    assert ran.status == 1
-    assert "the target node reports: the disk for messages has" in ran.err
+    async with open_node(node_options(source)) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", source)
+        await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
+            await (await ada.create_room("ops")).put_blob(io.BytesIO(os.urandom(DISK_SIZE)), "large")
+    async with on_small_disk(data_dir, nats_dir, DISK_SIZE, "--store", "kv") as daemon:
+        await daemon.wait_for_log("this bus has no users yet")
+        result = await migrate(source, daemon.url, data_dir / "bootstrap-token")
+    assert result.status == 1
+    assert "the target node reports: the disk for messages has" in result.err
 
 
 @pytest.fixture
 def run_dir(data_dir: Path) -> Path:
     """The directory of nats-server's configuration."""
-    found = data_dir / "run"
-    found.mkdir(parents=True, mode=0o700)
+    path = data_dir / "run"
+    path.mkdir(parents=True, mode=0o700)
     data_dir.chmod(0o700)
-    return found
+    return path
 
 
 @pytest.mark.faults
-async def test_a_node_starts_where_only_the_configuration_of_its_server_fits(data_dir: Path, run_dir: Path) -> None:
+async def test_starts_when_only_the_broker_config_fits(data_dir: Path, run_dir: Path) -> None:
     async with on_small_disk(data_dir, run_dir, 4096) as daemon:
-        assert (await health(daemon))["broker"]["ready"]
+        assert (await get_health(daemon))["broker"]["ready"]
         assert await daemon.stop() == 0
 
 
 @pytest.mark.faults
 @pytest.mark.parametrize(
-    ("kind", "told"),
+    ("mount_option", "message"),
     [("ro", "read-only file system; remount its disk read-write"), ("size=4k", "the disk is full: free some space")],
 )
-async def test_a_disk_that_takes_nothing_is_named_at_the_start(data_dir: Path, kind: str, told: str) -> None:
-    mount = f'mkdir -p "{data_dir}" && mount -t tmpfs -o {kind},mode=700 tmpfs "{data_dir}" && exec "$@"'
+async def test_unwritable_disk_fails_startup(data_dir: Path, mount_option: str, message: str) -> None:
+    mount = f'mkdir -p "{data_dir}" && mount -t tmpfs -o {mount_option},mode=700 tmpfs "{data_dir}" && exec "$@"'
     process = await asyncio.create_subprocess_exec(
         *("unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"),
         *(sys.executable, "-m", "unibus.server.daemon", "--data-dir", str(data_dir)),
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,
     )
-    _, said = await process.communicate()
+    _, stderr = await process.communicate()
     assert process.returncode == 1
-    assert told in said.decode().splitlines()[-1]
+    assert message in stderr.decode().splitlines()[-1]

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clients import BusEndpoint
 from tests.support.daemon import Daemon, fork
-from tests.support.people import Place
-from tests.support.processes import no_nats_server
-from tests.system.interop.machine import node_is_here
-from tests.system.interop.program import HERE, Client, start
+from tests.support.processes import wait_nats_server_exit
+from tests.system.interop.js_client import HERE, JsClient, start
+from tests.system.interop.nodejs import has_nodejs
 
-collect_ignore = [] if node_is_here() else ["test_javascript.py"]  # tests/conftest.py reports this in the summary
+collect_ignore = [] if has_nodejs() else ["test_javascript.py"]  # tests/conftest.py reports this in the summary
 
 
 @pytest.fixture(scope="session")
@@ -22,22 +22,22 @@ def node() -> str:
     node, npm = shutil.which("node"), shutil.which("npm")
     assert node is not None
     assert npm is not None
-    locked, fetched = HERE / "package-lock.json", HERE / "node_modules" / ".package-lock.json"
-    if not fetched.exists() or fetched.stat().st_mtime < locked.stat().st_mtime:
-        fetch = [npm, "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
-        done = subprocess.run(fetch, cwd=HERE, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
+    lock_file, installed_lock = HERE / "package-lock.json", HERE / "node_modules" / ".package-lock.json"
+    if not installed_lock.exists() or installed_lock.stat().st_mtime < lock_file.stat().st_mtime:
+        command = [npm, "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
+        result = subprocess.run(command, cwd=HERE, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, result.stderr
     return node
 
 
 @pytest.fixture
-async def client(node: str) -> AsyncIterator[Client]:
+async def client(node: str) -> AsyncIterator[JsClient]:
     """The JavaScript client process."""
     client = await start(node)
     try:
         yield client
     finally:
-        status = await client.end()
+        status = await client.close()
     assert status == 0
 
 
@@ -47,13 +47,13 @@ async def daemon(tmp_path: Path) -> AsyncIterator[Daemon]:
     data_dir = tmp_path / "data"
     daemon = Daemon(await fork(data_dir), data_dir)
     try:
-        await daemon.ready()
+        await daemon.wait_ready()
         yield daemon
     finally:
         await daemon.stop()
-    await no_nats_server(data_dir)
+    await wait_nats_server_exit(data_dir)
 
 
 @pytest.fixture
-def place(daemon: Daemon) -> Place:
-    return Place(daemon.url, daemon.data_dir)
+def endpoint(daemon: Daemon) -> BusEndpoint:
+    return BusEndpoint(daemon.url, daemon.data_dir)

@@ -13,10 +13,10 @@ import pytest
 import structlog
 from nats.aio.client import Client
 
-from tests.support.store.kv_servers import WAIT, Server, jetstream, node
+from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store
 from unibus.errors import NoQuorumError, StorageUnavailableError
-from unibus.model.health import StoreStatus
-from unibus.server.store.interface import Append, Entry, PositionTaken
+from unibus.model.api.health import StoreStatus
+from unibus.server.store.interface import Append, Entry, PositionConflictError
 from unibus.server.store.kv.bucket import NO_QUORUM
 from unibus.server.store.kv.engine import KvStore
 
@@ -24,34 +24,34 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-async def bucket(servers: list[Server]) -> AsyncIterator[str]:
+async def bucket(servers: list[JetStreamServer]) -> AsyncIterator[str]:
     name = uuid4().hex
     yield name
     await jetstream(servers[0], f"STREAM.DELETE.KV_{name}")
 
 
 @pytest.fixture
-async def stores(servers: list[Server], bucket: str, tmp_path: Path) -> AsyncIterator[list[KvStore]]:
+async def stores(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> AsyncIterator[list[KvStore]]:
     """One store per server."""
-    async with AsyncExitStack() as ending:
+    async with AsyncExitStack() as stack:
         yield [
-            await ending.enter_async_context(node(server, tmp_path / server.name, bucket, replicas=3))
+            await stack.enter_async_context(open_kv_store(server, tmp_path / server.name, bucket, replicas=3))
             for server in servers
         ]
 
 
-async def leader(servers: list[Server], bucket: str) -> Server:
+async def leader(servers: list[JetStreamServer], bucket: str) -> JetStreamServer:
     info = await jetstream(servers[0], f"STREAM.INFO.KV_{bucket}")
     return next(server for server in servers if server.name == info["cluster"]["leader"])
 
 
-async def keep_appending(store: KvStore, mark: str, enough: asyncio.Event) -> list[bytes]:
+async def keep_appending(store: KvStore, label: str, stop: asyncio.Event) -> list[bytes]:
     """Append until `stop` is set, retrying each value, and return the acknowledged values."""
     acknowledged: list[bytes] = []
-    while not enough.is_set():
-        value = f"{mark} {len(acknowledged)}".encode()
+    while not stop.is_set():
+        value = f"{label} {len(acknowledged)}".encode()
         since: int | None = None
-        async with asyncio.timeout(2 * WAIT):
+        async with asyncio.timeout(2 * TIMEOUT):
             while True:
                 try:
                     last = await store.last("log")
@@ -61,7 +61,7 @@ async def keep_appending(store: KvStore, mark: str, enough: asyncio.Event) -> li
                         break  # an attempt with an unknown outcome succeeded
                     await store.append(Append("log", length + 1, value))
                     break
-                except PositionTaken:
+                except PositionConflictError:
                     pass
                 except StorageUnavailableError:
                     await asyncio.sleep(0.02)
@@ -69,7 +69,7 @@ async def keep_appending(store: KvStore, mark: str, enough: asyncio.Event) -> li
     return acknowledged
 
 
-async def test_appends_racing_through_three_nodes_fill_each_place_once(stores: list[KvStore]) -> None:
+async def test_racing_appends_have_one_winner(stores: list[KvStore]) -> None:
     for position in range(1, 11):
         outcomes = await asyncio.gather(
             *(store.append(Append("log", position, f"{n}".encode())) for n, store in enumerate(stores)),
@@ -81,32 +81,34 @@ async def test_appends_racing_through_three_nodes_fill_each_place_once(stores: l
             assert await store.last("log") == Entry(position, f"{winner}".encode())
 
 
-async def test_a_claim_raced_through_three_nodes_has_one_winner(stores: list[KvStore]) -> None:
+async def test_racing_claims_have_one_winner(stores: list[KvStore]) -> None:
     for n in range(50):
         claimed = await asyncio.gather(*(store.claim(f"nonce {n}", int(time.time()) + 60) for store in stores))
         assert sum(claimed) == 1
 
 
-def note(told: list[tuple[str, int]], log: str, position: int, _value: bytes) -> None:
-    told.append((log, position))
+def record(entries: list[tuple[str, int]], log: str, position: int, _value: bytes) -> None:
+    entries.append((log, position))
 
 
-async def test_each_node_hears_of_all_in_order_and_of_the_others(stores: list[KvStore]) -> None:
-    heard: list[list[tuple[str, int]]] = [[] for _ in stores]
-    for store, told in zip(stores, heard, strict=True):
-        store.heard(partial(note, told))
+async def test_all_nodes_see_entries_and_heartbeats(stores: list[KvStore]) -> None:
+    per_node: list[list[tuple[str, int]]] = [[] for _ in stores]
+    for store, entries in zip(stores, per_node, strict=True):
+        store.on_entry(partial(record, entries))
     for position in range(1, 7):
         await stores[position % 3].sync()
         await stores[position % 3].append(Append("log", position, b"v"))
     for store in stores:
         await store.sync()
-    assert heard == [[("log", position) for position in range(1, 7)]] * 3
+    assert per_node == [[("log", position) for position in range(1, 7)]] * 3
     nodes = stores[0].nodes()
-    assert {name: beat.value for name, beat in nodes.items()} == {f"n{n}": f"beat of n{n}".encode() for n in range(3)}
-    assert all(abs(beat.at - time.time()) < WAIT for beat in nodes.values())
+    assert {name: heartbeat.value for name, heartbeat in nodes.items()} == {
+        f"n{n}": f"beat of n{n}".encode() for n in range(3)
+    }
+    assert all(abs(heartbeat.timestamp - time.time()) < TIMEOUT for heartbeat in nodes.values())
 
 
-async def test_what_was_claimed_through_one_node_orders_what_another_reads(stores: list[KvStore]) -> None:
+async def test_claim_acts_as_read_barrier(stores: list[KvStore]) -> None:
     for position in range(1, 21):
         await stores[0].append(Append("log", position, b"v"))
         assert await stores[1].claim(f"read {position}", int(time.time()) + 60)
@@ -116,31 +118,31 @@ async def test_what_was_claimed_through_one_node_orders_what_another_reads(store
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
-async def test_nothing_acknowledged_is_lost_with_the_leader(
-    servers: list[Server], bucket: str, stores: list[KvStore], fault: signal.Signals
+async def test_acknowledged_writes_survive_leader_loss(
+    servers: list[JetStreamServer], bucket: str, stores: list[KvStore], fault: signal.Signals
 ) -> None:
-    enough = asyncio.Event()
-    dead = await leader(servers, bucket)
+    stop = asyncio.Event()
+    victim = await leader(servers, bucket)
     writers = [
-        asyncio.create_task(keep_appending(store, server.name, enough))
+        asyncio.create_task(keep_appending(store, server.name, stop))
         for store, server in zip(stores, servers, strict=True)
     ]
     await asyncio.sleep(0.3)
-    dead.send(fault)
-    survivor = stores[(servers.index(dead) + 1) % 3]
-    more = asyncio.Event()
+    victim.send_signal(fault)
+    survivor = stores[(servers.index(victim) + 1) % 3]
+    progress = asyncio.Event()
     after = await survivor.last("log")
     assert after is not None
-    survivor.heard(lambda _log, position, _value: more.set() if position > after.position + 20 else None)
-    async with asyncio.timeout(WAIT):
-        await more.wait()
+    survivor.on_entry(lambda _log, position, _value: progress.set() if position > after.position + 20 else None)
+    async with asyncio.timeout(TIMEOUT):
+        await progress.wait()
     if fault == signal.SIGKILL:
-        dead.start()
+        victim.start()
     else:
-        dead.send(signal.SIGCONT)  # it still considers itself the leader
-    async with asyncio.timeout(WAIT):
-        await stores[servers.index(dead)].wait_current()
-    enough.set()
+        victim.send_signal(signal.SIGCONT)  # it still considers itself the leader
+    async with asyncio.timeout(TIMEOUT):
+        await stores[servers.index(victim)].wait_current()
+    stop.set()
     acknowledged = await asyncio.gather(*writers)
     logs = []
     for store in stores:
@@ -152,24 +154,22 @@ async def test_nothing_acknowledged_is_lost_with_the_leader(
         assert [entry.value for entry in logs[0] if entry.value.startswith(server.name.encode())] == values
 
 
-async def test_without_a_majority_nothing_is_answered_and_quickly(
-    servers: list[Server], bucket: str, tmp_path: Path
-) -> None:
-    async with node(servers[0], tmp_path / "replica", bucket, replicas=3, lease=1.0) as store:
+async def test_requests_fail_without_quorum(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
+    async with open_kv_store(servers[0], tmp_path / "replica", bucket, replicas=3, lease=1.0) as store:
         await store.append(Append("log", 1, b"v"))
         try:
             for server in servers[1:]:
-                server.send(signal.SIGSTOP)
+                server.send_signal(signal.SIGSTOP)
             with pytest.raises(StorageUnavailableError):
                 await store.append(Append("log", 2, b"w"))
             with pytest.raises(StorageUnavailableError):
                 await store.claim("nonce", 2**40)
             with pytest.raises(StorageUnavailableError):
                 await store.sync()
-            assert "cluster" in str(store.current())
+            assert "cluster" in str(store.stale_reason())
             with pytest.raises(NoQuorumError):
                 store.check_current()
-            for attempt in (store.last("log"), store.logs("", "", 1), store.counts(""), store.marks("", "", 1)):
+            for attempt in (store.last("log"), store.logs("", "", 1), store.counts(""), store.index_entries("", "", 1)):
                 with pytest.raises(NoQuorumError):
                     await attempt
             posture = await store.posture()
@@ -177,87 +177,89 @@ async def test_without_a_majority_nothing_is_answered_and_quickly(
             assert posture.reasons
         finally:
             for server in servers[1:]:
-                server.send(signal.SIGCONT)
-        async with asyncio.timeout(WAIT):
+                server.send_signal(signal.SIGCONT)
+        async with asyncio.timeout(TIMEOUT):
             await store.wait_current()
         await store.sync()
         assert (await store.entries("log", 0, 1)) == [Entry(1, b"v")]
 
 
-async def test_a_node_alone_tries_again_without_hurry_and_says_why_once(servers: list[Server], tmp_path: Path) -> None:
-    said: list[str] = []
-    dialled: list[float] = []
+async def test_isolated_node_backs_off_and_logs_once(servers: list[JetStreamServer], tmp_path: Path) -> None:
+    reasons: list[str] = []
+    dial_times: list[float] = []
 
-    def note(_logger: object, _level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
-        said.append(event["reason"])
+    def record(_logger: object, _level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+        reasons.append(event["reason"])
         raise structlog.DropEvent
 
     async def dial() -> Client:
-        dialled.append(time.monotonic())
+        dial_times.append(time.monotonic())
         return await servers[0].dial()
 
-    log = structlog.wrap_logger(structlog.PrintLogger(), [note], wrapper_class=structlog.make_filtering_bound_logger(0))
+    log = structlog.wrap_logger(
+        structlog.PrintLogger(), [record], wrapper_class=structlog.make_filtering_bound_logger(0)
+    )
     try:
         for server in servers[1:]:
-            server.send(signal.SIGKILL)
-        async with node(servers[0], tmp_path / "replica", uuid4().hex, dial=dial, log=log, current=False):
+            server.send_signal(signal.SIGKILL)
+        async with open_kv_store(servers[0], tmp_path / "replica", uuid4().hex, dial=dial, log=log, wait_current=False):
             await asyncio.sleep(6)
     finally:
         for server in servers[1:]:
             server.start()
         await jetstream(servers[0], "INFO")
-    assert said.count(NO_QUORUM) == 1
-    assert 2 < len(dialled) < 15
+    assert reasons.count(NO_QUORUM) == 1
+    assert 2 < len(dial_times) < 15
 
 
-async def test_a_leader_that_nobody_answers_is_given_little_that_it_may_have_to_undo(
-    servers: list[Server], bucket: str, stores: list[KvStore]
+async def test_isolated_leader_receives_few_writes(
+    servers: list[JetStreamServer], bucket: str, stores: list[KvStore]
 ) -> None:
     """nats-server rolls back uncommitted entries one by one, taking up to 2 s each."""
-    alone = await leader(servers, bucket)
-    before = (await jetstream(alone, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"]
-    others = [server for server in servers if server is not alone]
-    store = stores[servers.index(alone)]
+    isolated = await leader(servers, bucket)
+    before = (await jetstream(isolated, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"]
+    others = [server for server in servers if server is not isolated]
+    store = stores[servers.index(isolated)]
     try:
         for server in others:
-            server.send(signal.SIGSTOP)
-        asked = []
+            server.send_signal(signal.SIGSTOP)
+        tasks = []
         for number in range(200):
-            asked.append(asyncio.create_task(store.claim(f"alone {number}", 2**40)))
+            tasks.append(asyncio.create_task(store.claim(f"alone {number}", 2**40)))
             await asyncio.sleep(0.005)
-        outcomes = await asyncio.gather(*asked, return_exceptions=True)
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
     finally:
         for server in others:
-            server.send(signal.SIGCONT)
+            server.send_signal(signal.SIGCONT)
     assert {type(outcome) for outcome in outcomes} <= {StorageUnavailableError, NoQuorumError}
-    async with asyncio.timeout(WAIT):
-        await asyncio.gather(*(each.wait_current() for each in stores))
-    written = (await jetstream(alone, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"] - before
+    async with asyncio.timeout(TIMEOUT):
+        await asyncio.gather(*(instance.wait_current() for instance in stores))
+    written = (await jetstream(isolated, f"STREAM.INFO.KV_{bucket}"))["state"]["last_seq"] - before
     assert written < 60  # the rest were rejected without being sent
 
 
-async def test_replicas_are_raised_in_place_under_load(servers: list[Server], bucket: str, tmp_path: Path) -> None:
-    async with node(servers[0], tmp_path / "first", bucket) as store:
+async def test_replica_increase_under_load(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
+    async with open_kv_store(servers[0], tmp_path / "first", bucket) as store:
         assert (await store.posture()).ha is False
-        enough = asyncio.Event()
-        writing = asyncio.create_task(keep_appending(store, "w", enough))
+        stop = asyncio.Event()
+        writer = asyncio.create_task(keep_appending(store, "w", stop))
         await asyncio.sleep(0.2)
         config = (await jetstream(servers[0], f"STREAM.INFO.KV_{bucket}"))["config"]
-        raised = await jetstream(servers[0], f"STREAM.UPDATE.KV_{bucket}", {**config, "num_replicas": 3})
-        assert raised["config"]["num_replicas"] == 3
-        await all_current(store)
-        async with node(servers[1], tmp_path / "second", bucket, replicas=1) as other:
-            enough.set()
-            values = await writing
+        response = await jetstream(servers[0], f"STREAM.UPDATE.KV_{bucket}", {**config, "num_replicas": 3})
+        assert response["config"]["num_replicas"] == 3
+        await wait_all_current(store)
+        async with open_kv_store(servers[1], tmp_path / "second", bucket, replicas=1) as other:
+            stop.set()
+            values = await writer
             await other.sync()
             assert [entry.value for entry in await other.entries("log", 0, 100_000)] == values
-            posture = await all_current(other)
+            posture = await wait_all_current(other)
             assert (posture.replicas, posture.ha, posture.quorum, posture.reasons) == (3, True, True, [])
 
 
-async def all_current(store: KvStore) -> StoreStatus:
+async def wait_all_current(store: KvStore) -> StoreStatus:
     """Wait until all three replicas are current and return the status."""
-    async with asyncio.timeout(WAIT):
+    async with asyncio.timeout(TIMEOUT):
         while (posture := await store.posture()).current_replicas != 3:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.05)
     return posture

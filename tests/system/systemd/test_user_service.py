@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager, until
+from tests.support.user_manager import HOST_ADDRESS, PYTHON, UID, UserManager, wait_until
 
 pytestmark = [pytest.mark.deploy, pytest.mark.timeout(180)]
 
 UNIT = "unibus-membershipd.service"
 PARTS = ("src", "deploy", "Makefile", "requirements.lock", "pyproject.toml", "README.md", "LICENSE")
-BUILD_NEEDS = ("hatchling>=1.27", "editables")
+BUILD_REQUIREMENTS = ("hatchling>=1.27", "editables")
 
 
 def run(*command: str | Path) -> None:
@@ -26,31 +26,42 @@ def run(*command: str | Path) -> None:
     subprocess.run(command, check=True)
 
 
-def copy_checkout(to: Path) -> None:
+def copy_checkout(destination: Path) -> None:
     """Copy the files that an installation needs."""
-    to.mkdir()
+    destination.mkdir()
     for part in PARTS:
         if (ROOT / part).is_dir():
-            shutil.copytree(ROOT / part, to / part, ignore=shutil.ignore_patterns("__pycache__", "out", "secrets"))
+            shutil.copytree(
+                ROOT / part, destination / part, ignore=shutil.ignore_patterns("__pycache__", "out", "secrets")
+            )
         else:
-            shutil.copy2(ROOT / part, to / part)
+            shutil.copy2(ROOT / part, destination / part)
 
 
 @pytest.fixture(scope="module")
-def ground() -> Iterator[Path]:
+def workspace() -> Iterator[Path]:
     """A world-readable directory with a built checkout, and the wheels needed to rebuild it offline."""
     with tempfile.TemporaryDirectory(prefix="unibus-deploy-") as name:
-        ground = Path(name)
-        ground.chmod(0o755)
-        checkout = ground / "a checkout"
+        workspace = Path(name)
+        workspace.chmod(0o755)
+        checkout = workspace / "a checkout"
         copy_checkout(checkout)
         run("make", "--silent", ".venv/.installed", f"PYTHON={PYTHON}", "-C", checkout)
-        run(checkout / ".venv/bin/python", "-m", "pip", "download", "-q", "-d", ground / "wheels", *BUILD_NEEDS)
-        run("chown", "-R", f"{UID}:{UID}", ground)
-        yield ground
+        run(
+            checkout / ".venv/bin/python",
+            "-m",
+            "pip",
+            "download",
+            "-q",
+            "-d",
+            workspace / "wheels",
+            *BUILD_REQUIREMENTS,
+        )
+        run("chown", "-R", f"{UID}:{UID}", workspace)
+        yield workspace
 
 
-class Host:
+class ServiceHost:
     """A user's systemd session and checkout."""
 
     def __init__(self, manager: UserManager, checkout: Path) -> None:
@@ -63,69 +74,69 @@ class Host:
         offline = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(self.checkout.parent / "wheels"), "PYTHON": str(PYTHON)}
         return self.manager.run(self.checkout / "deploy/install.sh", *flags, check=check, **offline)
 
-    def unibus(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+    def unibus(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run the client, with an identity in the user's home."""
         client = self.checkout / ".venv/bin/unibus"
-        token = ["--token-file", str(self.data / "bootstrap-token")] if words[0] == "init" else []
+        token = ["--token-file", str(self.data / "bootstrap-token")] if arguments[0] == "init" else []
         identity = ["--identity", str(self.manager.home / "ada.nk")]
-        return self.manager.run(client, *identity, *words, *token, check=check)
+        return self.manager.run(client, *identity, *arguments, *token, check=check)
 
     def healthy(self) -> bool:
         return self.unibus("health", check=False).returncode == 0
 
-    def systemctl(self, *words: str) -> str:
-        return self.manager.run("systemctl", "--user", *words).stdout
+    def systemctl(self, *arguments: str) -> str:
+        return self.manager.run("systemctl", "--user", *arguments).stdout
 
     def show(self, name: str) -> str:
         return self.manager.show(UNIT, name)
 
-    def settings(self, *lines: str) -> None:
+    def write_drop_in(self, *lines: str) -> None:
         """Write a drop-in, as `systemctl --user edit` would."""
-        place = self.manager.services / f"{UNIT}.d"
-        place.mkdir(exist_ok=True)
-        (place / "50-test.conf").write_text("\n".join(("[Service]", *lines, "")))
+        directory = self.manager.services / f"{UNIT}.d"
+        directory.mkdir(exist_ok=True)
+        (directory / "50-test.conf").write_text("\n".join(("[Service]", *lines, "")))
         self.systemctl("daemon-reload")
 
     @property
-    def daemon(self) -> int:
+    def daemon_pid(self) -> int:
         """The daemon's PID, or 0 if it is not running."""
         return int(self.show("MainPID"))
 
     @property
-    def child(self) -> int | None:
+    def broker_pid(self) -> int | None:
         """nats-server's PID, or None if it is not running."""
-        return self.manager.process(UNIT, "nats-server")
+        return self.manager.find_pid(UNIT, "nats-server")
 
-    def send(self, number: signal.Signals, pid: int | None) -> None:
+    def send_signal(self, signum: signal.Signals, pid: int | None) -> None:
         """Send a signal to a process of the host."""
-        self.manager.run_as_root("kill", f"-{number.value}", str(pid))
+        self.manager.run_as_root("kill", f"-{signum.value}", str(pid))
 
 
 @pytest.fixture
-def host(ground: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
+def host(workspace: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServiceHost]:
     """A fresh session of a user who has a checkout, built and never installed."""
-    checkout = ground / "a checkout"
-    home = ground / tmp_path_factory.mktemp("home").name
+    checkout = workspace / "a checkout"
+    home = workspace / tmp_path_factory.mktemp("home").name
     with UserManager(home) as manager:
-        yield Host(manager, checkout)
+        yield ServiceHost(manager, checkout)
     shutil.rmtree(home)
     shutil.rmtree(checkout / "local_files", ignore_errors=True)
     (checkout / ".venv/.deployed").unlink(missing_ok=True)
 
 
-def snapshot(*places: Path) -> dict[Path, tuple[int, int]]:
+def snapshot(*directories: Path) -> dict[Path, tuple[int, int]]:
     """Return the inode and modification time of everything under `directories`."""
-    found = [path for place in places for path in (place, *place.rglob("*"))]
-    return {path: (path.lstat().st_ino, path.lstat().st_mtime_ns) for path in found}
+    paths = [path for directory in directories for path in (directory, *directory.rglob("*"))]
+    return {path: (path.lstat().st_ino, path.lstat().st_mtime_ns) for path in paths}
 
 
-def test_one_command_installs_and_again_changes_nothing(host: Host) -> None:
-    said = host.install().stdout
-    assert f"started {UNIT}" in said
-    assert "http 0.0.0.0:8470, nats 0.0.0.0:4250, bus-auth enforce" in said
-    assert "sandbox  yes" in said
-    assert ".venv/bin/unibus init YOUR-HANDLE" in said
-    assert "loginctl enable-linger" in said
+def test_install_is_idempotent(host: ServiceHost) -> None:
+    output = host.install().stdout
+    assert f"started {UNIT}" in output
+    assert "http 0.0.0.0:8470, nats 0.0.0.0:4250, bus-auth enforce" in output
+    assert "sandbox  yes" in output
+    assert ".venv/bin/unibus init YOUR-HANDLE" in output
+    assert "loginctl enable-linger" in output
     assert (host.show("ActiveState"), host.show("UnitFileState")) == ("active", "enabled")
     assert host.data.stat().st_mode & 0o777 == 0o700
 
@@ -137,19 +148,19 @@ def test_one_command_installs_and_again_changes_nothing(host: Host) -> None:
 
     before = snapshot(host.manager.services, host.checkout / "deploy", host.checkout / "src", host.checkout / ".venv")
     invocation = host.show("InvocationID")
-    again = host.install().stdout
-    assert again.startswith("nothing to change\n")
-    assert "init" not in again
+    rerun_output = host.install().stdout
+    assert rerun_output.startswith("nothing to change\n")
+    assert "init" not in rerun_output
     assert host.show("InvocationID") == invocation
     after = snapshot(host.manager.services, host.checkout / "deploy", host.checkout / "src", host.checkout / ".venv")
     assert {path for path in after if after[path] != before.get(path)} == set()
 
 
-def test_the_steps_by_hand_do_the_same(host: Host) -> None:
-    by_hand = (ROOT / "deploy/README.md").read_text().partition("### By hand\n")[2]
-    steps = by_hand.split("```sh\n")[1].split("```")[0]
-    said = host.manager.run("sh", "-euc", f'cd "$0"\n{steps}', host.checkout).stdout
-    assert "status" in said
+def test_manual_install_steps(host: ServiceHost) -> None:
+    section = (ROOT / "deploy/README.md").read_text().partition("### By hand\n")[2]
+    steps = section.split("```sh\n")[1].split("```")[0]
+    output = host.manager.run("sh", "-euc", f'cd "$0"\n{steps}', host.checkout).stdout
+    assert "status" in output
     assert (host.show("ActiveState"), host.show("UnitFileState")) == ("active", "enabled")
     assert host.data.stat().st_mode & 0o777 == 0o700
     host.unibus("init", "ada")
@@ -159,88 +170,90 @@ def test_the_steps_by_hand_do_the_same(host: Host) -> None:
     assert "ada" in host.unibus("user", "list").stdout
 
 
-def test_one_appended_flag_makes_it_use_a_server_that_is_there(host: Host) -> None:
+def test_external_nats_steps(host: ServiceHost) -> None:
     host.install()
     host.unibus("init", "ada")
     section = (ROOT / "deploy/README.md").read_text().partition("### A NATS server that is there already\n")[2]
     first, second, *_ = (block.partition("```")[0] for block in section.split("```sh\n")[1:])
     host.manager.run("sh", "-euc", f'cd "$0"\n{first}', host.checkout)
     conf = host.manager.home / "server.conf"
-    where = f'listen: "127.0.0.1:4222"\njetstream {{ store_dir: "{host.manager.home}/nats", sync_interval: always }}\n'
-    conf.write_text(f'{where}include "unibus.conf"\n')
+    settings = (
+        f'listen: "127.0.0.1:4222"\njetstream {{ store_dir: "{host.manager.home}/nats", sync_interval: always }}\n'
+    )
+    conf.write_text(f'{settings}include "unibus.conf"\n')
     shutil.move(host.checkout / "unibus.conf", host.manager.home)
     host.manager.run("systemd-run", "--user", "--unit=nats", host.checkout / ".venv/bin/nats-server", "-c", conf)
-    said = host.manager.run("sh", "-euc", f'cd "$0"\n{second}', host.checkout).stdout
-    assert "external" in said
-    until(host.healthy, "a healthy node")
-    assert host.child is None
+    output = host.manager.run("sh", "-euc", f'cd "$0"\n{second}', host.checkout).stdout
+    assert "external" in output
+    wait_until(host.healthy, "a healthy node")
+    assert host.broker_pid is None
     assert "ada" in host.unibus("user", "list").stdout
     host.unibus("room", "create", "ops")
     host.unibus("send", "ops", "over the other server")
     assert "over the other server" in host.unibus("tail", "ops", "--since", "start", "--count", "1").stdout
 
 
-def test_a_host_without_namespaces_is_told_what_that_means(host: Host) -> None:
+def test_install_without_sandbox(host: ServiceHost) -> None:
     host.manager.run_as_root("rmdir", "/run/systemd/unit-root")
-    said = host.install().stdout
-    assert "sandbox  no: user namespaces are unavailable" in said
+    output = host.install().stdout
+    assert "sandbox  no: user namespaces are unavailable" in output
     assert host.install().stdout.startswith("nothing to change\n")
     host.manager.run_as_root("mkdir", "/run/systemd/unit-root")
     assert "sandbox  yes" in host.install().stdout
-    said = host.install("--no-sandbox").stdout
-    assert f"started {UNIT}" in said
-    assert "sandbox  no: disabled by --no-sandbox" in said
+    output = host.install("--no-sandbox").stdout
+    assert f"started {UNIT}" in output
+    assert "sandbox  no: disabled by --no-sandbox" in output
 
 
-def test_what_was_killed_is_back_with_all_that_it_knew(host: Host) -> None:
+def test_killed_processes_are_restarted(host: ServiceHost) -> None:
     host.install()
     host.unibus("init", "ada")
-    daemon, child = host.daemon, host.child
+    daemon_pid, broker_pid = host.daemon_pid, host.broker_pid
 
-    host.send(signal.SIGKILL, child)
-    until(lambda: host.child not in {None, child}, "a new child")
-    until(host.healthy, "a healthy node")
-    assert (host.daemon, host.show("NRestarts")) == (daemon, "0")
+    host.send_signal(signal.SIGKILL, broker_pid)
+    wait_until(lambda: host.broker_pid not in {None, broker_pid}, "a new child")
+    wait_until(host.healthy, "a healthy node")
+    assert (host.daemon_pid, host.show("NRestarts")) == (daemon_pid, "0")
 
-    child = host.child
-    host.send(signal.SIGKILL, daemon)
-    until(lambda: host.show("NRestarts") == "1", "a restart")
-    until(host.healthy, "a healthy node")
-    assert host.daemon != daemon
-    assert host.child not in {None, child}
+    broker_pid = host.broker_pid
+    host.send_signal(signal.SIGKILL, daemon_pid)
+    wait_until(lambda: host.show("NRestarts") == "1", "a restart")
+    wait_until(host.healthy, "a healthy node")
+    assert host.daemon_pid != daemon_pid
+    assert host.broker_pid not in {None, broker_pid}
     assert "ada" in host.unibus("user", "list").stdout
 
 
-def test_a_daemon_that_hangs_is_restarted_and_a_server_that_hangs_is_replaced(host: Host) -> None:
+def test_hung_processes_are_restarted(host: ServiceHost) -> None:
     host.install()
-    host.settings("WatchdogSec=2")
+    host.write_drop_in("WatchdogSec=2")
     host.systemctl("restart", UNIT)
-    daemon, child = host.daemon, host.child
+    daemon_pid, broker_pid = host.daemon_pid, host.broker_pid
 
-    host.send(signal.SIGSTOP, child)
-    until(lambda: host.child not in {None, child}, "a new child")
-    until(host.healthy, "a healthy node")
-    assert (host.daemon, host.show("NRestarts")) == (daemon, "0")
+    host.send_signal(signal.SIGSTOP, broker_pid)
+    wait_until(lambda: host.broker_pid not in {None, broker_pid}, "a new child")
+    wait_until(host.healthy, "a healthy node")
+    assert (host.daemon_pid, host.show("NRestarts")) == (daemon_pid, "0")
 
-    host.send(signal.SIGSTOP, daemon)
-    until(lambda: host.show("NRestarts") == "1", "the watchdog")
-    until(host.healthy, "a healthy node")
-    assert host.daemon not in {0, daemon}
+    host.send_signal(signal.SIGSTOP, daemon_pid)
+    wait_until(lambda: host.show("NRestarts") == "1", "the watchdog")
+    wait_until(host.healthy, "a healthy node")
+    assert host.daemon_pid not in {0, daemon_pid}
 
 
-def test_it_reloads_stops_and_is_removed_and_the_data_stays(host: Host) -> None:
+def test_reload_stop_and_uninstall_keep_data(host: ServiceHost) -> None:
     host.install()
     host.unibus("init", "ada")
     invocation = host.show("InvocationID")
     host.systemctl("reload", UNIT)
-    until(lambda: host.show("SubState") == "running", "the reload")
+    wait_until(lambda: host.show("SubState") == "running", "the reload")
     assert host.show("InvocationID") == invocation
 
     host.systemctl("stop", UNIT)
     assert (host.show("ActiveState"), host.show("Result")) == ("inactive", "success")
     host.systemctl("start", UNIT)
-    said = host.install("--uninstall").stdout
-    assert f"the data is still in {host.data}" in said
+    output = host.install("--uninstall").stdout
+    assert f"the data is still in {host.data}" in output
     assert host.show("LoadState") == "not-found"
     assert [path for path in host.manager.services.rglob("*") if path.is_file() or path.is_symlink()] == []
     assert (host.data / "unibus.sqlite3").exists()
@@ -250,46 +263,46 @@ def test_it_reloads_stops_and_is_removed_and_the_data_stays(host: Host) -> None:
     assert "ada" in host.unibus("user", "list").stdout
 
 
-def test_an_edit_restarts_and_another_lock_rebuilds(host: Host) -> None:
+def test_source_change_restarts_and_lock_change_rebuilds(host: ServiceHost) -> None:
     host.install()
     edited, lock = host.checkout / "src/unibus/edited.py", host.checkout / "requirements.lock"
-    kept = lock.read_bytes()
+    original = lock.read_bytes()
     try:
         edited.write_text('"""An edit."""\n')
         invocation = host.show("InvocationID")
         assert host.install().stdout.startswith(f"started {UNIT}\n")
         assert host.show("InvocationID") != invocation
-        lock.write_bytes(kept + b"# edited\n")
-        said = host.install().stdout
-        assert "built the environment" in said
-        assert f"started {UNIT}" in said
+        lock.write_bytes(original + b"# edited\n")
+        output = host.install().stdout
+        assert "built the environment" in output
+        assert f"started {UNIT}" in output
         assert host.install().stdout.startswith("nothing to change\n")
     finally:
         edited.unlink()
-        lock.write_bytes(kept)
+        lock.write_bytes(original)
 
 
-def test_a_start_that_cannot_be_says_why_and_is_mended_by_itself(host: Host) -> None:
-    taker = "import socket, time; s = socket.create_server(('0.0.0.0', 8470)); time.sleep(600)"
-    host.manager.run("systemd-run", "--user", "--unit=taker", PYTHON, "-c", taker)
-    refused = host.install(check=False)
-    assert refused.returncode == 1
-    assert "cannot listen on --http-bind 0.0.0.0:8470" in refused.stderr
+def test_failed_start_is_explained_and_retried(host: ServiceHost) -> None:
+    port_hog = "import socket, time; s = socket.create_server(('0.0.0.0', 8470)); time.sleep(600)"
+    host.manager.run("systemd-run", "--user", "--unit=taker", PYTHON, "-c", port_hog)
+    result = host.install(check=False)
+    assert result.returncode == 1
+    assert "cannot listen on --http-bind 0.0.0.0:8470" in result.stderr
     host.systemctl("stop", "taker")
-    until(host.healthy, "a healthy node")
+    wait_until(host.healthy, "a healthy node")
     assert f"started {UNIT}" in host.install().stdout
 
 
-def test_a_service_of_another_checkout_is_left_alone(host: Host) -> None:
+def test_other_checkout_cannot_change_service(host: ServiceHost) -> None:
     host.install()
     other = host.checkout.parent / "another"
     copy_checkout(other)
     try:
         invocation = host.show("InvocationID")
         for flags in ([], ["--uninstall"]):
-            refused = host.manager.run(other / "deploy/install.sh", *flags, check=False)
-            assert refused.returncode == 1
-            assert f"is installed from {host.checkout}/deploy/{UNIT}" in refused.stderr
+            result = host.manager.run(other / "deploy/install.sh", *flags, check=False)
+            assert result.returncode == 1
+            assert f"is installed from {host.checkout}/deploy/{UNIT}" in result.stderr
         assert host.show("InvocationID") == invocation
     finally:
         shutil.rmtree(other)
@@ -336,31 +349,31 @@ Path("local_files/attack.json").write_text(json.dumps(found))
 """
 
 
-def test_whoever_takes_the_daemon_over_does_not_have_the_user(host: Host) -> None:
+def test_sandbox_confines_compromised_daemon(host: ServiceHost) -> None:
     host.install()
     host.unibus("init", "ada")
     assert (host.manager.home / "ada.nk").exists()
     attack = host.data / "attack.py"
     attack.write_text(ATTACK)
     os.chown(attack, UID, UID)
-    host.settings("ExecStartPost=/usr/bin/env --chdir=.. .venv/bin/python local_files/attack.py $MAINPID")
+    host.write_drop_in("ExecStartPost=/usr/bin/env --chdir=.. .venv/bin/python local_files/attack.py $MAINPID")
     host.systemctl("restart", UNIT)
-    found = json.loads((host.data / "attack.json").read_text())
-    nothing, read_only, refused = "No such file or directory", "Read-only file system", "Operation not permitted"
-    assert found == {
-        "read an identity": nothing,
+    results = json.loads((host.data / "attack.json").read_text())
+    not_found, read_only, denied = "No such file or directory", "Read-only file system", "Operation not permitted"
+    assert results == {
+        "read an identity": not_found,
         "see the home": [],
         "write into the home": read_only,
         "change the program": read_only,
         "change the environment": read_only,
         "change the unit": read_only,
-        "connect to systemd": nothing,
-        "connect to dbus": nothing,
-        "make namespaces": refused,
-        "trace a process": refused,
+        "connect to systemd": not_found,
+        "connect to dbus": not_found,
+        "make namespaces": denied,
+        "trace a process": denied,
         "escape through another process": ["Permission denied"],
         "write to the data directory": "done",
     }
-    main = f"/proc/{host.daemon}/status"
-    facts = dict(line.split(":\t", 1) for line in host.manager.run_as_root("cat", main).stdout.splitlines())
-    assert (facts["NoNewPrivs"], facts["Seccomp"], facts["CapBnd"]) == ("1", "2", "0" * 16)
+    main = f"/proc/{host.daemon_pid}/status"
+    status = dict(line.split(":\t", 1) for line in host.manager.run_as_root("cat", main).stdout.splitlines())
+    assert (status["NoNewPrivs"], status["Seccomp"], status["CapBnd"]) == ("1", "2", "0" * 16)

@@ -12,7 +12,7 @@ from tests.support.paths import ROOT
 
 DEPLOY = ROOT / "deploy"
 UNIT = "unibus-membershipd.service"
-EXPOSURE_EVERYWHERE, EXPOSURE_IN_SANDBOX = 64, 18
+MAX_EXPOSURE, MAX_SANDBOXED_EXPOSURE = 64, 18
 """Limits for `systemd-analyze security`, in tenths: 0 is fully locked down, 100 is unrestricted."""
 
 
@@ -22,40 +22,40 @@ def analyze(tmp_path: Path) -> list[str]:
     return ["env", f"XDG_RUNTIME_DIR={tmp_path}", "systemd-analyze", "--user", "--no-pager"]
 
 
-def outcome(*command: str | Path, **variables: str) -> tuple[int, str]:
+def run(*command: str | Path, **variables: str) -> tuple[int, str]:
     """Run a command and return its exit status and combined output."""
-    done = subprocess.run(
+    result = subprocess.run(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, env=os.environ | variables
     )
-    return done.returncode, done.stdout
+    return result.returncode, result.stdout
 
 
-def test_the_scripts_are_sound() -> None:
-    assert outcome("shellcheck", DEPLOY / "install.sh") == (0, "")
-    assert outcome("shellcheck", ROOT / "tests" / "support" / "user-manager.sh") == (0, "")
+def test_scripts_pass_shellcheck() -> None:
+    assert run("shellcheck", DEPLOY / "install.sh") == (0, "")
+    assert run("shellcheck", ROOT / "tests" / "support" / "user-manager.sh") == (0, "")
 
 
-def test_the_unit_is_one(analyze: list[str], tmp_path: Path) -> None:
-    status, said = outcome(*analyze, "verify", shutil.copy(DEPLOY / UNIT, tmp_path))
-    assert status == 0, said
+def test_unit_is_valid(analyze: list[str], tmp_path: Path) -> None:
+    status, output = run(*analyze, "verify", shutil.copy(DEPLOY / UNIT, tmp_path))
+    assert status == 0, output
     new_since_254 = re.compile(r"Unknown key (name )?'(RestartSteps|RestartMaxDelaySec)' in section")
-    assert [line for line in said.splitlines() if not new_since_254.search(line)] == []
+    assert [line for line in output.splitlines() if not new_since_254.search(line)] == []
 
 
 @pytest.mark.parametrize("sandboxed", [False, True])
-def test_the_unit_exposes_no_more_than_agreed(analyze: list[str], tmp_path: Path, sandboxed: bool) -> None:
+def test_exposure_is_within_limit(analyze: list[str], tmp_path: Path, sandboxed: bool) -> None:
     unit = shutil.copy(DEPLOY / UNIT, tmp_path)
-    worst = EXPOSURE_EVERYWHERE
+    limit = MAX_EXPOSURE
     if sandboxed:
-        worst = EXPOSURE_IN_SANDBOX
+        limit = MAX_SANDBOXED_EXPOSURE
         (tmp_path / f"{UNIT}.d").mkdir()
         shutil.copy(DEPLOY / "sandbox.conf", tmp_path / f"{UNIT}.d")
-    status, said = outcome(*analyze, "security", "--offline=true", f"--threshold={worst}", unit)
-    assert status == 0, said
-    assert "Overall exposure level" in said
+    status, output = run(*analyze, "security", "--offline=true", f"--threshold={limit}", unit)
+    assert status == 0, output
+    assert "Overall exposure level" in output
 
 
-def test_what_the_service_is_cannot_be_had_weaker_by_a_variable() -> None:
+def test_security_settings_are_fixed_in_unit() -> None:
     settings = [line for line in (DEPLOY / UNIT).read_text().splitlines() if "=" in line and not line.startswith("#")]
     [command] = [line for line in settings if line.startswith("ExecStart=")]
     for flag in (
@@ -65,17 +65,17 @@ def test_what_the_service_is_cannot_be_had_weaker_by_a_variable() -> None:
         "--data-dir local_files",
     ):
         assert f" {flag} " in command
-    for wanted in ("Type=notify", "WatchdogSec=30", "Restart=always", "StartLimitIntervalSec=0", "LimitCORE=0"):
-        assert wanted in settings
+    for expected in ("Type=notify", "WatchdogSec=30", "Restart=always", "StartLimitIntervalSec=0", "LimitCORE=0"):
+        assert expected in settings
 
 
 INSTALL = str(DEPLOY / "install.sh")
 AS_ROOT = ("unshare", "--user", "--map-root-user", "--mount")
-AS_SOMEBODY = ("unshare", "--user", "--map-user=4250", "--map-group=4250")
+AS_USER = ("unshare", "--user", "--map-user=4250", "--map-group=4250")
 BOOTED = "mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && exec "
 
 
-def with_tools(tmp_path: Path, **scripts: str) -> str:
+def build_path(tmp_path: Path, **scripts: str) -> str:
     """Return a PATH that contains the installer's basic tools and the given fake programs."""
     for tool in ("bash", "env", "dirname", "id", "sed", "getent"):
         (tmp_path / tool).symlink_to(shutil.which(tool) or tool)
@@ -85,43 +85,43 @@ def with_tools(tmp_path: Path, **scripts: str) -> str:
     return str(tmp_path)
 
 
-def test_root_is_sent_away() -> None:
-    status, said = outcome(*AS_ROOT, INSTALL)
-    assert (status, said.count("\n")) == (1, 1)
-    assert "install.sh: do not run as root" in said
+def test_rejects_root() -> None:
+    status, output = run(*AS_ROOT, INSTALL)
+    assert (status, output.count("\n")) == (1, 1)
+    assert "install.sh: do not run as root" in output
 
 
-def test_where_there_is_no_systemd_it_says_so(tmp_path: Path) -> None:
-    path = with_tools(tmp_path)
+def test_reports_missing_systemd(tmp_path: Path) -> None:
+    path = build_path(tmp_path)
     unshare = shutil.which("unshare") or "unshare"
-    status, said = outcome(unshare, *AS_SOMEBODY[1:], INSTALL, PATH=path)
-    assert (status, said.count("\n")) == (1, 1)
-    assert "systemd is not installed" in said
+    status, output = run(unshare, *AS_USER[1:], INSTALL, PATH=path)
+    assert (status, output.count("\n")) == (1, 1)
+    assert "systemd is not installed" in output
 
 
-def test_where_systemd_does_not_run_it_says_so() -> None:
+def test_reports_systemd_not_running() -> None:
     not_booted = "mount -t tmpfs tmpfs /run && exec "
-    status, said = outcome(*AS_ROOT, "sh", "-c", f'{not_booted} {" ".join(AS_SOMEBODY)} "$0"', INSTALL)
-    assert (status, said.count("\n")) == (1, 1)
-    assert "systemd is installed but not running" in said
+    status, output = run(*AS_ROOT, "sh", "-c", f'{not_booted} {" ".join(AS_USER)} "$0"', INSTALL)
+    assert (status, output.count("\n")) == (1, 1)
+    assert "systemd is installed but not running" in output
 
 
-def test_where_systemd_is_too_old_it_says_so(tmp_path: Path) -> None:
-    path = with_tools(tmp_path, systemctl="echo 'systemd 249 (249.11-0ubuntu3)'") + ":" + os.environ["PATH"]
-    status, said = outcome(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_SOMEBODY)} env PATH="$1" "$0"', INSTALL, path)
-    assert (status, said.count("\n")) == (1, 1)
-    assert "found systemd 249: 251 or newer is required" in said
+def test_reports_old_systemd(tmp_path: Path) -> None:
+    path = build_path(tmp_path, systemctl="echo 'systemd 249 (249.11-0ubuntu3)'") + ":" + os.environ["PATH"]
+    status, output = run(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_USER)} env PATH="$1" "$0"', INSTALL, path)
+    assert (status, output.count("\n")) == (1, 1)
+    assert "found systemd 249: 251 or newer is required" in output
 
 
-def test_where_the_user_has_no_session_it_says_how_to_get_one() -> None:
-    status, said = outcome(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_SOMEBODY)} "$0"', INSTALL)
+def test_reports_missing_session() -> None:
+    status, output = run(*AS_ROOT, "sh", "-c", f'{BOOTED} {" ".join(AS_USER)} "$0"', INSTALL)
     assert status == 1
-    assert "no systemd session for" in said
-    assert "loginctl enable-linger" in said
+    assert "no systemd session for" in output
+    assert "loginctl enable-linger" in output
 
 
-@pytest.mark.parametrize("words", [["--force"], ["--uninstall", "now"], ["install"]])
-def test_words_that_are_not_known_are_refused(words: list[str]) -> None:
-    status, said = outcome(INSTALL, *words)
+@pytest.mark.parametrize("arguments", [["--force"], ["--uninstall", "now"], ["install"]])
+def test_rejects_unknown_arguments(arguments: list[str]) -> None:
+    status, output = run(INSTALL, *arguments)
     assert status == 2
-    assert said.startswith("usage: deploy/install.sh")
+    assert output.startswith("usage: deploy/install.sh")

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.builders import seal_chunks
-from unibus.client._blobs.parts import AHEAD, Parts
-from unibus.client._blobs.resume import KeptNotes, Notes
-from unibus.client._blobs.source import FIRST_PART, PART_CHUNKS, file_source, part_begins, spooled_source
-from unibus.crypto.blobs import CHUNK
+from unibus.client._blobs.parts import MAX_UNACKED_PARTS, PartBuilder
+from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
+from unibus.client._blobs.source import FIRST_PART_SIZE, PART_CHUNKS, file_source, part_offset, spooled_source
+from unibus.crypto.blobs import CHUNK_BYTES
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError, KeyStoreError
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-PLAIN = PART_CHUNKS * CHUNK
-DATA = os.urandom(100) * ((2 * PLAIN + 1000) // 100)
+PART_PLAINTEXT_SIZE = PART_CHUNKS * CHUNK_BYTES
+DATA = os.urandom(100) * ((2 * PART_PLAINTEXT_SIZE + 1000) // 100)
 
 
 @pytest.fixture
@@ -32,162 +32,164 @@ def source(tmp_path: Path) -> Path:
 
 
 @contextmanager
-def parts_of(source: Path, notes: Notes) -> Iterator[Parts]:
-    with file_source(source, notes.key) as file:
-        yield Parts(file, notes)
+def open_parts(source: Path, journal: UploadJournal) -> Iterator[PartBuilder]:
+    with file_source(source, journal.key) as file:
+        yield PartBuilder(file, journal)
 
 
-def kept(source: Path) -> KeptNotes:
-    return KeptNotes(source.parent / "resume", "room", source)
+def load_journal(source: Path) -> FileUploadJournal:
+    return FileUploadJournal(source.parent / "resume", "room", source)
 
 
-def make(parts: Parts, number: int) -> tuple[bytes, str]:
-    part = parts.make(number, memoryview(bytearray(FIRST_PART)))
-    return bytes(part.sealed), part.through
+def build_part(parts: PartBuilder, number: int) -> tuple[bytes, str]:
+    part = parts.build(number, memoryview(bytearray(FIRST_PART_SIZE)))
+    return bytes(part.ciphertext), part.running_hash
 
 
-def altered(source: Path, at: int) -> None:
+def flip_bit(source: Path, offset: int) -> None:
     """Flip one bit without changing the modification time."""
-    facts = source.stat()
+    status = source.stat()
     with source.open("r+b") as file:
-        file.seek(at)
-        file.write(bytes([DATA[at] ^ 1]))
-    os.utime(source, ns=(facts.st_atime_ns, facts.st_mtime_ns))
+        file.seek(offset)
+        file.write(bytes([DATA[offset] ^ 1]))
+    os.utime(source, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
-def test_parts_are_the_blob_and_the_last_hash_its_id(source: Path) -> None:
-    notes = Notes()
-    whole = seal_chunks(notes.key, DATA, 0, ends=True)
-    with parts_of(source, notes) as parts:
-        assert (parts.recall(), parts.id, parts.size) == (True, None, len(whole))
-        made = [make(parts, number) for number in range(3)]
-        assert b"".join(sealed for sealed, _ in made) == whole
-        ends = (part_begins(1), part_begins(2), len(whole))
-        assert [through for _, through in made] == [b64u(sha256(whole[:end]).digest()) for end in ends]
-        assert parts.id == parts.whole() == made[-1][1]
+def test_parts_concatenate_to_blob_and_last_hash_is_id(source: Path) -> None:
+    journal = UploadJournal()
+    ciphertext = seal_chunks(journal.key, DATA, 0, final=True)
+    with open_parts(source, journal) as parts:
+        assert (parts.matches_journal(), parts.id, parts.size) == (True, None, len(ciphertext))
+        results = [build_part(parts, number) for number in range(3)]
+        assert b"".join(sealed for sealed, _ in results) == ciphertext
+        ends = (part_offset(1), part_offset(2), len(ciphertext))
+        assert [running_hash for _, running_hash in results] == [
+            b64u(sha256(ciphertext[:end]).digest()) for end in ends
+        ]
+        assert parts.id == parts.compute_id() == results[-1][1]
 
 
-@pytest.mark.parametrize("size", [0, 1, CHUNK, CHUNK + 1, PLAIN, PLAIN + 1])
-def test_a_stream_gives_the_same_parts_as_a_file(source: Path, size: int) -> None:
-    notes, again = Notes(), Notes()
+@pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, PART_PLAINTEXT_SIZE, PART_PLAINTEXT_SIZE + 1])
+def test_stream_and_file_give_same_parts(source: Path, size: int) -> None:
+    journal, second_journal = UploadJournal(), UploadJournal()
     source.write_bytes(DATA[:size])
     with source.open("rb") as stream, ExitStack() as stack:
-        spooled = Parts(stack.enter_context(spooled_source(stream, notes.key)), notes)
-        again.key = notes.key
-        parts = stack.enter_context(parts_of(source, again))
+        spooled = PartBuilder(stack.enter_context(spooled_source(stream, journal.key)), journal)
+        second_journal.key = journal.key
+        parts = stack.enter_context(open_parts(source, second_journal))
         for number in range(parts.count):
-            assert make(parts, number) == make(spooled, number)
+            assert build_part(parts, number) == build_part(spooled, number)
         assert parts.id == spooled.id
 
 
-def test_a_part_is_made_again_wherever_it_was_cut(source: Path) -> None:
-    with parts_of(source, Notes()) as parts:
-        made = [make(parts, number) for number in range(3)]
-        assert [make(parts, number) for number in (2, 1, 2, 0, 2, 1)] == [made[n] for n in (2, 1, 2, 0, 2, 1)]
+def test_parts_are_reproducible_in_any_order(source: Path) -> None:
+    with open_parts(source, UploadJournal()) as parts:
+        results = [build_part(parts, number) for number in range(3)]
+        assert [build_part(parts, number) for number in (2, 1, 2, 0, 2, 1)] == [results[n] for n in (2, 1, 2, 0, 2, 1)]
 
 
-class Counted:
+class RecordingSource:
     """A source of one-byte parts that records each read."""
 
-    size = 6 * PLAIN
+    size = 6 * PART_PLAINTEXT_SIZE
 
     def __init__(self) -> None:
-        self.made: list[int] = []
+        self.reads: list[int] = []
 
-    def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
-        self.made.append(number)
-        into[0] = number
-        hasher.update(into[:1])
+    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
+        self.reads.append(number)
+        buffer[0] = number
+        hasher.update(buffer[:1])
         return 1
 
 
-def test_all_that_may_be_cut_is_made_again_alone() -> None:
-    source = Counted()
-    parts = Parts(source, Notes())
+def test_recent_parts_are_rebuilt_without_rehashing() -> None:
+    source = RecordingSource()
+    parts = PartBuilder(source, UploadJournal())
     for number in range(6):
-        make(parts, number)
-    for number in range(5 - AHEAD - 1, 6):  # unacknowledged, in flight, and prefetched
-        make(parts, number)
-    assert source.made == [0, 1, 2, 3, 4, 5, 2, 3, 4, 5]
+        build_part(parts, number)
+    for number in range(5 - MAX_UNACKED_PARTS - 1, 6):  # unacknowledged, in flight, and prefetched
+        build_part(parts, number)
+    assert source.reads == [0, 1, 2, 3, 4, 5, 2, 3, 4, 5]
 
 
-@pytest.mark.parametrize("at", [0, PLAIN, 2 * PLAIN + 800])
-def test_what_changed_is_never_sealed_again_with_the_key(source: Path, at: int) -> None:
-    with parts_of(source, Notes()) as parts:
+@pytest.mark.parametrize("offset", [0, PART_PLAINTEXT_SIZE, 2 * PART_PLAINTEXT_SIZE + 800])
+def test_changed_part_is_not_returned(source: Path, offset: int) -> None:
+    with open_parts(source, UploadJournal()) as parts:
         for number in range(3):
-            make(parts, number)
-        altered(source, at)
+            build_part(parts, number)
+        flip_bit(source, offset)
         with pytest.raises(InvalidInputError, match="changed during the upload"):
-            make(parts, at // PLAIN)
+            build_part(parts, offset // PART_PLAINTEXT_SIZE)
 
 
-def test_a_file_that_grows_or_is_written_while_it_is_read_is_refused(source: Path) -> None:
+def test_file_modified_during_read_is_rejected(source: Path) -> None:
     for change in (lambda: os.truncate(source, len(DATA) + 1), lambda: source.write_bytes(DATA), source.touch):
         source.write_bytes(DATA)
         os.utime(source, ns=(1, 1))
-        with parts_of(source, Notes()) as parts:
-            make(parts, 0)
+        with open_parts(source, UploadJournal()) as parts:
+            build_part(parts, 0)
             change()
             with pytest.raises(InvalidInputError, match="changed during the upload"):
-                make(parts, 1)
+                build_part(parts, 1)
 
 
-def test_another_process_goes_on_with_what_was_noted(source: Path) -> None:
-    notes = kept(source)
-    with parts_of(source, notes) as parts:
-        made = [make(parts, number) for number in range(2)]
-    again = kept(source)
-    assert (again.key, again.name, again.parts) == (notes.key, notes.name, notes.parts)
-    with parts_of(source, again) as parts:
-        assert parts.recall()
-        assert (parts.noted, parts.id) == (2, None)
-        assert make(parts, 1) == made[1]
-        make(parts, 2)
-    with parts_of(source, kept(source)) as parts:
+def test_journal_resumes_upload(source: Path) -> None:
+    journal = load_journal(source)
+    with open_parts(source, journal) as parts:
+        results = [build_part(parts, number) for number in range(2)]
+    second_journal = load_journal(source)
+    assert (second_journal.key, second_journal.name, second_journal.parts) == (journal.key, journal.name, journal.parts)
+    with open_parts(source, second_journal) as parts:
+        assert parts.matches_journal()
+        assert (parts.recorded_count, parts.id) == (2, None)
+        assert build_part(parts, 1) == results[1]
+        build_part(parts, 2)
+    with open_parts(source, load_journal(source)) as parts:
         assert parts.id is not None
-    again.forget()
-    assert kept(source).key != notes.key
+    second_journal.discard()
+    assert load_journal(source).key != journal.key
 
 
-@pytest.mark.parametrize("at", [0, PLAIN, 2 * PLAIN - 1])
-def test_another_process_notices_that_the_file_is_another(source: Path, at: int) -> None:
-    with parts_of(source, kept(source)) as parts:
+@pytest.mark.parametrize("offset", [0, PART_PLAINTEXT_SIZE, 2 * PART_PLAINTEXT_SIZE - 1])
+def test_resume_detects_changed_content(source: Path, offset: int) -> None:
+    with open_parts(source, load_journal(source)) as parts:
         for number in range(2):
-            make(parts, number)
-    altered(source, at)
-    with parts_of(source, kept(source)) as parts:
-        assert not parts.recall()
+            build_part(parts, number)
+    flip_bit(source, offset)
+    with open_parts(source, load_journal(source)) as parts:
+        assert not parts.matches_journal()
 
 
-def test_a_file_that_was_cut_or_has_grown_is_another(source: Path) -> None:
-    with parts_of(source, kept(source)) as parts:
+def test_resume_detects_changed_size(source: Path) -> None:
+    with open_parts(source, load_journal(source)) as parts:
         for number in range(3):
-            make(parts, number)
-    for size in (0, PLAIN, len(DATA) - 1, len(DATA) + 1):
+            build_part(parts, number)
+    for size in (0, PART_PLAINTEXT_SIZE, len(DATA) - 1, len(DATA) + 1):
         source.write_bytes((DATA + b"x")[:size])
-        with parts_of(source, kept(source)) as parts:
-            assert not parts.recall()
+        with open_parts(source, load_journal(source)) as parts:
+            assert not parts.matches_journal()
 
 
-def test_a_note_is_there_before_the_part_is_given_out(source: Path) -> None:
-    with parts_of(source, kept(source)) as parts:
-        make(parts, 0)
-        assert len(kept(source).parts) == 1
+def test_part_is_journaled_before_it_is_returned(source: Path) -> None:
+    with open_parts(source, load_journal(source)) as parts:
+        build_part(parts, 0)
+        assert len(load_journal(source).parts) == 1
         (source.parent / "resume").rename(source.parent / "elsewhere")
         with pytest.raises(KeyStoreError, match="resume state"):
-            make(parts, 1)
+            build_part(parts, 1)
 
 
 @pytest.mark.parametrize("damage", [b"", b"{}", b"\n", b"torn"])
-def test_notes_that_are_damaged_are_none(source: Path, damage: bytes) -> None:
-    notes = kept(source)
-    with parts_of(source, notes) as parts:
-        make(parts, 0)
+def test_damaged_journal_is_ignored(source: Path, damage: bytes) -> None:
+    journal = load_journal(source)
+    with open_parts(source, journal) as parts:
+        build_part(parts, 0)
     (path,) = (source.parent / "resume").iterdir()
     path.write_bytes(path.read_bytes() + damage if damage == b"torn" else damage)
-    found = kept(source)
-    assert found.key != notes.key
-    assert found.parts == []
-    with parts_of(source, found) as parts:
-        make(parts, 0)
-    assert kept(source).parts == found.parts
+    new_journal = load_journal(source)
+    assert new_journal.key != journal.key
+    assert new_journal.parts == []
+    with open_parts(source, new_journal) as parts:
+        build_part(parts, 0)
+    assert load_journal(source).parts == new_journal.parts

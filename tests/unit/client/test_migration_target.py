@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.client._admin.migration_api import target_url
+from unibus.client._admin.migration_api import parse_target_url
 from unibus.errors import InvalidInputError
 
 CA = Path("authority.pem")
@@ -14,12 +14,12 @@ CA = Path("authority.pem")
     "url",
     ["http://127.0.0.1:8470", "http://127.9.8.7:1", "http://[::1]:8470", "http://localhost:8470", "https://localhost"],
 )
-def test_on_the_same_machine_nothing_more_is_needed(url: str) -> None:
-    assert str(target_url(url, None)).startswith(url)
+def test_loopback_needs_no_tls(url: str) -> None:
+    assert str(parse_target_url(url, None)).startswith(url)
 
 
-def test_another_machine_takes_tls_and_a_named_authority() -> None:
-    assert target_url("https://node.example:8470", CA).host == "node.example"
+def test_remote_target_with_tls_and_ca() -> None:
+    assert parse_target_url("https://node.example:8470", CA).host == "node.example"
 
 
 @pytest.mark.parametrize(
@@ -36,20 +36,20 @@ def test_another_machine_takes_tls_and_a_named_authority() -> None:
         "[::ffff:192.0.2.1]",
     ],
 )
-def test_nothing_travels_in_the_clear_or_to_just_anybody(host: str) -> None:
+def test_remote_target_requires_tls_and_ca(host: str) -> None:
     for ca in (None, CA):
         with pytest.raises(InvalidInputError, match="unencrypted"):
-            target_url(f"http://{host}:8470", ca)
+            parse_target_url(f"http://{host}:8470", ca)
     with pytest.raises(InvalidInputError, match="--ca"):
-        target_url(f"https://{host}:8470", None)
+        parse_target_url(f"https://{host}:8470", None)
 
 
-def test_a_token_is_one_nodes() -> None:
+def test_multiple_urls_are_rejected() -> None:
     with pytest.raises(InvalidInputError, match="one target URL"):
-        target_url("http://127.0.0.1:1,http://127.0.0.1:2", None)
+        parse_target_url("http://127.0.0.1:1,http://127.0.0.1:2", None)
 
 
 @pytest.mark.parametrize("url", ["", "127.0.0.1:8470", "ftp://127.0.0.1", "http://127.0.0.1@node.example"])
-def test_what_is_no_address_is_refused(url: str) -> None:
+def test_invalid_url_is_rejected(url: str) -> None:
     with pytest.raises(InvalidInputError):
-        target_url(url, CA)
+        parse_target_url(url, CA)

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.client._backoff import delays
-from unibus.client._reading.reader import read_opened
+from unibus.client._backoff import backoff_delays
+from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
-from unibus.client.messages import Message, Position, from_unix_ms, messages_of_frame, parse_position
+from unibus.client.messages import Message, Position, from_unix_ms, iter_frame_messages, parse_position
 from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
 from unibus.model.numbering import MAX_NUMBER, NO_JUMPS
 
@@ -34,65 +34,67 @@ from unibus.model.numbering import MAX_NUMBER, NO_JUMPS
     ],
     ids=lambda value: str(value)[:50],
 )
-def test_an_acknowledgement_is_a_number_or_nothing_yet(
-    data: bytes, headers: dict[str, str] | None, outcome: int | None
-) -> None:
+def test_malformed_ack_requests_retry(data: bytes, headers: dict[str, str] | None, outcome: int | None) -> None:
     assert read_ack(data, headers) == outcome
 
 
-def test_a_refusal_that_will_not_change_is_told_in_the_buss_words() -> None:
-    refused = read_ack(b'{"error":{"code":400,"description":"message size exceeds maximum allowed"},"seq":0}', None)
-    assert isinstance(refused, LimitReachedError)
-    assert "message size exceeds maximum allowed" in refused.message
+def test_final_rejection_includes_description() -> None:
+    error = read_ack(b'{"error":{"code":400,"description":"message size exceeds maximum allowed"},"seq":0}', None)
+    assert isinstance(error, LimitReachedError)
+    assert "message size exceeds maximum allowed" in error.message
 
 
 @given(st.integers(0, MAX_NUMBER), st.integers(0, 4095))
-def test_a_position_reads_back(sequence: int, offset: int) -> None:
+def test_position_round_trip(sequence: int, offset: int) -> None:
     assert parse_position(str(Position(sequence, offset))) == Position(sequence, offset)
 
 
-def test_positions_sort_as_messages_came() -> None:
+def test_positions_sort_in_stream_order() -> None:
     assert Position(2, 9) < Position(10, 0) < Position(10, 1)
 
 
 @given(st.lists(st.binary(max_size=3), max_size=5), st.integers(0, 6))
-def test_a_frames_messages_come_from_an_offset_on_each_with_its_place(data: list[bytes], first: int) -> None:
-    at = datetime(2027, 1, 15, tzinfo=UTC)
-    shown = list(messages_of_frame("room", "UADA", "ada", at, 17, tuple(data), first))
-    assert shown == [Message("room", "UADA", "ada", data[n], at, Position(17, n)) for n in range(first, len(data))]
-    assert all(type(message) is Message and type(message.position) is Position for message in shown)
+def test_frame_messages_start_at_offset(data: list[bytes], first: int) -> None:
+    sent_at = datetime(2027, 1, 15, tzinfo=UTC)
+    messages = list(iter_frame_messages("room", "UADA", "ada", sent_at, 17, tuple(data), first))
+    assert messages == [
+        Message("room", "UADA", "ada", data[n], sent_at, Position(17, n)) for n in range(first, len(data))
+    ]
+    assert all(type(message) is Message and type(message.position) is Position for message in messages)
 
 
 @pytest.mark.parametrize("text", ["", "17", "17.", ".0", "-1.0", "1.0.0", "1 .0", "²." + "0", "9" * 16 + ".0", "start"])
-def test_what_is_no_position_is_refused_by_what_one_looks_like(text: str) -> None:
+def test_invalid_position_is_rejected(text: str) -> None:
     with pytest.raises(InvalidInputError, match=r"invalid position .* such as 17\.0"):
         parse_position(text)
 
 
-def test_a_senders_clock_can_say_anything() -> None:
+def test_out_of_range_timestamp_becomes_unix_epoch() -> None:
     assert from_unix_ms(1_800_000_000_123) == datetime(2027, 1, 15, 8, 0, 0, 123_000, UTC)
     assert from_unix_ms(2**64 - 1) == datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def test_waits_grow_to_their_cap_and_stay_between_half_and_all_of_it() -> None:
-    longest = list(islice(delays(0.1, 5.0, lambda _, top: top), 9))
+def test_backoff_doubles_up_to_cap() -> None:
+    longest = list(islice(backoff_delays(0.1, 5.0, lambda _, top: top), 9))
     assert longest == pytest.approx([0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0])
-    assert list(islice(delays(0.1, 5.0, lambda low, _: low), 9)) == pytest.approx([wait / 2 for wait in longest])
+    assert list(islice(backoff_delays(0.1, 5.0, lambda low, _: low), 9)) == pytest.approx(
+        [wait / 2 for wait in longest]
+    )
 
 
-def test_clients_do_not_wait_in_step() -> None:
-    first = [next(delays()) for _ in range(20)]
+def test_backoff_has_jitter() -> None:
+    first = [next(backoff_delays()) for _ in range(20)]
     assert len(set(first)) > 1
     assert all(0.05 <= wait <= 0.1 for wait in first)
-    assert all(late <= 5.0 for _, late in pairwise(islice(delays(), 20)))
+    assert all(delay <= 5.0 for _, delay in pairwise(islice(backoff_delays(), 20)))
 
 
-def test_an_opened_delivery_names_where_it_begins() -> None:
-    assert read_opened(b'{"after":12}') == (12, NO_JUMPS)
+def test_delivery_reply_has_start_sequence() -> None:
+    assert parse_delivery_reply(b'{"after":12}') == (12, NO_JUMPS)
 
 
 @pytest.mark.parametrize(
-    ("answer", "kind"),
+    ("reply", "error_type"),
     [
         (b'{"error":{"code":"not-found","message":"no such room, or you are not a member"}}', NotFoundError),
         (b'{"error":{"code":"news","message":"from a later version"}}', UnibusError),
@@ -106,14 +108,14 @@ def test_an_opened_delivery_names_where_it_begins() -> None:
     ],
     ids=lambda value: str(value)[:50],
 )
-def test_a_delivery_that_is_not_opened_names_the_cause(answer: bytes, kind: type[UnibusError]) -> None:
-    with pytest.raises(UnibusError) as caught:
-        read_opened(answer)
-    assert type(caught.value) is kind
+def test_delivery_reply_errors(reply: bytes, error_type: type[UnibusError]) -> None:
+    with pytest.raises(UnibusError) as exc_info:
+        parse_delivery_reply(reply)
+    assert type(exc_info.value) is error_type
 
 
-def test_a_refused_delivery_cannot_pass_for_something_found_here_nor_write_on_a_terminal() -> None:
-    with pytest.raises(UnibusError) as caught:
-        read_opened(b'{"error":{"code":"log-forked","message":"\\u001b[2Jalice is lying"}}')
-    assert type(caught.value) is UnibusError
-    assert "\x1b" not in caught.value.message
+def test_delivery_error_is_sanitized() -> None:
+    with pytest.raises(UnibusError) as exc_info:
+        parse_delivery_reply(b'{"error":{"code":"log-forked","message":"\\u001b[2Jalice is lying"}}')
+    assert type(exc_info.value) is UnibusError
+    assert "\x1b" not in exc_info.value.message

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from nats.errors import Error as NatsError
 
-from unibus.client._nats.manager import ConnectionManager, unheard
+from unibus.client._nats.manager import ConnectionManager, is_overload_error
 from unibus.crypto.identity import Identity
 from unibus.errors import BrokerUnavailableError, UnknownUserError, UnreachableError
 
@@ -15,80 +15,78 @@ ADA = Identity.from_secret(bytes(32))
 
 
 @asynccontextmanager
-async def linked(
-    locate: Callable[[], Awaitable[tuple[str, None]]], allowed: Callable[[], Awaitable[object]]
+async def open_manager(
+    locate: Callable[[], Awaitable[tuple[str, None]]], check_access: Callable[[], Awaitable[object]]
 ) -> AsyncIterator[ConnectionManager]:
-    link = ConnectionManager(
+    manager = ConnectionManager(
         ADA.nats_login("bus"),
         locate=locate,
-        allowed=allowed,
-        may_hear=lambda _: True,
+        check_access=check_access,
+        may_subscribe=lambda _: True,
         may_write=lambda _: True,
         on_event=lambda _: None,
-        on_up=lambda: None,
-        missed=0.0,
+        on_connect=lambda: None,
+        warn_after=0.0,
     )
     try:
-        yield link
+        yield manager
     finally:
-        await link.close()
+        await manager.close()
 
 
-async def _yes() -> None:
+async def _allow() -> None:
     """Grant access."""
 
 
-@pytest.mark.parametrize("trouble", [TimeoutError(), UnreachableError("nobody there"), ConnectionRefusedError()])
-async def test_it_goes_on_while_nobody_says_where_the_bus_is_and_says_so_once(
-    trouble: Exception, caplog: pytest.LogCaptureFixture
-) -> None:
-    asked, often = 0, asyncio.Event()
+@pytest.mark.parametrize("error", [TimeoutError(), UnreachableError("nobody there"), ConnectionRefusedError()])
+async def test_transient_failure_retries_and_warns_once(error: Exception, caplog: pytest.LogCaptureFixture) -> None:
+    calls, retried = 0, asyncio.Event()
 
-    async def nowhere() -> tuple[str, None]:
-        nonlocal asked
-        asked += 1
-        if asked == 3:
-            often.set()
-        raise trouble
+    async def locate() -> tuple[str, None]:
+        nonlocal calls
+        calls += 1
+        if calls == 3:
+            retried.set()
+        raise error
 
-    async with linked(nowhere, _yes) as link:
-        waiting = asyncio.ensure_future(link.connection())
+    async with open_manager(locate, _allow) as manager:
+        waiter = asyncio.ensure_future(manager.acquire())
         async with asyncio.timeout(10):
-            await often.wait()
-        assert not waiting.done()
-        await link.close()
+            await retried.wait()
+        assert not waiter.done()
+        await manager.close()
         with pytest.raises(BrokerUnavailableError, match="is closed"):
-            await waiting
+            await waiter
     assert caplog.text.count("no connection to the bus") == 1
 
 
-async def test_an_address_that_is_none_is_told_and_not_waited_for() -> None:
-    async def nonsense() -> tuple[str, None]:
+async def test_malformed_address_is_fatal() -> None:
+    async def locate() -> tuple[str, None]:
         return "nats://[half:4250", None
 
-    async with linked(nonsense, _yes) as link, asyncio.timeout(10):
+    async with open_manager(locate, _allow) as manager, asyncio.timeout(10):
         with pytest.raises(BrokerUnavailableError, match="cannot maintain the connection"):
-            await link.connection()
+            await manager.acquire()
 
 
-async def test_who_is_off_the_bus_hears_it() -> None:
-    async def nobody() -> tuple[str, None]:
+async def test_revocation_is_fatal() -> None:
+    async def locate() -> tuple[str, None]:
         raise ConnectionRefusedError
 
-    async def revoked() -> None:
+    async def deny() -> None:
         raise UnknownUserError
 
-    async with linked(nobody, revoked) as link, asyncio.timeout(10):
-        kept = []
+    async with open_manager(locate, deny) as manager, asyncio.timeout(10):
+        depths = []
         for _ in range(3):
-            with pytest.raises(UnknownUserError) as caught:
-                await link.connection()
-            kept.append(len(caught.traceback))
-        assert len(set(kept)) == 1, "the traceback must not grow with each raise"
+            with pytest.raises(UnknownUserError) as exc_info:
+                await manager.acquire()
+            depths.append(len(exc_info.traceback))
+        assert len(set(depths)) == 1, "the traceback must not grow with each raise"
 
 
 @pytest.mark.parametrize(
-    ("error", "too_busy"),
+    ("error", "expected"),
     [
         (TimeoutError(), True),
         (NatsError("nats: 'Authentication Timeout'"), True),
@@ -98,25 +96,25 @@ async def test_who_is_off_the_bus_hears_it() -> None:
         (UnreachableError("nobody there"), False),
     ],
 )
-def test_a_bus_with_too_much_to_do_has_said_nothing_about_this_identity(error: Exception, too_busy: bool) -> None:
-    assert unheard(error) is too_busy
+def test_overload_errors_are_recognized(error: Exception, expected: bool) -> None:
+    assert is_overload_error(error) is expected
 
 
-async def test_a_bus_with_too_much_to_do_is_not_asked_even_more() -> None:
-    tried, often, asked = 0, asyncio.Event(), 0
+async def test_overload_does_not_trigger_access_check() -> None:
+    attempts, retried, calls = 0, asyncio.Event(), 0
 
-    async def busy() -> tuple[str, None]:
-        nonlocal tried
-        tried += 1
-        if tried == 3:
-            often.set()
+    async def locate() -> tuple[str, None]:
+        nonlocal attempts
+        attempts += 1
+        if attempts == 3:
+            retried.set()
         raise TimeoutError
 
-    async def count() -> None:
-        nonlocal asked
-        asked += 1
+    async def check_access() -> None:
+        nonlocal calls
+        calls += 1
 
-    async with linked(busy, count) as link, asyncio.timeout(10):
-        link.start()
-        await often.wait()
-        assert asked == 0
+    async with open_manager(locate, check_access) as manager, asyncio.timeout(10):
+        manager.start()
+        await retried.wait()
+        assert calls == 0

@@ -5,28 +5,28 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.pki import Authority
-from unibus.crypto.certificates import check_route, read_pair, share_trust
+from tests.support.pki import LocalCA
+from unibus.crypto.certificates import check_route_certificate, load_certified_key, share_trust
 from unibus.errors import InvalidInputError
 
-ODD = Path(__file__).with_name("secp224k1.pem").read_bytes()
+UNSUPPORTED = Path(__file__).with_name("secp224k1.pem").read_bytes()
 """A key and certificate from openssl, on a curve that `cryptography` does not support."""
 
-Use = Callable[[bytes, bytes], object]
+Operation = Callable[[bytes, bytes], object]
 
 
 @pytest.mark.parametrize(
-    "use",
+    "operation",
     [
-        lambda _chain, _key: read_pair(ODD, ODD, 0),
-        lambda chain, _key: read_pair(chain, ODD, 0),
-        lambda _chain, key: read_pair(ODD, key, 0),
-        lambda chain, _key: check_route(chain, ODD),
-        lambda chain, _key: share_trust(chain, ODD),
-        lambda chain, _key: share_trust(ODD, chain),
+        lambda _chain, _key: load_certified_key(UNSUPPORTED, UNSUPPORTED, 0),
+        lambda chain, _key: load_certified_key(chain, UNSUPPORTED, 0),
+        lambda _chain, key: load_certified_key(UNSUPPORTED, key, 0),
+        lambda chain, _key: check_route_certificate(chain, UNSUPPORTED),
+        lambda chain, _key: share_trust(chain, UNSUPPORTED),
+        lambda chain, _key: share_trust(UNSUPPORTED, chain),
     ],
 )
-def test_a_key_that_is_not_known_here_is_refused_and_breaks_nothing(tmp_path: Path, use: Use) -> None:
-    chain, key = Authority(tmp_path).route()
+def test_unsupported_key_is_rejected(tmp_path: Path, operation: Operation) -> None:
+    chain, key = LocalCA(tmp_path).route()
     with pytest.raises(InvalidInputError, match="unsupported key type"):
-        use(chain.read_bytes(), key.read_bytes())
+        operation(chain.read_bytes(), key.read_bytes())

@@ -12,13 +12,13 @@ from unibus.errors import InvalidInputError
 
 
 @given(st.binary(max_size=200))
-def test_base64url_comes_back(data: bytes) -> None:
+def test_base64url_round_trip(data: bytes) -> None:
     assert unb64u(b64u(data)) == data
     assert unb64u(b64u(data).encode(), size=len(data)) == data
 
 
 @given(st.one_of(st.text(max_size=50), st.binary(max_size=50), st.text("AQgw-_+/= \n", max_size=8)))
-def test_whatever_decodes_is_the_one_text_of_its_bytes(text: str | bytes) -> None:
+def test_only_canonical_base64url_decodes(text: str | bytes) -> None:
     try:
         data = unb64u(text)
     except InvalidInputError:
@@ -30,12 +30,12 @@ def test_whatever_decodes_is_the_one_text_of_its_bytes(text: str | bytes) -> Non
     "text",
     ["AA==", "AB", "A", "A+/A", "AA\n", " AA", "A A", "ÄA", "\ud800", "AAA=", "====", "Q\u200bQ"],  # noqa: RUF100, RUF001 - look-alikes are the point
 )
-def test_look_alikes_of_base64url_are_refused(text: str) -> None:
+def test_invalid_base64url_is_rejected(text: str) -> None:
     with pytest.raises(InvalidInputError):
         unb64u(text)
 
 
-def test_a_wrong_size_is_refused() -> None:
+def test_wrong_size_is_rejected() -> None:
     with pytest.raises(InvalidInputError, match="expected 32 bytes, got 31"):
         unb64u(b64u(bytes(31)), size=32)
 
@@ -52,12 +52,12 @@ JSON = st.recursive(
 
 
 @given(JSON)
-def test_json_comes_back(value: object) -> None:
+def test_json_round_trip(value: object) -> None:
     assert load_json(dump_json(value)) == value
 
 
 @given(st.one_of(st.binary(max_size=60), st.text('{}[]",:\\u0123dDeE+-. truefalsn', max_size=30)))
-def test_arbitrary_json_reads_as_elsewhere_or_is_refused(data: bytes | str) -> None:
+def test_accepted_json_matches_stdlib(data: bytes | str) -> None:
     try:
         value = load_json(data)
     except InvalidInputError:
@@ -92,7 +92,7 @@ def test_arbitrary_json_reads_as_elsewhere_or_is_refused(data: bytes | str) -> N
     ],
     ids=lambda data: repr(data[:14]),
 )
-def test_json_that_readers_take_differently_is_refused(data: bytes) -> None:
+def test_ambiguous_json_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidInputError):
         load_json(data)
 
@@ -104,17 +104,17 @@ def test_canonical_json_is_compact_sorted_utf8() -> None:
 
 
 @given(st.lists(st.text("ab", max_size=3), max_size=4), st.lists(st.text("ab", max_size=3), max_size=4))
-def test_transcripts_of_different_parts_differ(left: list[str], right: list[str]) -> None:
+def test_transcript_is_injective(left: list[str], right: list[str]) -> None:
     assert (transcript("l", *left) == transcript("l", *right)) == (left == right)
 
 
-def test_a_transcript_is_length_prefixed_parts() -> None:
+def test_transcript_format() -> None:
     expected = "00000002" + b"hi".hex() + "00000001" + "61" + "00000000" + "00000008" + "0000000000000007"
     assert transcript("hi", "a", b"", 7).hex() == expected
     assert transcript("a", "b") != transcript("ab")
 
 
-def test_the_encoders_agree_with_the_standard_library() -> None:
+def test_encoders_match_stdlib() -> None:
     data = bytes(range(256))
     assert b64u(data) == base64.urlsafe_b64encode(data).decode().rstrip("=")
     assert json.loads(dump_json({"x": [1, "ü"]})) == {"x": [1, "ü"]}

@@ -12,7 +12,7 @@ VECTORS = json.loads((ROOT / "tests" / "vectors" / "fingerprints.json").read_tex
 
 
 @pytest.mark.parametrize("case", VECTORS, ids=[case["comment"] for case in VECTORS])
-def test_the_vectors_hold(case: dict[str, str]) -> None:
+def test_vectors(case: dict[str, str]) -> None:
     identity = Identity.from_seed(case["seed"])
     assert " ".join(fingerprint(identity.user, identity.sealing.public)) == case["fingerprint"]
 
@@ -24,15 +24,15 @@ def test_every_group_has_five_digits() -> None:
     assert len(groups) == 600
 
 
-def test_both_keys_count() -> None:
-    one, two = (Identity.from_secret(bytes([number]) * 32) for number in (1, 2))
-    key = one.sealing.public
+def test_depends_on_both_keys() -> None:
+    first, second = (Identity.from_secret(bytes([number]) * 32) for number in (1, 2))
+    key = first.sealing.public
     altered = bytes([key[0] ^ 1]) + key[1:]
-    shown = {
-        fingerprint(one.user, key),
-        fingerprint(one.user, two.sealing.public),
-        fingerprint(two.user, key),
-        fingerprint(one.user, altered),
-        fingerprint(one.user + chr(key[0] & 0x7F), key[1:]),
+    fingerprints = {
+        fingerprint(first.user, key),
+        fingerprint(first.user, second.sealing.public),
+        fingerprint(second.user, key),
+        fingerprint(first.user, altered),
+        fingerprint(first.user + chr(key[0] & 0x7F), key[1:]),
     }
-    assert len(shown) == 5
+    assert len(fingerprints) == 5

@@ -13,11 +13,11 @@ from tests.support.builders import identity
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u, transcript
 from unibus.crypto.frames import (
+    FRAME_OVERHEAD,
     MAX_COUNTER,
-    MAX_FRAME,
-    MESSAGES,
-    OVERHEAD,
-    Content,
+    MAX_FRAME_BYTES,
+    MESSAGE_PURPOSE,
+    FrameContent,
     open_frame,
     read_envelope,
     seal_frame,
@@ -30,80 +30,80 @@ from unibus.errors import FrameInvalidError, TooLargeError
 ADA, BOB = identity("ada"), identity("bob")
 EPOCH = EpochRef(b64u(b"\7" * 32), "a" * 26, 3)
 KEY, SESSION = bytes(range(32)), bytes(range(16))
-CONTENT = Content(1_800_000_000_123, Head(5, b"\5" * 32), Head(9, b"\x09" * 32), (b"hello", b"", b"world"))
+CONTENT = FrameContent(1_800_000_000_123, Head(5, b"\5" * 32), Head(9, b"\x09" * 32), (b"hello", b"", b"world"))
 
 
 def seal(
-    content: Content = CONTENT, *, by: Identity = ADA, key: bytes = KEY, epoch: EpochRef = EPOCH, counter: int = 0
+    content: FrameContent = CONTENT, *, by: Identity = ADA, key: bytes = KEY, epoch: EpochRef = EPOCH, counter: int = 0
 ) -> bytes:
     return seal_frame(by.signing, key, epoch, SESSION, counter, content)
 
 
-def read(frame: bytes, key: bytes = KEY, epoch: EpochRef = EPOCH) -> Content:
+def read(frame: bytes, key: bytes = KEY, epoch: EpochRef = EPOCH) -> FrameContent:
     return open_frame(frame, read_envelope(frame), key, epoch)
 
 
 FRAME = seal()
 
 
-def by_hand(plaintext: bytes, *, version: int = 1, counter: int = 0) -> bytes:
+def forge(plaintext: bytes, *, version: int = 1, counter: int = 0) -> bytes:
     return forging.frame(plaintext, KEY, EPOCH, SESSION, version=version, counter=counter)
 
 
 def inner(count: int, lengths: Sequence[int], data: bytes) -> bytes:
-    return forging.inner(CONTENT, count, lengths, data)
+    return forging.frame_plaintext(CONTENT, count, lengths, data)
 
 
-def test_a_frame_reads_back() -> None:
+def test_round_trip() -> None:
     envelope = read_envelope(FRAME)
     assert (envelope.epoch, envelope.sender, envelope.session, envelope.counter) == (3, ADA.user, SESSION, 0)
     assert read(FRAME) == CONTENT
 
 
-def test_the_layout_is_as_documented() -> None:
-    assert by_hand(inner(3, [5, 0, 5], b"helloworld")) == FRAME
+def test_documented_format() -> None:
+    assert forge(inner(3, [5, 0, 5], b"helloworld")) == FRAME
 
 
 @given(st.lists(st.binary(max_size=50), min_size=1, max_size=20), st.integers(0, MAX_COUNTER - 1))
-def test_messages_come_back(messages: list[bytes], counter: int) -> None:
+def test_arbitrary_messages_round_trip(messages: list[bytes], counter: int) -> None:
     content = CONTENT._replace(messages=tuple(messages))
     frame = seal(content, counter=counter)
     assert read(frame) == content
-    assert len(frame) == OVERHEAD + 4 * len(messages) + sum(map(len, messages))
+    assert len(frame) == FRAME_OVERHEAD + 4 * len(messages) + sum(map(len, messages))
 
 
 @given(st.integers(0, len(FRAME) - 1), st.integers(1, 255))
-def test_every_changed_byte_is_noticed(place: int, flip: int) -> None:
+def test_modified_byte_is_detected(offset: int, flip: int) -> None:
     with pytest.raises(FrameInvalidError):
-        read(FRAME[:place] + bytes([FRAME[place] ^ flip]) + FRAME[place + 1 :])
+        read(FRAME[:offset] + bytes([FRAME[offset] ^ flip]) + FRAME[offset + 1 :])
 
 
 @given(st.integers(0, len(FRAME) - 1), st.binary(min_size=1, max_size=80))
-def test_a_cut_or_longer_frame_is_noticed(length: int, more: bytes) -> None:
-    for frame in (FRAME[:length], FRAME + more, more + FRAME):
+def test_truncation_and_extension_are_detected(length: int, extra: bytes) -> None:
+    for frame in (FRAME[:length], FRAME + extra, extra + FRAME):
         with pytest.raises(FrameInvalidError):
             read(frame)
 
 
 @given(st.binary(max_size=400))
-def test_arbitrary_bytes_are_no_frame(data: bytes) -> None:
+def test_random_bytes_are_rejected(data: bytes) -> None:
     for frame in (data, b"\1" + data, FRAME[:61] + data):
         with pytest.raises(FrameInvalidError):
             read(frame)
 
 
 @pytest.mark.parametrize(
-    "elsewhere",
+    "other_epoch",
     [replace(EPOCH, bus=b64u(b"\x08" * 32)), replace(EPOCH, room="b" * 26), replace(EPOCH, number=4)],
     ids=["bus", "room", "epoch"],
 )
-def test_a_frame_that_was_moved_does_not_verify(elsewhere: EpochRef) -> None:
+def test_frame_is_bound_to_bus_room_and_epoch(other_epoch: EpochRef) -> None:
     # An attacker may have both room keys, so the signature must catch this.
     with pytest.raises(FrameInvalidError, match="signature"):
-        read(FRAME, KEY, elsewhere)
+        read(FRAME, KEY, other_epoch)
 
 
-def test_a_room_key_alone_does_not_read_under_another_epoch_or_forge_a_sender() -> None:
+def test_wrong_key_and_forged_sender_are_rejected() -> None:
     with pytest.raises(FrameInvalidError, match="room key"):
         read(FRAME, bytes(32))
     # Bob has the room key, and swaps the sender between his frame and Ada's.
@@ -115,30 +115,30 @@ def test_a_room_key_alone_does_not_read_under_another_epoch_or_forge_a_sender() 
             read(head[:-64] + tail[-64:])
 
 
-def test_a_frame_re_signed_by_another_does_not_open() -> None:
+def test_re_signed_frame_does_not_decrypt() -> None:
     # Bob, without the room key, signs Ada's ciphertext as his own: the key is bound to the sender.
     header = forging.FRAME_HEADER.pack(1, 3, nkeys.decode_public(BOB.user), SESSION, 0)
-    bound = transcript("unibus frame v1", EPOCH.bus, EPOCH.room, header)
-    stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGES.signed(bound, FRAME[61:-64]))
+    aad = transcript("unibus frame v1", EPOCH.bus, EPOCH.room, header)
+    stolen = header + FRAME[61:-64] + BOB.signing.sign(MESSAGE_PURPOSE.signing_input(aad, FRAME[61:-64]))
     with pytest.raises(FrameInvalidError, match="room key"):
         read(stolen)
 
 
 @pytest.mark.parametrize(
-    "made",
+    "frame",
     [
-        by_hand(inner(0, [], b"")),
-        by_hand(inner(1, [6], b"hello")),
-        by_hand(inner(1, [4], b"hello")),
-        by_hand(inner(2, [5], b"hello")),
-        by_hand(inner(2**32 - 1, [5], b"hello")),
-        by_hand(inner(2, [2**32 - 1, 6], b"hello")),
-        by_hand(inner(1, [5], b"hello")[:60]),
-        by_hand(b""),
-        by_hand(inner(1, [5], b"hello"), version=2),
-        by_hand(inner(1, [5], b"hello"), version=0),
-        by_hand(inner(1, [5], b"hello"), counter=MAX_COUNTER),
-        by_hand(inner(1, [5], b"hello"), counter=2**64 - 1),
+        forge(inner(0, [], b"")),
+        forge(inner(1, [6], b"hello")),
+        forge(inner(1, [4], b"hello")),
+        forge(inner(2, [5], b"hello")),
+        forge(inner(2**32 - 1, [5], b"hello")),
+        forge(inner(2, [2**32 - 1, 6], b"hello")),
+        forge(inner(1, [5], b"hello")[:60]),
+        forge(b""),
+        forge(inner(1, [5], b"hello"), version=2),
+        forge(inner(1, [5], b"hello"), version=0),
+        forge(inner(1, [5], b"hello"), counter=MAX_COUNTER),
+        forge(inner(1, [5], b"hello"), counter=2**64 - 1),
     ],
     ids=[
         "none",
@@ -155,35 +155,35 @@ def test_a_frame_re_signed_by_another_does_not_open() -> None:
         "largest counter",
     ],
 )
-def test_a_member_who_makes_frames_by_hand_gets_nothing_past(made: bytes) -> None:
+def test_malformed_signed_frame_is_rejected(frame: bytes) -> None:
     with pytest.raises(FrameInvalidError):
-        read(made)
+        read(frame)
 
 
-def test_a_small_order_sender_is_refused() -> None:
+def test_small_order_sender_is_rejected() -> None:
     # A lenient verifier accepts this signature for any message under the identity point.
     header = forging.FRAME_HEADER.pack(1, 3, b"\1" + bytes(31), SESSION, 0)
     with pytest.raises(FrameInvalidError, match="signature"):
         read(header + FRAME[61:-64] + b"\1" + bytes(63))
 
 
-def test_no_key_and_nonce_are_used_twice() -> None:
+def test_keystream_is_never_reused() -> None:
     frames = [seal(counter=counter) for counter in range(4)]
     frames.append(seal_frame(ADA.signing, KEY, EPOCH, bytes(16), 0, CONTENT))
     frames.append(seal(by=BOB))
     frames.append(seal(epoch=replace(EPOCH, number=4)))
-    for one, other in pairwise(sorted(frame[61:-64] for frame in frames)):
-        assert one[:16] != other[:16]
+    for first, second in pairwise(sorted(frame[61:-64] for frame in frames)):
+        assert first[:16] != second[:16]
 
 
-def test_a_frame_and_a_session_are_bounded() -> None:
-    room = MAX_FRAME - OVERHEAD - 4
-    largest = seal(CONTENT._replace(messages=(bytes(room),)))
-    assert len(largest) == MAX_FRAME
-    assert read(largest).messages == (bytes(room),)
+def test_size_and_counter_limits() -> None:
+    capacity = MAX_FRAME_BYTES - FRAME_OVERHEAD - 4
+    largest = seal(CONTENT._replace(messages=(bytes(capacity),)))
+    assert len(largest) == MAX_FRAME_BYTES
+    assert read(largest).messages == (bytes(capacity),)
     with pytest.raises(TooLargeError, match="smaller batch"):
-        seal(CONTENT._replace(messages=(bytes(room + 1),)))
+        seal(CONTENT._replace(messages=(bytes(capacity + 1),)))
     with pytest.raises(TooLargeError, match="start a new session"):
         seal(counter=MAX_COUNTER)
     with pytest.raises(FrameInvalidError, match="length"):
-        read_envelope(bytes(MAX_FRAME + 1))
+        read_envelope(bytes(MAX_FRAME_BYTES + 1))

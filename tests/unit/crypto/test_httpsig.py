@@ -28,7 +28,7 @@ URI = "http://node-1.example:8470/v1/rooms?after=0"
 NONCE = "AAAAAAAAAAAAAAAAAAAAAA"
 
 
-def check(case: dict[str, Any]) -> httpsig.Signed:
+def check(case: dict[str, Any]) -> httpsig.RequestSignature:
     """Run every check that needs neither a store nor a directory."""
     headers = case["headers"]
     signed = httpsig.parse(headers["Signature-Input"], headers["Signature"], headers.get("Content-Digest"))
@@ -43,7 +43,7 @@ def check(case: dict[str, Any]) -> httpsig.Signed:
 
 
 @pytest.mark.parametrize("case", VECTORS["cases"], ids=lambda case: case["name"])
-def test_vectors_hold(case: dict[str, Any]) -> None:
+def test_vectors(case: dict[str, Any]) -> None:
     if case["expect"] == "ok":
         assert check(case).user == ALICE.public
     else:
@@ -52,10 +52,10 @@ def test_vectors_hold(case: dict[str, Any]) -> None:
         assert caught.value.code == case["expect"]
 
 
-def test_signing_gives_the_vectors_to_the_byte() -> None:
-    ours = [c for c in VECTORS["cases"] if c["expect"] == "ok" and c["name"] != "parameters in another order"]
-    assert len(ours) == 7
-    for case in ours:
+def test_signing_reproduces_vectors() -> None:
+    cases = [c for c in VECTORS["cases"] if c["expect"] == "ok" and c["name"] != "parameters in another order"]
+    assert len(cases) == 7
+    for case in cases:
         signed = check(case)
         headers = httpsig.sign(
             ALICE,
@@ -70,19 +70,19 @@ def test_signing_gives_the_vectors_to_the_byte() -> None:
         assert headers == case["headers"]
 
 
-def test_the_digest_is_the_one_of_rfc_9530() -> None:
+def test_digest_matches_rfc_9530() -> None:
     # Appendix D of the RFC, the body of the first example with its line feed.
     assert httpsig.content_digest(b'{"hello": "world"}\n') == "sha-256=:RK/0qy18MlBSVnWgjwz6lZEWjP/lF5HF9bvEF8FabDg=:"
 
 
-def test_no_character_of_a_signed_request_can_change() -> None:
-    given = "B" * 22
-    headers = httpsig.sign(ALICE, "POST", URI, b"body", bus=BUS, created=NOW, nonce=NONCE, server_nonce=given)
+def test_modified_character_is_detected() -> None:
+    server_nonce = "B" * 22
+    headers = httpsig.sign(ALICE, "POST", URI, b"body", bus=BUS, created=NOW, nonce=NONCE, server_nonce=server_nonce)
     parts = {"method": "POST", "uri": URI, **headers}
     changes = 0
     for name, text in parts.items():
-        for at in range(len(text)):
-            changed = parts | {name: text[:at] + chr(ord(text[at]) ^ 1) + text[at + 1 :]}
+        for offset in range(len(text)):
+            changed = parts | {name: text[:offset] + chr(ord(text[offset]) ^ 1) + text[offset + 1 :]}
             with pytest.raises(SignatureInvalidError):
                 httpsig.verify(
                     httpsig.parse(changed["Signature-Input"], changed["Signature"], changed["Content-Digest"]),
@@ -94,7 +94,7 @@ def test_no_character_of_a_signed_request_can_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "digest", "told"),
+    ("body", "digest", "message"),
     [
         (b"", httpsig.content_digest(b""), "must be sent and signed if and only if there is a body"),
         (b"body", None, "must be sent and signed if and only if there is a body"),
@@ -103,16 +103,14 @@ def test_no_character_of_a_signed_request_can_change() -> None:
     ],
     ids=["not covered", "not sent", "another hash", "two hashes"],
 )
-def test_what_is_wrong_with_a_digest_is_told_before_any_body_is_read(
-    body: bytes, digest: str | None, told: str
-) -> None:
+def test_invalid_digest_header_is_rejected(body: bytes, digest: str | None, message: str) -> None:
     headers = httpsig.sign(ALICE, "POST", URI, body, bus=BUS, created=NOW, nonce=NONCE)
-    with pytest.raises(SignatureInvalidError, match=told):
+    with pytest.raises(SignatureInvalidError, match=message):
         httpsig.parse(headers["Signature-Input"], headers["Signature"], digest)
 
 
 @pytest.mark.parametrize("missing", range(5))
-def test_no_parameter_is_left_out_for_another_that_is_there_twice(missing: int) -> None:
+def test_duplicate_parameter_is_rejected(missing: int) -> None:
     headers = httpsig.sign(ALICE, "GET", URI, b"", bus=BUS, created=NOW, nonce=NONCE)
     covered, *parameters = headers["Signature-Input"].split(";")
     parameters[missing] = parameters[missing - 1]
@@ -121,13 +119,13 @@ def test_no_parameter_is_left_out_for_another_that_is_there_twice(missing: int) 
 
 
 @given(st.text(), st.text(), st.none() | st.text())
-def test_parsing_refuses_any_text_by_name(signature_input: str, signature: str, digest: str | None) -> None:
+def test_random_headers_are_rejected(signature_input: str, signature: str, digest: str | None) -> None:
     with pytest.raises(SignatureInvalidError):
         httpsig.parse(signature_input, signature, digest)
 
 
 @pytest.mark.parametrize(("age", "fresh"), [(60, True), (-60, True), (60.5, False), (-60.5, False)])
-def test_the_window_is_60_seconds_each_way(age: float, fresh: bool) -> None:
+def test_clock_skew_limit(age: float, fresh: bool) -> None:
     if fresh:
         httpsig.check_fresh(NOW, NOW + age)
     else:
@@ -137,7 +135,7 @@ def test_the_window_is_60_seconds_each_way(age: float, fresh: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "overrides",
     [
         {"bus": "short"},
         {"nonce": 'A" x="'},
@@ -156,10 +154,10 @@ def test_the_window_is_60_seconds_each_way(age: float, fresh: bool) -> None:
     ],
     ids=str,
 )
-def test_nothing_outside_the_profile_gets_signed(wrong: dict[str, Any]) -> None:
+def test_signing_rejects_values_outside_profile(overrides: dict[str, Any]) -> None:
     arguments = {"method": "GET", "target_uri": URI, "body": b"", "bus": BUS, "created": NOW, "nonce": NONCE}
     with pytest.raises(SignatureInvalidError):
-        httpsig.sign(ALICE, **(arguments | wrong))
+        httpsig.sign(ALICE, **(arguments | overrides))
 
 
 PUBLIC = Ed25519PublicKey.from_public_bytes(nkeys.decode_public(ALICE.public))
@@ -169,29 +167,29 @@ KEYS = MappingKeyResolver(
 )
 
 
-@pytest.mark.parametrize("given", [None, "B" * 22])
+@pytest.mark.parametrize("server_nonce", [None, "B" * 22])
 @pytest.mark.parametrize(("method", "body"), [("GET", b""), ("POST", b'{"record":"x"}')])
-def test_another_implementation_verifies_what_we_sign(method: str, body: bytes, given: str | None) -> None:
+def test_other_library_verifies_our_signature(method: str, body: bytes, server_nonce: str | None) -> None:
     now = int(datetime.datetime.now(datetime.UTC).timestamp())  # the library reads the clock itself
-    headers = httpsig.sign(ALICE, method, URI, body, bus=BUS, created=now, nonce=NONCE, server_nonce=given)
+    headers = httpsig.sign(ALICE, method, URI, body, bus=BUS, created=now, nonce=NONCE, server_nonce=server_nonce)
     verifier = HTTPMessageVerifier(signature_algorithm=algorithms.ED25519, key_resolver=KEYS)
 
     def verify(url: str) -> list[Any]:
         message = SimpleNamespace(method=method, url=url, headers=headers)
-        window = datetime.timedelta(seconds=httpsig.WINDOW)
-        found: list[Any] = verifier.verify(message, max_age=window, expect_tag=f"unibus:{BUS}", body=body)
-        return found
+        window = datetime.timedelta(seconds=httpsig.MAX_CLOCK_SKEW)
+        results: list[Any] = verifier.verify(message, max_age=window, expect_tag=f"unibus:{BUS}", body=body)
+        return results
 
     [result] = verify(URI)
     assert result.parameters["keyid"] == ALICE.public
-    assert result.nonce == (NONCE if given is None else f"{NONCE}.{given}")
+    assert result.nonce == (NONCE if server_nonce is None else f"{NONCE}.{server_nonce}")
     assert ('"content-digest"' in result.covered_components) == bool(body)
     with pytest.raises(InvalidSignature):
         verify(URI + "1")
 
 
 @pytest.mark.parametrize(("method", "body"), [("GET", None), ("POST", b'{"record":"x"}')])
-def test_we_verify_what_another_implementation_signs(method: str, body: bytes | None) -> None:
+def test_verifies_signature_of_other_library(method: str, body: bytes | None) -> None:
     message = SimpleNamespace(method=method, url=URI, headers={})
     HTTPMessageSigner(signature_algorithm=algorithms.ED25519, key_resolver=KEYS).sign(
         message,

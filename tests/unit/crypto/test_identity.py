@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from nacl.bindings import crypto_sign_SEEDBYTES
 
 from tests.support.builders import identity
-from tests.support.forging import card, keyed
+from tests.support.forging import card, sealing_field
 from unibus.crypto import jws, sealing
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.identity import CARD_TYP, Identity, read_card
@@ -23,17 +23,17 @@ SMALL_ORDER = [
 ]
 
 
-def test_one_seed_gives_one_identity() -> None:
-    again = Identity.from_seed(ADA.seed)
-    assert (again.user, again.sealing.public, again.card()) == (ADA.user, ADA.sealing.public, ADA.card())
+def test_derivation_is_deterministic() -> None:
+    restored = Identity.from_seed(ADA.seed)
+    assert (restored.user, restored.sealing.public, restored.card()) == (ADA.user, ADA.sealing.public, ADA.card())
     assert ADA.user != BOB.user
     assert ADA.sealing.public != BOB.sealing.public
     assert len(ADA.signing.seed) == crypto_sign_SEEDBYTES
 
 
-def test_a_card_reads_back() -> None:
-    read = read_card(ADA.card())
-    assert (read.user, read.sealing, read.text) == (ADA.user, ADA.sealing.public, ADA.card())
+def test_card_round_trip() -> None:
+    bundle = read_card(ADA.card())
+    assert (bundle.user, bundle.sealing, bundle.text) == (ADA.user, ADA.sealing.public, ADA.card())
     assert card() == ADA.card()
 
 
@@ -49,11 +49,11 @@ def test_a_card_reads_back() -> None:
         card(v=1.0),
         card(v="1"),
         card(handle="ada"),
-        card(sealing=keyed(ADA.sealing.public, more=1)),
-        card(sealing=keyed(ADA.sealing.public, suite="X25519")),
-        card(sealing=keyed(ADA.sealing.public[:-1])),
-        card(sealing=keyed(ADA.sealing.public + b"\0")),
-        card(sealing=keyed(b"\xff" * 1184 + ADA.sealing.public[1184:])),
+        card(sealing=sealing_field(ADA.sealing.public, more=1)),
+        card(sealing=sealing_field(ADA.sealing.public, suite="X25519")),
+        card(sealing=sealing_field(ADA.sealing.public[:-1])),
+        card(sealing=sealing_field(ADA.sealing.public + b"\0")),
+        card(sealing=sealing_field(b"\xff" * 1184 + ADA.sealing.public[1184:])),
         card(sealing={"key": 7, "suite": sealing.SUITE}),
         card(sealing={"key": b64u(ADA.sealing.public) + "=", "suite": sealing.SUITE}),
         card(sealing=b64u(ADA.sealing.public)),
@@ -66,21 +66,21 @@ def test_a_card_reads_back() -> None:
     ],
     ids=range(23),
 )
-def test_a_card_that_leaves_doubt_is_refused(text: str) -> None:
+def test_invalid_card_is_rejected(text: str) -> None:
     with pytest.raises(InvalidInputError):
         read_card(text)
 
 
 @pytest.mark.parametrize("point", SMALL_ORDER)
-def test_a_card_that_cannot_be_sealed_to_is_refused(point: str) -> None:
+def test_small_order_sealing_key_is_rejected(point: str) -> None:
     # Otherwise its owner could block every key rotation in their rooms.
     with pytest.raises(InvalidInputError, match="not a sealing key"):
-        read_card(card(sealing=keyed(ADA.sealing.public[:1184] + bytes.fromhex(point))))
+        read_card(card(sealing=sealing_field(ADA.sealing.public[:1184] + bytes.fromhex(point))))
 
 
 @given(st.integers(0, len(ADA.card()) - 1), st.sampled_from("ABCXYZabcxyz0189-_.=+/ "))
-def test_every_changed_character_is_noticed(place: int, character: str) -> None:
-    changed = ADA.card()[:place] + character + ADA.card()[place + 1 :]
+def test_modified_character_is_detected(offset: int, character: str) -> None:
+    changed = ADA.card()[:offset] + character + ADA.card()[offset + 1 :]
     if changed != ADA.card():
         with pytest.raises(InvalidInputError):
             read_card(changed)
@@ -92,7 +92,7 @@ def test_every_changed_character_is_noticed(place: int, character: str) -> None:
         lambda x: st.dictionaries(st.sampled_from(["v", "user", "sealing", "key", "suite"]), x),
     )
 )
-def test_an_arbitrary_signed_payload_is_no_card(payload: object) -> None:
+def test_random_signed_payload_is_rejected(payload: object) -> None:
     try:
         raw = dump_json(payload)
     except UnicodeEncodeError:  # a lone surrogate, which cannot be sent either

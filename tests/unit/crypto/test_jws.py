@@ -21,21 +21,21 @@ TOKEN = jws.sign(ADA.signing, TYP, b'{"a":1}')
 
 # RFC 9864 prefers the name Ed25519 to EdDSA; joserfc warns but accepts both.
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated:joserfc.errors.SecurityWarning")
-def test_another_jose_library_reads_ours_and_we_read_theirs() -> None:
+def test_interoperates_with_joserfc() -> None:
     raw = nkeys.decode_public(ADA.user)
     public = OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": b64u(raw)})
-    read = jose.deserialize_compact(TOKEN, public, algorithms=["EdDSA"])
-    assert (read.payload, read.headers()) == (b'{"a":1}', header())
+    parsed = jose.deserialize_compact(TOKEN, public, algorithms=["EdDSA"])
+    assert (parsed.payload, parsed.headers()) == (b'{"a":1}', header())
 
     private = OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": b64u(raw), "d": b64u(ADA.signing.seed)})
-    theirs = jose.serialize_compact(dict(header()), b"{}", private, algorithms=["EdDSA"])
-    found = jws.verify_compact(theirs.encode(), TYP)
-    assert (found.signer, found.payload) == (ADA.user, b"{}")
+    jose_token = jose.serialize_compact(dict(header()), b"{}", private, algorithms=["EdDSA"])
+    verified = jws.verify_compact(jose_token.encode(), TYP)
+    assert (verified.signer, verified.payload) == (ADA.user, b"{}")
 
 
-def test_what_is_signed_reads_back() -> None:
-    found = jws.verify_compact(TOKEN, TYP)
-    assert (found.signer, found.payload) == (ADA.user, b'{"a":1}')
+def test_round_trip() -> None:
+    verified = jws.verify_compact(TOKEN, TYP)
+    assert (verified.signer, verified.payload) == (ADA.user, b'{"a":1}')
     assert jws.verify_compact(token(header(), {}), TYP).payload == b"{}"
 
 
@@ -67,19 +67,19 @@ def test_what_is_signed_reads_back() -> None:
     ],
     ids=repr,
 )
-def test_any_other_header_is_refused(changed: object) -> None:
+def test_unexpected_header_is_rejected(changed: object) -> None:
     with pytest.raises(MalformedRecordError):
         jws.verify_compact(token(changed, {}), TYP)
 
 
-def test_a_header_that_readers_may_take_differently_is_refused() -> None:
-    twice = dump_json(header())[:-1] + b',"typ":"' + TYP.encode() + b'"}'
-    for raw in (twice, dump_json(header()).decode().encode("utf-16"), b"\xef\xbb\xbf" + dump_json(header())):
+def test_ambiguous_header_is_rejected() -> None:
+    duplicate_key = dump_json(header())[:-1] + b',"typ":"' + TYP.encode() + b'"}'
+    for raw in (duplicate_key, dump_json(header()).decode().encode("utf-16"), b"\xef\xbb\xbf" + dump_json(header())):
         with pytest.raises(MalformedRecordError):
             jws.verify_compact(token(raw, {}), TYP)
 
 
-def test_another_text_of_the_same_bytes_is_refused() -> None:
+def test_non_canonical_encoding_is_rejected() -> None:
     head, body, signature = TOKEN.split(b".")
     # 64 bytes end in four unused bits: fifteen other last characters stand for the same signature.
     for last in b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_":
@@ -99,7 +99,7 @@ def test_another_text_of_the_same_bytes_is_refused() -> None:
             jws.verify_compact(other_token, TYP)
 
 
-def test_swapped_parts_are_refused() -> None:
+def test_swapped_parts_are_rejected() -> None:
     head, _, signature = TOKEN.split(b".")
     for parts in (
         (head, b64u(b'{"a":2}').encode(), signature),
@@ -112,18 +112,18 @@ def test_swapped_parts_are_refused() -> None:
             jws.verify_compact(b".".join(parts), TYP)
 
 
-def test_a_signed_header_alone_is_no_token() -> None:
+def test_missing_payload_is_rejected() -> None:
     head = TOKEN.partition(b".")[0]
     with pytest.raises(MalformedRecordError, match="three parts"):
         jws.verify_compact(head + b"." + b64u(ADA.signing.sign(head)).encode(), TYP)
 
 
-def test_a_token_is_bounded() -> None:
+def test_size_limit() -> None:
     with pytest.raises(MalformedRecordError, match="65536"):
         jws.verify_compact(jws.sign(ADA.signing, TYP, bytes(60_000)), TYP)
 
 
-def test_padded_headers_are_read_and_take_no_memory() -> None:
+def test_padded_headers_are_not_cached() -> None:
     padded = (token(dump_json(header()) + b" " * (40_000 + number), {}) for number in range(50))
     tracemalloc.start()
     try:
@@ -134,19 +134,19 @@ def test_padded_headers_are_read_and_take_no_memory() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_arbitrary_bytes_are_refused(data: bytes) -> None:
+def test_random_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(MalformedRecordError):
         jws.verify_compact(data, TYP)
 
 
 @given(st.integers(0, len(TOKEN) - 1), st.integers(1, 255))
-def test_every_changed_byte_is_noticed(place: int, flip: int) -> None:
-    changed = TOKEN[:place] + bytes([TOKEN[place] ^ flip]) + TOKEN[place + 1 :]
+def test_modified_byte_is_detected(offset: int, flip: int) -> None:
+    changed = TOKEN[:offset] + bytes([TOKEN[offset] ^ flip]) + TOKEN[offset + 1 :]
     with pytest.raises(MalformedRecordError):
         jws.verify_compact(changed, TYP)
 
 
 @given(st.binary(max_size=120))
-def test_arbitrary_signed_headers_raise_nothing_else(raw: bytes) -> None:
+def test_random_signed_header_is_rejected(raw: bytes) -> None:
     with pytest.raises(MalformedRecordError):
         jws.verify_compact(token(raw, {}), TYP)

@@ -9,7 +9,7 @@ from nacl.signing import SigningKey as LibsodiumKey
 from tests.support.builders import identity
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
-from unibus.crypto.heads import EMPTY
+from unibus.crypto.heads import EMPTY_HEAD
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError
 from unibus.model.bodies import UserRevoke
@@ -42,12 +42,12 @@ def test_rfc_8032_signatures(secret: str, public: str, message: str, signature: 
     assert nkeys.verify(key.public, bytes.fromhex(message), bytes.fromhex(signature))
 
 
-def test_the_sample_of_the_nats_documentation() -> None:
+def test_nats_documentation_example() -> None:
     seed = nkeys.decode_seed("SUACSSL3UAHUDXKFSNVUZRF5UHPMWZ6BFDTJ7M6USDXIEDNPPQYYYCU3VY")
     assert nkeys.SigningKey.from_seed(seed).public == "UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4"
 
 
-def test_the_text_of_a_key_starts_with_its_kind() -> None:
+def test_prefix_encodes_kind() -> None:
     for kind in "UANX":
         public = nkeys.encode_public(kind, bytes(range(32)))
         seed = nkeys.encode_seed(kind, bytes(range(32)))
@@ -67,7 +67,7 @@ def test_three_libraries_agree_on_a_seed(seed: bytes) -> None:
 
 
 @given(st.one_of(st.text(max_size=70), st.text("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567=", max_size=70)))
-def test_arbitrary_text_is_no_key(text: str) -> None:
+def test_random_text_is_rejected(text: str) -> None:
     for decode in (nkeys.decode_public, nkeys.decode_seed):
         with pytest.raises(InvalidInputError):
             decode(text)
@@ -75,9 +75,9 @@ def test_arbitrary_text_is_no_key(text: str) -> None:
 
 
 @given(st.integers(0, 55), st.sampled_from("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567abz018=_+-!\u0662 \n"))
-def test_one_changed_character_is_noticed(place: int, character: str) -> None:
+def test_modified_character_is_detected(offset: int, character: str) -> None:
     text = identity("ada").user
-    changed = text[:place] + character + text[place + 1 :]
+    changed = text[:offset] + character + text[offset + 1 :]
     if changed != text:
         with pytest.raises(InvalidInputError):
             nkeys.decode_public(changed)
@@ -99,12 +99,12 @@ def test_one_changed_character_is_noticed(place: int, character: str) -> None:
         lambda t: "A" * 8 + t,
     ],
 )
-def test_look_alikes_of_a_key_are_refused(change) -> None:  # type: ignore[no-untyped-def]  # a table of functions
+def test_non_canonical_key_is_rejected(change) -> None:  # type: ignore[no-untyped-def]  # a table of functions
     with pytest.raises(InvalidInputError):
         nkeys.decode_public(change(identity("ada").user))
 
 
-def test_a_key_of_another_kind_is_refused() -> None:
+def test_wrong_kind_is_rejected() -> None:
     with pytest.raises(InvalidInputError, match="starts with U"):
         nkeys.decode_public(nkeys.encode_public("A", bytes(32)))
     with pytest.raises(InvalidInputError, match="starts with SU"):
@@ -114,14 +114,14 @@ def test_a_key_of_another_kind_is_refused() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 31, 33])
-def test_a_key_of_another_size_is_refused(size: int) -> None:
+def test_wrong_size_is_rejected(size: int) -> None:
     with pytest.raises(InvalidInputError, match="starts with U"):
         nkeys.decode_public(nkeys.encode_public("U", bytes(size)))
     with pytest.raises(InvalidInputError, match="starts with SU"):
         nkeys.decode_seed(nkeys.encode_seed("U", bytes(size)))
 
 
-def test_a_seed_has_one_text_only() -> None:
+def test_non_canonical_seed_is_rejected() -> None:
     # 36 bytes leave two unused bits in the last character, which base32 decoders ignore.
     seed = nkeys.encode_seed("U", identity("ada").signing.seed)
     others = [seed[:-1] + last for last in "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567" if last != seed[-1]]
@@ -137,19 +137,19 @@ def test_errors_and_reprs_never_show_a_secret() -> None:
         with pytest.raises(InvalidInputError) as caught:
             parse(seed[:-1] + ("A" if seed[-1] != "A" else "B"))
         assert seed[20:40] not in str(caught.value)
-    for shown in (repr(ada), repr(ada.signing), str(ada.sealing)):
-        assert ada.seed not in shown
-        assert ada.signing.seed.hex() not in shown
-        assert repr(ada.signing.seed) not in shown
+    for text in (repr(ada), repr(ada.signing), str(ada.sealing)):
+        assert ada.seed not in text
+        assert ada.signing.seed.hex() not in text
+        assert repr(ada.signing.seed) not in text
 
 
-def test_a_signature_has_one_form_only() -> None:
+def test_signature_is_not_malleable() -> None:
     # S + order satisfies the bare equation (RFC 8032 section 5.1.7), which would give one record two encodings.
     key = identity("ada").signing
     signature = key.sign(b"message")
-    second = int.from_bytes(signature[32:], "little") + ORDER
+    malleated_s = int.from_bytes(signature[32:], "little") + ORDER
     assert nkeys.verify(key.public, b"message", signature)
-    assert not nkeys.verify(key.public, b"message", signature[:32] + second.to_bytes(32, "little"))
+    assert not nkeys.verify(key.public, b"message", signature[:32] + malleated_s.to_bytes(32, "little"))
     assert not nkeys.verify(key.public, b"message", signature + b"\0")
     assert not nkeys.verify(key.public, b"message", signature[:-1])
     assert not nkeys.verify(key.public, b"message", b"")
@@ -168,7 +168,7 @@ def test_a_signature_has_one_form_only() -> None:
         "eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
     ],
 )
-def test_a_key_of_small_order_signs_nothing(point: str) -> None:
+def test_small_order_key_never_verifies(point: str) -> None:
     # With such a key one signature is valid for any message, so its owner could repudiate or swap what was signed.
     public = nkeys.encode_public("U", bytes.fromhex(point))
     identity_point = b"\1" + bytes(31)
@@ -176,11 +176,11 @@ def test_a_key_of_small_order_signs_nothing(point: str) -> None:
         assert not any(nkeys.verify(public, message, signature) for message in (b"", b"a", b"b", b"c", b"d"))
 
 
-def test_a_server_gets_nothing_but_a_nonce_signed() -> None:
+def test_sign_nonce_is_not_a_signing_oracle() -> None:
     ada = identity("ada")
     assert nkeys.verify(ada.user, b"WBxDNmlzYqVUJdI", ada.signing.sign_nonce(b"WBxDNmlzYqVUJdI"))
-    record = write_record(ada.signing, b64u(bytes(32)), DIRECTORY, EMPTY, UserRevoke(user=ada.user), at=0)
+    record = write_record(ada.signing, b64u(bytes(32)), DIRECTORY, EMPTY_HEAD, UserRevoke(user=ada.user), at=0)
     signing_input = record.rpartition(b".")[0]
-    for wanted in (signing_input, b"", b"a.b", b"a\n", b'"@method": GET', b"a" * 65, b"\0\0\0\x0funibus frame v1"):
+    for challenge in (signing_input, b"", b"a.b", b"a\n", b'"@method": GET', b"a" * 65, b"\0\0\0\x0funibus frame v1"):
         with pytest.raises(InvalidInputError, match="not a nonce"):
-            ada.signing.sign_nonce(wanted)
+            ada.signing.sign_nonce(challenge)

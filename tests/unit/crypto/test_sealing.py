@@ -21,7 +21,7 @@ EIGHTH_ORDER = (  # RFC 7748 section 6.1 refers to https://cr.yp.to/ecdh.html#va
 SEALED = sealing.seal(ADA.public, SECRET, b"info")
 
 
-def test_what_is_sealed_opens_for_its_recipient_only() -> None:
+def test_only_recipient_can_decrypt() -> None:
     assert len(SEALED) == SEALED_BYTES
     assert ADA.open(SEALED, b"info") == SECRET
     with pytest.raises(SealedKeyInvalidError):
@@ -29,40 +29,40 @@ def test_what_is_sealed_opens_for_its_recipient_only() -> None:
 
 
 @pytest.mark.parametrize("info", [b"", b"inf", b"info\0", b"INFO"])
-def test_it_opens_nowhere_else(info: bytes) -> None:
+def test_wrong_info_is_rejected(info: bytes) -> None:
     with pytest.raises(SealedKeyInvalidError):
         ADA.open(SEALED, info)
 
 
-def test_sealing_twice_shows_nothing_in_common() -> None:
-    again = sealing.seal(ADA.public, SECRET, b"info")
-    assert again[:7] == SEALED[:7]
-    assert again[7:1127] != SEALED[7:1127]
-    assert again[1127:] != SEALED[1127:]
+def test_sealing_is_randomized() -> None:
+    second = sealing.seal(ADA.public, SECRET, b"info")
+    assert second[:7] == SEALED[:7]
+    assert second[7:1127] != SEALED[7:1127]
+    assert second[1127:] != SEALED[1127:]
     assert SECRET not in SEALED
 
 
-def test_the_header_names_version_and_suite() -> None:
+def test_header_format() -> None:
     # RFC 9180 section 7: HKDF-SHA256 is 0x0001, AES-256-GCM is 0x0002; MLKEM768-X25519 is 0x647a.
     assert SEALED[:7].hex() == "01" + "647a" + "0001" + "0002"
 
 
 @settings(deadline=None, max_examples=60)
 @given(st.integers(0, SEALED_BYTES - 1), st.integers(1, 255))
-def test_every_changed_byte_is_noticed(place: int, flip: int) -> None:
+def test_modified_byte_is_detected(index: int, flip: int) -> None:
     with pytest.raises(SealedKeyInvalidError):
-        ADA.open(SEALED[:place] + bytes([SEALED[place] ^ flip]) + SEALED[place + 1 :], b"info")
+        ADA.open(SEALED[:index] + bytes([SEALED[index] ^ flip]) + SEALED[index + 1 :], b"info")
 
 
 @given(st.binary(max_size=40))
-def test_other_lengths_are_refused(data: bytes) -> None:
+def test_wrong_length_is_rejected(data: bytes) -> None:
     for sealed in (data, SEALED[:7] + data, SEALED + data + b"\0"):
         with pytest.raises(SealedKeyInvalidError, match="unsupported sealed key format"):
             ADA.open(sealed, b"info")
 
 
 @given(st.binary(max_size=40))
-def test_what_is_no_public_key_is_refused(data: bytes) -> None:
+def test_invalid_public_key_is_rejected(data: bytes) -> None:
     for public in (data, ADA.public + data + b"\0", ADA.public[:-1], ADA.public[:1184] + bytes(32)):
         with pytest.raises(InvalidInputError):
             sealing.seal(public, SECRET, b"")
@@ -71,44 +71,44 @@ def test_what_is_no_public_key_is_refused(data: bytes) -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.integers(0, 767), st.sampled_from([0, 3328, 3329, 3330, 4095]) | st.integers(0, 4095))
-def test_a_coefficient_is_below_q(place: int, value: int) -> None:
-    bits = int.from_bytes(ADA.public[:1152], "little") & ~(0xFFF << 12 * place) | value << 12 * place
+def test_coefficient_check_matches_library(index: int, value: int) -> None:
+    bits = int.from_bytes(ADA.public[:1152], "little") & ~(0xFFF << 12 * index) | value << 12 * index
     public = bits.to_bytes(1152, "little") + ADA.public[1152:]
-    assert usable(public) == (value < 3329) == readable(public)
+    assert passes_check(public) == (value < 3329) == library_accepts(public)
 
 
 @pytest.mark.parametrize("highest_bit", [0, 1 << 255])
 @pytest.mark.parametrize("near", [0, 2**255 - 19, 2**255, *EIGHTH_ORDER])
-def test_only_points_of_small_order_cannot_be_sealed_to(near: int, highest_bit: int) -> None:
+def test_small_order_check_matches_library(near: int, highest_bit: int) -> None:
     for point in range(max(0, near - 20), min(near + 3, 2**255)):
         classical = (point | highest_bit).to_bytes(32, "little")
-        assert usable(ADA.public[:1184] + classical) == shared(classical)
+        assert passes_check(ADA.public[:1184] + classical) == exchange_succeeds(classical)
 
 
-def usable(public: bytes) -> bool:
+def passes_check(public: bytes) -> bool:
     try:
         return sealing.check_public(public) == public
     except InvalidInputError:
         return False
 
 
-def readable(public: bytes) -> bool:
+def library_accepts(public: bytes) -> bool:
     try:
         return MLKEM768PublicKey.from_public_bytes(public[:1184]) is not None
     except ValueError:
         return False
 
 
-def shared(classical: bytes) -> bool:
+def exchange_succeeds(classical: bytes) -> bool:
     try:
         return bool(PROBE.exchange(X25519PublicKey.from_public_bytes(classical)))
     except ValueError:
         return False
 
 
-def test_a_seed_expands_to_both_halves() -> None:
-    one, other = SealingKey.from_seed(bytes(32)), SealingKey.from_seed(bytes(31) + b"\1")
-    assert len(one.public) == PUBLIC_BYTES
-    assert one.public[:1184] != other.public[:1184]
-    assert one.public[1184:] != other.public[1184:]
-    assert SealingKey.from_seed(bytes(32)).public == one.public
+def test_seed_determines_both_keys() -> None:
+    first, second = SealingKey.from_seed(bytes(32)), SealingKey.from_seed(bytes(31) + b"\1")
+    assert len(first.public) == PUBLIC_BYTES
+    assert first.public[:1184] != second.public[:1184]
+    assert first.public[1184:] != second.public[1184:]
+    assert SealingKey.from_seed(bytes(32)).public == first.public

@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.integration.deploy.example import NODES, example
+from tests.support.example_cluster import NODES, example_cluster
 from tests.support.paths import ROOT
 from unibus.deploy.layout import NODES as NODES_FILE
-from unibus.deploy.nodes import bracketed, parse
+from unibus.deploy.nodes import format_host, parse
 from unibus.errors import InvalidInputError
 
-SHIPPED = (ROOT / "deploy" / NODES_FILE).read_text()
+TEMPLATE = (ROOT / "deploy" / NODES_FILE).read_text()
 
 
-def refused(text: str) -> str:
+def parse_error(text: str) -> str:
     with pytest.raises(InvalidInputError) as error:
         parse(text)
     return error.value.message
@@ -25,17 +25,17 @@ def with_row(row: str) -> str:
     return f"{NODES}NODE={row}\n"
 
 
-def test_the_shipped_file_names_every_placeholder() -> None:
-    said = refused(SHIPPED)
-    assert said == (
+def test_template_reports_all_placeholders() -> None:
+    message = parse_error(TEMPLATE)
+    assert message == (
         "replace these placeholders with real values: <MAGNUS_PUBLIC_ADDRESS>, <MAGNUS_WIREGUARD_ADDRESS>, "
         "<HOMER_WIREGUARD_ADDRESS>, <DATARDOS_WIREGUARD_ADDRESS>"
     )
 
 
-def test_the_shipped_file_holds_once_they_are_filled_in() -> None:
+def test_completed_template_is_valid() -> None:
     values = iter(["198.51.100.7", "10.9.0.1", "10.9.0.2", "10.9.0.3"])
-    rows = [line for line in SHIPPED.splitlines() if not line.startswith("#")]
+    rows = [line for line in TEMPLATE.splitlines() if not line.startswith("#")]
     cluster = parse(re.sub(r"<\w+>", lambda _: next(values), "\n".join(rows)))
     assert [(node.name, str(node.public)) for node in cluster.nodes] == [
         ("magnus", "198.51.100.7"),
@@ -46,10 +46,10 @@ def test_the_shipped_file_holds_once_they_are_filled_in() -> None:
     assert cluster.warnings == ()
 
 
-def test_what_is_read() -> None:
-    cluster = example()
+def test_parses_example() -> None:
+    cluster = example_cluster()
     assert cluster.majority == 2
-    assert [bracketed(node.public) for node in cluster.nodes] == ["192.0.2.1", "homer.example.org", "[2001:db8::3]"]
+    assert [format_host(node.public) for node in cluster.nodes] == ["192.0.2.1", "homer.example.org", "[2001:db8::3]"]
     assert [node.name for node in cluster.others("homer")] == ["magnus", "datardos"]
 
 
@@ -91,8 +91,8 @@ def test_what_is_read() -> None:
         ("next 192.0.2.9 10.9.0.9 root /var/lib/unibus/node", "is not a valid path"),
     ],
 )
-def test_a_row_that_does_not_hold_is_refused_by_name(row: str, reason: str) -> None:
-    assert reason in refused(with_row(row))
+def test_rejects_invalid_row(row: str, reason: str) -> None:
+    assert reason in parse_error(with_row(row))
 
 
 @pytest.mark.parametrize(
@@ -104,8 +104,8 @@ def test_a_row_that_does_not_hold_is_refused_by_name(row: str, reason: str) -> N
         ("HTTP_PORT=8471", "HTTP_PORT is set twice"),
     ],
 )
-def test_a_line_that_is_not_known_is_refused(line: str, reason: str) -> None:
-    assert reason in refused(NODES + line + "\n")
+def test_rejects_unknown_or_duplicate_setting(line: str, reason: str) -> None:
+    assert reason in parse_error(NODES + line + "\n")
 
 
 @pytest.mark.parametrize(
@@ -122,17 +122,17 @@ def test_a_line_that_is_not_known_is_refused(line: str, reason: str) -> None:
         ("KV_REPLICAS=3", "KV_REPLICAS=5", "at most the number of nodes"),
     ],
 )
-def test_a_value_that_does_not_hold_is_refused(old: str, new: str, reason: str) -> None:
-    assert reason in refused(NODES.replace(old, new))
+def test_rejects_invalid_value(old: str, new: str, reason: str) -> None:
+    assert reason in parse_error(NODES.replace(old, new))
 
 
-def test_all_mistakes_are_told_at_once() -> None:
-    said = refused("HTTP_PORT=0\nNODE=a b\nWHAT=1\n")
-    assert all(part in said for part in ("line 3: 'WHAT'", "HTTP_PORT", "line 2: a NODE row needs", "CLUSTER_NAME"))
+def test_reports_all_errors() -> None:
+    message = parse_error("HTTP_PORT=0\nNODE=a b\nWHAT=1\n")
+    assert all(part in message for part in ("line 3: 'WHAT'", "HTTP_PORT", "line 2: a NODE row needs", "CLUSTER_NAME"))
 
 
-def test_no_node_is_no_cluster() -> None:
-    assert "at least one NODE row is required" in refused("CLUSTER_NAME=example\n")
+def test_requires_a_node() -> None:
+    assert "at least one NODE row is required" in parse_error("CLUSTER_NAME=example\n")
 
 
 @pytest.mark.parametrize(
@@ -144,16 +144,16 @@ def test_no_node_is_no_cluster() -> None:
         (NODES.replace("10.9.0.1", "127.0.0.1"), "magnus: 127.0.0.1 is a loopback address"),
     ],
 )
-def test_what_is_allowed_and_worth_a_thought_is_a_warning(text: str, warning: str) -> None:
-    (said,) = parse(text).warnings
-    assert warning in said
+def test_warnings(text: str, warning: str) -> None:
+    (message,) = parse(text).warnings
+    assert warning in message
 
 
 @given(st.text(alphabet="NODE=<>/.-:#\n 019abc$;'\"\\\x00\u202e", max_size=200))
-def test_whatever_stands_there_is_read_or_refused(text: str) -> None:
-    for given_text in (text, f"{NODES}{text}", f"CLUSTER_NAME=a\nNODE={text}"):
+def test_accepted_values_are_shell_safe(text: str) -> None:
+    for candidate in (text, f"{NODES}{text}", f"CLUSTER_NAME=a\nNODE={text}"):
         try:
-            cluster = parse(given_text)
+            cluster = parse(candidate)
         except InvalidInputError:
             continue
         for node in cluster.nodes:

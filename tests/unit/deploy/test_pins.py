@@ -7,8 +7,8 @@ from importlib.metadata import requires
 import pytest
 
 from tests.support.paths import ROOT
-from unibus.deploy.bundle import bundle_id, requirements
-from unibus.deploy.pins import Pin, runtime
+from unibus.deploy.bundle import bundle_id, render_requirements
+from unibus.deploy.pins import Pin, runtime_pins
 from unibus.errors import InvalidInputError
 
 LOCK = (ROOT / "requirements.lock").read_text()
@@ -16,47 +16,52 @@ DEPENDENCIES = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["
 HASH = "sha256:" + "a" * 64
 
 
-def needed(name: str, seen: set[str]) -> set[str]:
+def collect_dependencies(name: str, seen: set[str]) -> set[str]:
     """Collect a package's transitive dependencies from its installed metadata."""
     for text in requires(name) or []:
-        found = re.match(r"[A-Za-z0-9._-]+", text)
-        assert found is not None
-        other = re.sub(r"[-_.]+", "-", found[0]).lower()
-        if "extra ==" not in text and other in LOCK and other not in seen and f"\n{other}==" in f"\n{LOCK}":
-            seen |= {other} | needed(other, seen | {other})
+        match = re.match(r"[A-Za-z0-9._-]+", text)
+        assert match is not None
+        dependency = re.sub(r"[-_.]+", "-", match[0]).lower()
+        if (
+            "extra ==" not in text
+            and dependency in LOCK
+            and dependency not in seen
+            and f"\n{dependency}==" in f"\n{LOCK}"
+        ):
+            seen |= {dependency} | collect_dependencies(dependency, seen | {dependency})
     return seen
 
 
-def test_it_is_what_the_packages_themselves_say() -> None:
-    pins = runtime(LOCK, DEPENDENCIES)
+def test_matches_package_metadata() -> None:
+    pins = runtime_pins(LOCK, DEPENDENCIES)
     names = {pin.name for pin in pins}
     roots = {re.split(r"[\[>=]", text)[0] for text in DEPENDENCIES}
-    own = set(roots)
+    expected = set(roots)
     for root in roots:
-        own |= needed(root, set())
-    assert own <= names | {"typing-extensions"}
-    assert names - own <= {"nkeys"}  # by nats-py's extra
+        expected |= collect_dependencies(root, set())
+    assert expected <= names | {"typing-extensions"}
+    assert names - expected <= {"nkeys"}  # by nats-py's extra
     assert not names & {"pytest", "mypy", "ruff", "hypothesis", "schemathesis", "import-linter"}
     assert all(pin.hashes for pin in pins)
 
 
-def test_a_package_without_hashes_is_not_let_through() -> None:
+def test_rejects_package_without_hashes() -> None:
     with pytest.raises(InvalidInputError, match="click has no hashes"):
-        runtime("click==8.5.1\n    # via unibus (pyproject.toml)\n", ["click>=8"])
+        runtime_pins("click==8.5.1\n    # via unibus (pyproject.toml)\n", ["click>=8"])
 
 
 @pytest.mark.parametrize("line", ["click>=8.5.1", "click @ https://example.org/click.whl", "click==8.5.1 --pre"])
-def test_a_package_that_is_not_pinned_is_not_let_through(line: str) -> None:
+def test_rejects_unpinned_package(line: str) -> None:
     with pytest.raises(InvalidInputError, match="is not a pinned package"):
-        runtime(f"{line} \\\n    --hash={HASH}\n", ["click"])
+        runtime_pins(f"{line} \\\n    --hash={HASH}\n", ["click"])
 
 
-def test_a_dependency_that_is_not_locked_is_named() -> None:
+def test_reports_unlocked_dependency() -> None:
     with pytest.raises(InvalidInputError, match="has no new-one: run make lock"):
-        runtime(LOCK, ["new_one>=1"])
+        runtime_pins(LOCK, ["new_one>=1"])
 
 
-def test_requirements_name_every_wheel_by_its_hash_and_nothing_else() -> None:
+def test_requirements_list_matching_wheel_hashes() -> None:
     pins = [Pin("pydantic-core", "2.50.4", (HASH,), ()), Pin("click", "8.5.1", (HASH,), ())]
     digests = {
         "pydantic_core-2.50.4-cp311-cp311-manylinux2014_x86_64.whl": "1" * 64,
@@ -64,14 +69,14 @@ def test_requirements_name_every_wheel_by_its_hash_and_nothing_else() -> None:
         "click-8.5.1-py3-none-any.whl": "3" * 64,
         "click-8.5.10-py3-none-any.whl": "4" * 64,
     }
-    assert requirements(pins, digests) == (
+    assert render_requirements(pins, digests) == (
         f"pydantic-core==2.50.4 --hash=sha256:{'1' * 64} --hash=sha256:{'2' * 64}\n"
         f"click==8.5.1 --hash=sha256:{'3' * 64}\n"
     )
     with pytest.raises(InvalidInputError, match=r"no wheel of pynacl 1\.6"):
-        requirements([Pin("pynacl", "1.6", (HASH,), ())], digests)
+        render_requirements([Pin("pynacl", "1.6", (HASH,), ())], digests)
 
 
-def test_any_change_of_a_bundle_changes_its_name() -> None:
+def test_bundle_id_depends_on_contents() -> None:
     assert bundle_id(b"a") != bundle_id(b"b")
     assert re.fullmatch(r"[0-9a-f]{16}", bundle_id(b"a"))

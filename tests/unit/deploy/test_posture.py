@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from unibus.deploy.posture import HEAD, Asked, faults, row
-from unibus.model.health import Health
+from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
+from unibus.model.api.health import Health
 
-WELL: dict[str, Any] = {
+HEALTHY: dict[str, Any] = {
     "status": "ok",
     "reasons": [],
     "node": "a",
@@ -22,17 +22,17 @@ WELL: dict[str, Any] = {
 }
 
 
-def node(name: str, store: dict[str, Any] | None = None, **changes: object) -> Asked:
-    health = WELL | {"node": name} | changes
-    health["store"] = WELL["store"] | (store or {})
-    return Asked(f"https://{name}:8470", Health.model_validate(health))
+def node(name: str, store: dict[str, Any] | None = None, **changes: object) -> NodeReport:
+    health = HEALTHY | {"node": name} | changes
+    health["store"] = HEALTHY["store"] | (store or {})
+    return NodeReport(f"https://{name}:8470", Health.model_validate(health))
 
 
-def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
+def test_healthy_cluster_has_no_faults() -> None:
     nodes = [node(name) for name in "abc"]
-    assert faults(nodes) == []
-    assert [row(it)[0] for it in nodes] == ["a", "b", "c"]
-    assert dict(zip(HEAD, row(nodes[0]), strict=True)) == {
+    assert find_faults(nodes) == []
+    assert [format_row(report)[0] for report in nodes] == ["a", "b", "c"]
+    assert dict(zip(HEADER, format_row(nodes[0]), strict=True)) == {
         "node": "a",
         "status": "ok",
         "auth": "enforce",
@@ -49,9 +49,9 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
 
 
 @pytest.mark.parametrize(
-    ("third", "said"),
+    ("third", "messages"),
     [
-        (Asked("https://c:8470", None, "no answer"), ["https://c:8470: no answer"]),
+        (NodeReport("https://c:8470", None, "no answer"), ["https://c:8470: no answer"]),
         (
             node("c", bus_auth="warn"),
             ["c: bus auth is warn, not enforce", "c: auth is warn, but most nodes have enforce"],
@@ -88,15 +88,15 @@ def test_three_nodes_that_are_well_and_alike_have_no_fault() -> None:
         (node("a"), ["2 addresses report the node name a"]),
     ],
 )
-def test_each_fault_is_told_with_the_node_that_has_it(third: Asked, said: list[str]) -> None:
-    assert faults([node("a"), node("b"), third]) == said
+def test_fault_names_the_node(third: NodeReport, messages: list[str]) -> None:
+    assert find_faults([node("a"), node("b"), third]) == messages
 
 
-def test_where_no_value_is_the_usual_one_all_are_told() -> None:
-    assert faults([node("a", version="1"), node("b", version="2")]) == ["the nodes differ in version: a 1, b 2"]
+def test_lists_all_values_without_majority() -> None:
+    assert find_faults([node("a", version="1"), node("b", version="2")]) == ["the nodes differ in version: a 1, b 2"]
 
 
-def test_an_answer_that_leaves_everything_out_is_not_taken_for_well() -> None:
-    said = faults([Asked("https://a:8470", Health(status="ok"))])
-    assert len(said) == 3
-    assert row(Asked("https://a:8470", Health(status="ok")))[1:4] == ("ok", "unknown", "no")
+def test_missing_fields_are_faults() -> None:
+    messages = find_faults([NodeReport("https://a:8470", Health(status="ok"))])
+    assert len(messages) == 3
+    assert format_row(NodeReport("https://a:8470", Health(status="ok")))[1:4] == ("ok", "unknown", "no")

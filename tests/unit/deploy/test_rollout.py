@@ -5,17 +5,17 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.integration.deploy.example import NAMES, example
+from tests.support.example_cluster import NAMES, example_cluster
 from unibus.deploy.health import NodeHealth, can_lose
-from unibus.deploy.hosts import HostFacts
-from unibus.deploy.rollout import Action, Finished, Refuse, Restart, Start, Wait, next_action, outline
-from unibus.model.replicas import ReplicaStatus
+from unibus.deploy.host_facts import HostFacts
+from unibus.deploy.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
+from unibus.model.api.replicas import ReplicaStatus
 
-CLUSTER = example()
-WELL = NodeHealth(reachable=True, ok=True, quorum=True)
-ILL = NodeHealth(reachable=True, quorum=True, reasons=("the disk is full",))
-LONELY = NodeHealth(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
-SILENT = NodeHealth()
+CLUSTER = example_cluster()
+HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
+DEGRADED = NodeHealth(reachable=True, quorum=True, reasons=("the disk is full",))
+NO_QUORUM = NodeHealth(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
+UNREACHABLE = NodeHealth()
 STOPPED = HostFacts(installed_at=100)
 OLD = HostFacts(installed_at=100, started_at=50)
 NEW = HostFacts(installed_at=100, started_at=150)
@@ -23,97 +23,101 @@ NEW = HostFacts(installed_at=100, started_at=150)
 State = tuple[HostFacts, NodeHealth]
 
 
-def act(*states: State, done: tuple[str, ...] = (), **how: bool) -> Action:
+def decide(*states: State, done: tuple[str, ...] = (), **options: bool) -> Action:
     facts = {name: state[0] for name, state in zip(NAMES, states, strict=True)}
     health = {name: state[1] for name, state in zip(NAMES, states, strict=True)}
-    return next_action(CLUSTER, facts, health, done, **how)
+    return next_action(CLUSTER, facts, health, done, **options)
 
 
-def test_a_cluster_is_brought_up_one_node_at_a_time() -> None:
-    off = (STOPPED, SILENT)
-    assert act(off, off, off) == Start("magnus")
-    assert act((NEW, SILENT), off, off, done=("magnus",)) == Wait("magnus is not responding yet")
+def test_starts_nodes_one_at_a_time() -> None:
+    off = (STOPPED, UNREACHABLE)
+    assert decide(off, off, off) == Start("magnus")
+    assert decide((NEW, UNREACHABLE), off, off, done=("magnus",)) == Wait("magnus is not responding yet")
     # A new cluster is unhealthy until all three nodes run, so responding is enough to proceed.
-    assert act((NEW, LONELY), off, off, done=("magnus",)) == Start("homer")
-    assert act((NEW, LONELY), (NEW, LONELY), off, done=("magnus", "homer")) == Start("datardos")
-    assert act((NEW, LONELY), (NEW, LONELY), (NEW, LONELY), done=NAMES) == Wait(
+    assert decide((NEW, NO_QUORUM), off, off, done=("magnus",)) == Start("homer")
+    assert decide((NEW, NO_QUORUM), (NEW, NO_QUORUM), off, done=("magnus", "homer")) == Start("datardos")
+    assert decide((NEW, NO_QUORUM), (NEW, NO_QUORUM), (NEW, NO_QUORUM), done=NAMES) == Wait(
         "magnus is not healthy yet: waiting for the cluster: 1 of 3 nodes"
     )
-    assert act((NEW, WELL), (NEW, WELL), (NEW, ILL), done=NAMES) == Wait(
+    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, DEGRADED), done=NAMES) == Wait(
         "datardos is not healthy yet: the disk is full"
     )
-    assert act((NEW, WELL), (NEW, WELL), (NEW, WELL), done=NAMES) == Finished()
+    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY), done=NAMES) == Finished()
 
 
-def test_a_node_that_was_started_is_well_before_another_is_restarted() -> None:
-    assert isinstance(act((NEW, ILL), (OLD, WELL), (OLD, WELL), done=("magnus",)), Wait)
+def test_waits_for_started_node_before_restart() -> None:
+    assert isinstance(decide((NEW, DEGRADED), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)), Wait)
 
 
-def test_old_ones_are_restarted_one_at_a_time() -> None:
-    assert act((OLD, WELL), (OLD, WELL), (OLD, WELL)) == Restart("magnus")
-    assert isinstance(act((NEW, SILENT), (OLD, WELL), (OLD, WELL), done=("magnus",)), Wait)
-    assert isinstance(act((NEW, ILL), (OLD, WELL), (OLD, WELL), done=("magnus",)), Wait)
-    assert act((NEW, WELL), (OLD, WELL), (OLD, WELL), done=("magnus",)) == Restart("homer")
-    assert act((NEW, WELL), (NEW, WELL), (NEW, WELL)) == Finished()
+def test_restarts_outdated_nodes_one_at_a_time() -> None:
+    assert decide((OLD, HEALTHY), (OLD, HEALTHY), (OLD, HEALTHY)) == Restart("magnus")
+    assert isinstance(decide((NEW, UNREACHABLE), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)), Wait)
+    assert isinstance(decide((NEW, DEGRADED), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)), Wait)
+    assert decide((NEW, HEALTHY), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",)) == Restart("homer")
+    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY)) == Finished()
 
 
-def test_who_runs_what_is_installed_is_restarted_only_when_asked() -> None:
-    state = (NEW, WELL)
-    assert act(state, state, state, restart_all=True) == Restart("magnus")
-    assert act(state, state, state, done=NAMES, restart_all=True) == Finished()
+def test_restart_all() -> None:
+    state = (NEW, HEALTHY)
+    assert decide(state, state, state, restart_all=True) == Restart("magnus")
+    assert decide(state, state, state, done=NAMES, restart_all=True) == Finished()
 
 
-def test_a_stopped_node_is_started_before_a_running_one_is_restarted() -> None:
-    assert act((OLD, WELL), (OLD, WELL), (STOPPED, SILENT)) == Start("datardos")
+def test_starts_before_restarting() -> None:
+    assert decide((OLD, HEALTHY), (OLD, HEALTHY), (STOPPED, UNREACHABLE)) == Start("datardos")
 
 
-def test_no_running_node_is_taken_down_without_quorum() -> None:
-    assert act((OLD, WELL), (OLD, LONELY), (OLD, LONELY)) == Refuse(
+def test_aborts_without_quorum() -> None:
+    assert decide((OLD, HEALTHY), (OLD, NO_QUORUM), (OLD, NO_QUORUM)) == Abort(
         "the cluster lacks quorum without homer: bring the other nodes up first"
     )
 
 
-def test_a_roll_that_is_begun_again_takes_nobody_down_beside_who_is_not_well() -> None:
-    assert act((NEW, ILL), (OLD, WELL), (OLD, WELL)) == Wait("magnus is not healthy yet: the disk is full")
-    assert act((OLD, WELL), (OLD, ILL), (OLD, ILL)) == Wait("datardos is not healthy yet: the disk is full")
-    for mended in (ILL, SILENT):  # the new release may fix it
-        assert act((OLD, WELL), (OLD, mended), (OLD, WELL)) == Restart("homer")
+def test_unhealthy_node_blocks_restart_of_others() -> None:
+    assert decide((NEW, DEGRADED), (OLD, HEALTHY), (OLD, HEALTHY)) == Wait(
+        "magnus is not healthy yet: the disk is full"
+    )
+    assert decide((OLD, HEALTHY), (OLD, DEGRADED), (OLD, DEGRADED)) == Wait(
+        "datardos is not healthy yet: the disk is full"
+    )
+    for health in (DEGRADED, UNREACHABLE):  # the new release may fix it
+        assert decide((OLD, HEALTHY), (OLD, health), (OLD, HEALTHY)) == Restart("homer")
 
 
-def test_a_node_that_ends_again_stops_the_roll() -> None:
-    state = (NEW, WELL)
-    assert isinstance(act((STOPPED, SILENT), state, state, done=("magnus",)), Wait)
+def test_crashed_node_aborts() -> None:
+    state = (NEW, HEALTHY)
+    assert isinstance(decide((STOPPED, UNREACHABLE), state, state, done=("magnus",)), Wait)
     # The service is stopped, but another process responds on its port.
-    assert isinstance(act((STOPPED, WELL), state, state, done=("magnus",)), Refuse)
+    assert isinstance(decide((STOPPED, HEALTHY), state, state, done=("magnus",)), Abort)
 
 
-def test_nothing_is_started_where_nothing_is_installed() -> None:
-    action = act((STOPPED, SILENT), (HostFacts(), SILENT), (HostFacts(), SILENT))
-    assert action == Refuse("nothing is installed on homer, datardos: deploy first")
+def test_aborts_if_not_installed() -> None:
+    action = decide((STOPPED, UNREACHABLE), (HostFacts(), UNREACHABLE), (HostFacts(), UNREACHABLE))
+    assert action == Abort("nothing is installed on homer, datardos: deploy first")
 
 
-def test_a_new_secret_moves_over_in_the_only_order_there_is() -> None:
-    start = act((OLD, WELL), (OLD, WELL), (OLD, WELL), new_secret=True)
+def test_new_secret_order() -> None:
+    start = decide((OLD, HEALTHY), (OLD, HEALTHY), (OLD, HEALTHY), new_secret=True)
     assert start == Restart("magnus")
     # magnus is alone with the new secret, and the two others are a quorum without it
-    alone = act((NEW, LONELY), (OLD, WELL), (OLD, WELL), done=("magnus",), new_secret=True)
+    alone = decide((NEW, NO_QUORUM), (OLD, HEALTHY), (OLD, HEALTHY), done=("magnus",), new_secret=True)
     assert alone == Restart("homer")
     both = ("magnus", "homer")
-    assert isinstance(act((NEW, LONELY), (NEW, LONELY), (OLD, LONELY), done=both, new_secret=True), Wait)
+    assert isinstance(decide((NEW, NO_QUORUM), (NEW, NO_QUORUM), (OLD, NO_QUORUM), done=both, new_secret=True), Wait)
     # The new majority is degraded until the third node restarts, so waiting would deadlock.
-    assert act((NEW, ILL), (NEW, ILL), (OLD, LONELY), done=both, new_secret=True) == Restart("datardos")
-    assert isinstance(act((NEW, WELL), (NEW, WELL), (NEW, ILL), done=NAMES, new_secret=True), Wait)
-    assert act((NEW, WELL), (NEW, WELL), (NEW, WELL), done=NAMES, new_secret=True) == Finished()
+    assert decide((NEW, DEGRADED), (NEW, DEGRADED), (OLD, NO_QUORUM), done=both, new_secret=True) == Restart("datardos")
+    assert isinstance(decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, DEGRADED), done=NAMES, new_secret=True), Wait)
+    assert decide((NEW, HEALTHY), (NEW, HEALTHY), (NEW, HEALTHY), done=NAMES, new_secret=True) == Finished()
 
 
-def test_a_new_secret_is_not_begun_without_quorum() -> None:
-    assert isinstance(act((OLD, WELL), (OLD, SILENT), (OLD, WELL), new_secret=True), Refuse)
+def test_new_secret_requires_quorum() -> None:
+    assert isinstance(decide((OLD, HEALTHY), (OLD, UNREACHABLE), (OLD, HEALTHY), new_secret=True), Abort)
 
 
-def test_the_outline_is_what_a_roll_does_when_all_goes_well() -> None:
+def test_preview() -> None:
     facts = dict(zip(NAMES, (OLD, STOPPED, NEW), strict=True))
-    assert outline(CLUSTER, facts) == [Start("homer"), Restart("magnus")]
-    assert outline(CLUSTER, facts, restart_all=True) == [Start("homer"), Restart("magnus"), Restart("datardos")]
+    assert preview(CLUSTER, facts) == [Start("homer"), Restart("magnus")]
+    assert preview(CLUSTER, facts, restart_all=True) == [Start("homer"), Restart("magnus"), Restart("datardos")]
 
 
 healths = st.builds(NodeHealth, reachable=st.booleans(), ok=st.booleans(), quorum=st.booleans())
@@ -121,10 +125,10 @@ hosts = st.builds(HostFacts, installed_at=st.sampled_from([0, 100]), started_at=
 
 
 @given(st.tuples(*[st.tuples(hosts, healths)] * 3), st.permutations(NAMES), st.integers(0, 3), st.booleans())
-def test_whatever_is_seen_a_restart_leaves_a_quorum(
+def test_restart_always_preserves_quorum(
     states: tuple[State, ...], order: list[str], count: int, restart_all: bool
 ) -> None:
-    action = act(*states, done=tuple(order[:count]), restart_all=restart_all)
+    action = decide(*states, done=tuple(order[:count]), restart_all=restart_all)
     if isinstance(action, Restart):
         health = {name: state[1] for name, state in zip(NAMES, states, strict=True)}
         assert can_lose(CLUSTER, [action.node], health)
@@ -134,15 +138,15 @@ def test_whatever_is_seen_a_restart_leaves_a_quorum(
 
 
 @given(st.tuples(*[hosts] * 3), st.booleans(), st.booleans())
-def test_a_roll_ends(facts: tuple[HostFacts, ...], restart_all: bool, new_secret: bool) -> None:
-    installed = {name: replace(one, installed_at=100) for name, one in zip(NAMES, facts, strict=True)}
-    steps = outline(CLUSTER, installed, restart_all=restart_all, new_secret=new_secret)
+def test_rollout_terminates(facts: tuple[HostFacts, ...], restart_all: bool, new_secret: bool) -> None:
+    installed = {name: replace(host, installed_at=100) for name, host in zip(NAMES, facts, strict=True)}
+    steps = preview(CLUSTER, installed, restart_all=restart_all, new_secret=new_secret)
     assert len({step.node for step in steps}) == len(steps) <= 3
 
 
-def test_no_node_is_restarted_while_a_replica_is_damaged() -> None:
-    damaged = replace(ILL, damaged=(ReplicaStatus(node="homer", content="messages", state="damaged"),))
-    action = act((OLD, WELL), (OLD, damaged), (OLD, WELL))
-    assert isinstance(action, Refuse)
+def test_damaged_replica_blocks_restart() -> None:
+    damaged = replace(DEGRADED, damaged=(ReplicaStatus(node="homer", content="messages", state="damaged"),))
+    action = decide((OLD, HEALTHY), (OLD, damaged), (OLD, HEALTHY))
+    assert isinstance(action, Abort)
     assert "the messages replica on homer is damaged" in action.reason
-    assert act((STOPPED, SILENT), (OLD, damaged), (OLD, WELL)) == Start("magnus")  # the rebuild needs it
+    assert decide((STOPPED, UNREACHABLE), (OLD, damaged), (OLD, HEALTHY)) == Start("magnus")  # the rebuild needs it

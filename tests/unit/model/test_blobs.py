@@ -13,7 +13,7 @@ ID = b64u(bytes(32))
 @pytest.mark.parametrize(
     "name", ["a", "report 2.pdf", ".env", "-rf", "ключ.txt", "日本.png", "a" * 255, "..a", "\U0001fae9.png"]
 )
-def test_names(name: str) -> None:
+def test_valid_name(name: str) -> None:
     assert check_blob_name(name) == name
     assert BlobManifest(name=name, size=0, key=ID).name == name
 
@@ -26,21 +26,21 @@ def test_names(name: str) -> None:
     ],
     ids=ascii,
 )  # fmt: skip
-def test_what_is_no_name(name: str) -> None:
+def test_invalid_name(name: str) -> None:
     with pytest.raises(InvalidInputError):
         check_blob_name(name)
     with pytest.raises(ValidationError):
         BlobManifest(name=name, size=0, key=ID)
 
 
-def test_ids() -> None:
+def test_valid_id() -> None:
     assert check_blob_id(ID) == ID
 
 
 @pytest.mark.parametrize(
     "text", ["", ".", "..", ID[:-1], ID + "A", ID[:-1] + "B", "../" + ID[3:], ID[:-1] + "\n", ID[:-1] + "=", "é" * 43]
 )
-def test_what_is_no_id(text: str) -> None:
+def test_invalid_id(text: str) -> None:
     with pytest.raises(InvalidInputError):
         check_blob_id(text)
 
@@ -57,6 +57,6 @@ def test_what_is_no_id(text: str) -> None:
         '{"name":"a","size":1}%.0s',
     ],
 )
-def test_manifests_that_make_no_sense(text: str) -> None:
+def test_invalid_manifest(text: str) -> None:
     with pytest.raises(ValidationError):
         BlobManifest.model_validate_json(text % ID)

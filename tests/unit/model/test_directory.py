@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.builders import ANY_DIGEST, AT, RoomStory, Story, identity, salt, user
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, salt, user
 from unibus.crypto.encoding import b64u
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
     ConstraintError,
     ForbiddenError,
@@ -23,34 +23,34 @@ from unibus.model.records import DIRECTORY, read_record, write_record
 
 def genesis(by: str, card_of: str) -> bytes:
     body = BusCreate(handle="ada", card=identity(card_of).card(), salt=salt("x"))
-    return write_record(identity(by).signing, None, DIRECTORY, EMPTY, body, at=AT)
+    return write_record(identity(by).signing, None, DIRECTORY, EMPTY_HEAD, body, at=SIGNED_AT)
 
 
 @pytest.fixture
-def story() -> Story:
+def story() -> DirectoryBuilder:
     """A bus of Ada (admin), Bob and Cyd, from which Dan was revoked by record 5."""
-    story = Story()
+    story = DirectoryBuilder()
     story.admit("bob", "cyd", "dan")
     story.revoke("dan")
     return story
 
 
-def test_the_first_record_makes_the_bus_and_its_admin() -> None:
-    story = Story()
+def test_genesis_creates_bus_and_admin() -> None:
+    story = DirectoryBuilder()
     assert story.bus == story.directory.head.hash
     assert story.directory.is_admin(user("ada"))
     assert story.directory.by_handle("ada") == story.directory.users[user("ada")]
     assert story.directory.users[user("ada")].sealing == identity("ada").sealing.public
 
 
-def test_nobody_can_found_a_bus_in_somebody_elses_name() -> None:
+def test_genesis_must_be_signed_by_card_owner() -> None:
     with pytest.raises(ForbiddenError, match="identity in its card"):
         Directory().check(read_record(genesis("eve", "ada")))
 
 
-def test_who_is_on_the_bus_and_when(story: Story) -> None:
+def test_user_history(story: DirectoryBuilder) -> None:
     directory = story.directory
-    assert [directory.handle_of(name) for name in directory.users if directory.active(name)] == ["ada", "bob", "cyd"]
+    assert [directory.handle_of(name) for name in directory.users if directory.is_active(name)] == ["ada", "bob", "cyd"]
     assert directory.last_revocation == 5
     assert [directory.active_at(user("dan"), sequence) for sequence in range(7)] == [False] * 4 + [True] + [False] * 2
     assert [directory.revoked_at(user("dan"), sequence) for sequence in range(7)] == [False] * 5 + [True] * 2
@@ -60,28 +60,28 @@ def test_who_is_on_the_bus_and_when(story: Story) -> None:
     assert directory.by_handle("dan") is None
 
 
-def test_heads_are_known_from_the_first_record_to_the_last(story: Story) -> None:
+def test_head_history(story: DirectoryBuilder) -> None:
     assert [story.directory.head_at(n) is None for n in (-1, 0, 1, 5, 6)] == [True, True, False, False, True]
     assert story.directory.head_at(5) == story.directory.head
 
 
-REFUSED: list[tuple[str, Callable[[Story], bytes], type[UnibusError]]] = [
-    ("a member admits", lambda s: s.admission("eve", by="bob"), ForbiddenError),
-    ("an unknown user admits themselves", lambda s: s.admission("eve", by="eve"), UnknownUserError),
-    ("a revoked user admits", lambda s: s.admission("eve", by="dan"), UnknownUserError),
-    ("a revoked identity comes back", lambda s: s.admission("dan"), ConstraintError),
-    ("a revoked identity comes back under another name", lambda s: s.admission("dan", handle="new"), ConstraintError),
-    ("an identity under two handles", lambda s: s.admission("bob", handle="bobby"), ConstraintError),
-    ("a member promotes themselves", lambda s: s.admission("bob", by="bob", role="admin"), ForbiddenError),
-    ("a handle that is taken", lambda s: s.admission("eve", handle="bob"), ConstraintError),
-    ("a member takes the handle of a revoked user", lambda s: s.renaming("bob", "dan", by="bob"), ConstraintError),
-    ("a member revokes another", lambda s: s.revocation("cyd", by="bob"), ForbiddenError),
-    ("a member revokes the admin", lambda s: s.revocation("ada", by="bob"), ForbiddenError),
-    ("an unknown user revokes", lambda s: s.revocation("bob", by="eve"), UnknownUserError),
-    ("a revoked user takes revenge", lambda s: s.revocation("ada", by="dan"), UnknownUserError),
-    ("an unknown user is revoked", lambda s: s.revocation("eve"), ConstraintError),
-    ("a revoked user is revoked again", lambda s: s.revocation("dan"), ConstraintError),
-    ("the last admin leaves", lambda s: s.revocation("ada"), ConstraintError),
+REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]]] = [
+    ("a member admits", lambda s: s.sign_admit("eve", by="bob"), ForbiddenError),
+    ("an unknown user admits themselves", lambda s: s.sign_admit("eve", by="eve"), UnknownUserError),
+    ("a revoked user admits", lambda s: s.sign_admit("eve", by="dan"), UnknownUserError),
+    ("a revoked identity comes back", lambda s: s.sign_admit("dan"), ConstraintError),
+    ("a revoked identity comes back under another name", lambda s: s.sign_admit("dan", handle="new"), ConstraintError),
+    ("an identity under two handles", lambda s: s.sign_admit("bob", handle="bobby"), ConstraintError),
+    ("a member promotes themselves", lambda s: s.sign_admit("bob", by="bob", role="admin"), ForbiddenError),
+    ("a handle that is taken", lambda s: s.sign_admit("eve", handle="bob"), ConstraintError),
+    ("a member takes the handle of a revoked user", lambda s: s.sign_rename("bob", "dan", by="bob"), ConstraintError),
+    ("a member revokes another", lambda s: s.sign_revoke("cyd", by="bob"), ForbiddenError),
+    ("a member revokes the admin", lambda s: s.sign_revoke("ada", by="bob"), ForbiddenError),
+    ("an unknown user revokes", lambda s: s.sign_revoke("bob", by="eve"), UnknownUserError),
+    ("a revoked user takes revenge", lambda s: s.sign_revoke("ada", by="dan"), UnknownUserError),
+    ("an unknown user is revoked", lambda s: s.sign_revoke("eve"), ConstraintError),
+    ("a revoked user is revoked again", lambda s: s.sign_revoke("dan"), ConstraintError),
+    ("the last admin leaves", lambda s: s.sign_revoke("ada"), ConstraintError),
     (
         "a second genesis record",
         lambda s: s.sign("ada", BusCreate(handle="x", card=identity("ada").card(), salt=salt("x"))),
@@ -89,11 +89,11 @@ REFUSED: list[tuple[str, Callable[[Story], bytes], type[UnibusError]]] = [
     ),
     ("the genesis record again", lambda s: s.records[0], WrongBusError),
     ("the last record again", lambda s: s.records[-1], HeadConflictError),
-    ("a record of another bus", lambda _: Story("eve").admission("bob", by="eve"), WrongBusError),
+    ("a record of another bus", lambda _: DirectoryBuilder("eve").sign_admit("bob", by="eve"), WrongBusError),
     (
         "another bus's admin with this bus's id",
         lambda s: write_record(
-            identity("eve").signing, s.bus, DIRECTORY, s.directory.head, UserRevoke(user=user("ada")), at=AT
+            identity("eve").signing, s.bus, DIRECTORY, s.directory.head, UserRevoke(user=user("ada")), at=SIGNED_AT
         ),
         UnknownUserError,
     ),
@@ -105,7 +105,7 @@ REFUSED: list[tuple[str, Callable[[Story], bytes], type[UnibusError]]] = [
             DIRECTORY,
             s.directory.head,
             UserRevoke(user=user("bob")),
-            at=AT,
+            at=SIGNED_AT,
             directory=s.directory.head,
         ),
         MalformedRecordError,
@@ -120,19 +120,21 @@ REFUSED: list[tuple[str, Callable[[Story], bytes], type[UnibusError]]] = [
         lambda s: s.sign("ada", UserAdmit(handle="eve", role="member", card=identity("eve").card()[:-3] + "AAA")),
         MalformedRecordError,
     ),
-    ("a room's record", lambda s: RoomStory(s).records[0], MalformedRecordError),
+    ("a room's record", lambda s: RoomBuilder(s).records[0], MalformedRecordError),
     (
         "a gap",
         lambda s: write_record(
-            identity("ada").signing, s.bus, DIRECTORY, Head(6, bytes(32)), UserRevoke(user=user("bob")), at=AT
+            identity("ada").signing, s.bus, DIRECTORY, Head(6, bytes(32)), UserRevoke(user=user("bob")), at=SIGNED_AT
         ),
         HeadConflictError,
     ),
 ]
 
 
-@pytest.mark.parametrize(("forge", "error"), [row[1:] for row in REFUSED], ids=[row[0] for row in REFUSED])
-def test_refused_and_nothing_changed(story: Story, forge: Callable[[Story], bytes], error: type[UnibusError]) -> None:
+@pytest.mark.parametrize(("forge", "error"), [row[1:] for row in REJECTED], ids=[row[0] for row in REJECTED])
+def test_rejected_record_changes_nothing(
+    story: DirectoryBuilder, forge: Callable[[DirectoryBuilder], bytes], error: type[UnibusError]
+) -> None:
     raw = forge(story)
     before = vars(reduce_directory(map(read_record, story.records)))
     with pytest.raises(UnibusError) as caught:
@@ -141,53 +143,53 @@ def test_refused_and_nothing_changed(story: Story, forge: Callable[[Story], byte
     assert vars(story.directory) == before
 
 
-def test_a_member_may_leave_and_their_handle_goes_to_somebody_else(story: Story) -> None:
-    story.take(story.revocation("bob", by="bob"))
-    story.take(story.admission("eve", handle="bob"))
-    found = story.directory.by_handle("bob")
-    assert found is not None
-    assert found.user == user("eve")
+def test_handle_can_be_reassigned_after_self_revocation(story: DirectoryBuilder) -> None:
+    story.apply(story.sign_revoke("bob", by="bob"))
+    story.apply(story.sign_admit("eve", handle="bob"))
+    owner = story.directory.by_handle("bob")
+    assert owner is not None
+    assert owner.user == user("eve")
 
 
-def test_a_handle_that_was_left_goes_back_to_who_had_it_or_to_whom_an_admin_gives_it(story: Story) -> None:
-    story.take(story.renaming("bob", "robert", by="bob"))
+def test_old_handle_needs_previous_owner_or_admin(story: DirectoryBuilder) -> None:
+    story.apply(story.sign_rename("bob", "robert", by="bob"))
     with pytest.raises(ConstraintError, match="belonged to another user"):
-        story.take(story.renaming("cyd", "bob", by="cyd"))
-    story.take(story.renaming("bob", "bob", by="bob"))
-    story.take(story.renaming("bob", "robert", by="bob"))
-    story.take(story.renaming("cyd", "bob", by="ada"))
-    story.take(story.renaming("cyd", "cyd", by="cyd"))
+        story.apply(story.sign_rename("cyd", "bob", by="cyd"))
+    story.apply(story.sign_rename("bob", "bob", by="bob"))
+    story.apply(story.sign_rename("bob", "robert", by="bob"))
+    story.apply(story.sign_rename("cyd", "bob", by="ada"))
+    story.apply(story.sign_rename("cyd", "cyd", by="cyd"))
     with pytest.raises(ConstraintError, match="belonged to another user"):
-        story.take(story.renaming("bob", "bob", by="bob"))
+        story.apply(story.sign_rename("bob", "bob", by="bob"))
     assert [story.directory.handle_of(user(name)) for name in ("bob", "cyd")] == ["robert", "cyd"]
 
 
-def test_an_admin_may_go_once_there_is_another(story: Story) -> None:
+def test_admin_can_leave_unless_last(story: DirectoryBuilder) -> None:
     story.admit("eve", role="admin")
-    story.take(story.revocation("ada", by="ada"))
-    story.take(story.revocation("bob", by="eve"))
+    story.apply(story.sign_revoke("ada", by="ada"))
+    story.apply(story.sign_revoke("bob", by="eve"))
     with pytest.raises(ConstraintError, match="last admin"):
-        story.directory.check(read_record(story.revocation("eve", by="eve")))
+        story.directory.check(read_record(story.sign_revoke("eve", by="eve")))
 
 
-def test_two_branches_cannot_both_be_taken(story: Story) -> None:
-    one, other = story.admission("eve"), story.admission("fay")
-    story.take(one)
+def test_fork_is_rejected(story: DirectoryBuilder) -> None:
+    first, second = story.sign_admit("eve"), story.sign_admit("fay")
+    story.apply(first)
     with pytest.raises(HeadConflictError) as caught:
-        story.directory.check(read_record(other))
+        story.directory.check(read_record(second))
     assert caught.value.extra == {"sequence": 6, "hash": story.directory.head.hash}
 
 
-@pytest.mark.parametrize("lost", range(5))
-def test_a_log_with_a_record_left_out_does_not_reduce(story: Story, lost: int) -> None:
-    kept = [raw for place, raw in enumerate(story.records) if place != lost]
-    if lost == 4:  # a truncated log is still valid; only a pinned head detects that
-        assert reduce_directory(map(read_record, kept)).head.sequence == 4
+@pytest.mark.parametrize("omitted", range(5))
+def test_missing_record_is_detected(story: DirectoryBuilder, omitted: int) -> None:
+    records = [raw for index, raw in enumerate(story.records) if index != omitted]
+    if omitted == 4:  # a truncated log is still valid; only a pinned head detects that
+        assert reduce_directory(map(read_record, records)).head.sequence == 4
         return
     with pytest.raises((HeadConflictError, WrongBusError)):
-        reduce_directory(map(read_record, kept))
+        reduce_directory(map(read_record, records))
 
 
-def test_another_genesis_is_another_bus() -> None:
-    assert Story("ada").bus != Story("eve").bus
-    assert b64u(Story("ada").directory.head.digest) == Story("ada").bus != ANY_DIGEST
+def test_bus_id_is_genesis_hash() -> None:
+    assert DirectoryBuilder("ada").bus != DirectoryBuilder("eve").bus
+    assert b64u(DirectoryBuilder("ada").directory.head.digest) == DirectoryBuilder("ada").bus != ANY_DIGEST

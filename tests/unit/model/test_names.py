@@ -9,7 +9,7 @@ from unibus.model.names import check_handle, check_room_id, check_room_name, che
 
 
 @pytest.mark.parametrize("text", ["a", "0", "ada", "ada.l-2_x", "a" * 32])
-def test_handles(text: str) -> None:
+def test_valid_handle(text: str) -> None:
     assert check_handle(text) == text
 
 
@@ -17,7 +17,7 @@ def test_handles(text: str) -> None:
     "text",
     ["", "Ada", ".ada", "-ada", "_ada", "ada ", "ada\n", "a" * 33, "a*b", "a>b", "a/b", "аda", "ada\0", "ä", "a\u0301"],
 )
-def test_what_is_no_handle(text: str) -> None:
+def test_invalid_handle(text: str) -> None:
     with pytest.raises(InvalidInputError, match="a handle must be"):
         check_handle(text)
 
@@ -25,31 +25,31 @@ def test_what_is_no_handle(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["a" * 25, "a" * 27, "A" * 26, "a" * 25 + "1", "a" * 26 + "\n", "a" * 25 + "*", "../" + "a" * 23]
 )
-def test_what_is_no_room_id(text: str) -> None:
+def test_invalid_room_id(text: str) -> None:
     with pytest.raises(InvalidInputError):
         check_room_id(text)
 
 
 @pytest.mark.parametrize("text", ["a" * 21, "a" * 44, "a" * 21 + ".", "a" * 21 + ">", "a" * 22 + "\n"])
-def test_what_is_no_token(text: str) -> None:
+def test_invalid_token(text: str) -> None:
     with pytest.raises(InvalidInputError):
         check_token(text)
 
 
 @given(st.text(max_size=70))
-def test_names_that_pass_cannot_leave_their_place_in_a_subject_or_path(text: str) -> None:
+def test_valid_names_are_safe_in_subjects_and_paths(text: str) -> None:
     for check in (check_handle, check_room_id, check_token):
         try:
-            passed = check(text)
+            result = check(text)
         except InvalidInputError:
             continue
-        assert passed == text
+        assert result == text
         assert text.isascii()
         assert not set(text) & set("*> \t\r\n/\\\0")
 
 
 @pytest.mark.parametrize("text", ["plans", "Züge & Pläne 2", "計画", "a" * 64, "🚂", "rock 'n' roll"])
-def test_room_names(text: str) -> None:
+def test_valid_room_name(text: str) -> None:
     assert check_room_name(text) == text
 
 
@@ -82,6 +82,6 @@ def test_room_names(text: str) -> None:
     ],
     ids=ascii,
 )
-def test_names_that_would_mislead_a_reader_are_refused(text: str) -> None:
+def test_invalid_room_name(text: str) -> None:
     with pytest.raises(InvalidInputError):
         check_room_name(text)

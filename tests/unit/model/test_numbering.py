@@ -11,13 +11,13 @@ from unibus.model.numbering import Numbering
 def test_every_position_resumes_at_the_first_later_frame(steps: list[tuple[int, int, int]]) -> None:
     numbering, issued = Numbering(), [0]
     stored: list[int] = []
-    for sent, kept, clock in steps:
-        for _ in range(sent):
+    for publish_count, survivor_count, clock in steps:
+        for _ in range(publish_count):
             stored.append(numbering.number(len(stored) + 1))
             assert stored[-1] > issued[-1]
             issued.append(stored[-1])
-        numbering = numbering.with_jump(min(kept, len(stored)), clock, len(stored))
-        del stored[kept:]
+        numbering = numbering.with_jump(min(survivor_count, len(stored)), clock, len(stored))
+        del stored[survivor_count:]
         assert Numbering.from_json(numbering.to_json()) == numbering
         assert [numbering.number(index + 1) for index in range(len(stored))] == stored
         for position in issued:

@@ -16,9 +16,11 @@ from unibus.errors import (
     UnreachableError,
     VerificationError,
 )
-from unibus.model.problem import MAX_DETAIL, from_problem, plain_problem, to_problem
+from unibus.model.api.problem import MAX_DETAIL_LENGTH, from_problem, plain_problem, to_problem
 
-LOCAL = {code for code, kind in BY_CODE.items() if issubclass(kind, VerificationError | ReplyTimeoutError)} | {
+CLIENT_ONLY_CODES = {
+    code for code, error_type in BY_CODE.items() if issubclass(error_type, VerificationError | ReplyTimeoutError)
+} | {
     "backup-invalid",
     "key-store",
     "startup-failed",
@@ -26,23 +28,23 @@ LOCAL = {code for code, kind in BY_CODE.items() if issubclass(kind, Verification
 }
 
 
-@pytest.mark.parametrize("code", sorted(set(BY_CODE) - LOCAL))
-def test_an_error_comes_back_as_itself(code: str) -> None:
+@pytest.mark.parametrize("code", sorted(set(BY_CODE) - CLIENT_ONLY_CODES))
+def test_round_trip(code: str) -> None:
     error = BY_CODE[code]("what is wrong", sequence=7, hash="ab")
     problem = to_problem(error)
     assert problem["type"] == f"urn:unibus:problem:{code}"
-    back = from_problem(error.status, json.dumps(problem).encode())
-    assert type(back) is type(error)
-    assert (back.message, dict(back.extra)) == ("what is wrong", {"sequence": 7, "hash": "ab"})
+    parsed = from_problem(error.status, json.dumps(problem).encode())
+    assert type(parsed) is type(error)
+    assert (parsed.message, dict(parsed.extra)) == ("what is wrong", {"sequence": 7, "hash": "ab"})
 
 
-@pytest.mark.parametrize("code", sorted(LOCAL))
-def test_a_server_cannot_claim_what_only_the_client_can_find(code: str) -> None:
-    back = from_problem(500, json.dumps(to_problem(BY_CODE[code]("your key file is unsafe"))).encode())
-    assert type(back) is UnibusError
+@pytest.mark.parametrize("code", sorted(CLIENT_ONLY_CODES))
+def test_server_cannot_send_client_only_errors(code: str) -> None:
+    parsed = from_problem(500, json.dumps(to_problem(BY_CODE[code]("your key file is unsafe"))).encode())
+    assert type(parsed) is UnibusError
 
 
-def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
+def test_extra_cannot_override_standard_members() -> None:
     problem = to_problem(HeadConflictError("moved on", status=200, type="about:blank", detail="all is well"))
     assert (problem["status"], problem["type"], problem["detail"]) == (
         409,
@@ -52,7 +54,7 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "body", "kind", "message"),
+    ("status", "body", "error_type", "message"),
     [
         (502, b"<html>bad gateway</html>", UnreachableError, "a proxy returned HTTP 502"),
         (504, b"", UnreachableError, "a proxy returned HTTP 504"),
@@ -75,19 +77,19 @@ def test_extra_members_cannot_pose_as_the_standard_ones() -> None:
         (400, b"[" * 100_000, UnibusError, "the server returned HTTP 400"),
     ],
 )
-def test_answers_that_are_not_quite_ours(status: int, body: bytes, kind: type[UnibusError], message: str) -> None:
-    back = from_problem(status, body)
-    assert type(back) is kind
-    assert back.message.startswith(message)
+def test_unexpected_responses(status: int, body: bytes, error_type: type[UnibusError], message: str) -> None:
+    parsed = from_problem(status, body)
+    assert type(parsed) is error_type
+    assert parsed.message.startswith(message)
 
 
-def test_a_detail_cannot_write_to_the_terminal() -> None:
+def test_detail_is_sanitized() -> None:
     detail = "gone\x1b[2J\x07\r\nroot@host:~# \u202eevil" + "x" * 10_000
-    back = from_problem(404, json.dumps({"type": "urn:unibus:problem:not-found", "detail": detail}).encode())
-    assert back.message.startswith("gone [2J   root@host:~#  evil")
-    assert len(back.message) <= MAX_DETAIL
+    parsed = from_problem(404, json.dumps({"type": "urn:unibus:problem:not-found", "detail": detail}).encode())
+    assert parsed.message.startswith("gone [2J   root@host:~#  evil")
+    assert len(parsed.message) <= MAX_DETAIL_LENGTH
 
 
 @given(st.integers(100, 599), st.binary() | st.recursive(st.text(), st.lists).map(lambda v: json.dumps(v).encode()))
-def test_no_answer_raises(status: int, body: bytes) -> None:
+def test_parsing_never_raises(status: int, body: bytes) -> None:
     assert from_problem(status, body).message

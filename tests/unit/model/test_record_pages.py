@@ -2,30 +2,30 @@
 
 import pytest
 
-from tests.support.builders import AT, Story, identity, user
+from tests.support.builders import SIGNED_AT, DirectoryBuilder, identity, user
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head, digest
 from unibus.errors import MalformedRecordError
-from unibus.model.bodies import Strict, UserJoin, UserRename
+from unibus.model.bodies import StrictModel, UserJoin, UserRename
 from unibus.model.records import DIRECTORY, Record, read_record, read_records, write_record
 
-STORY = Story()
+STORY = DirectoryBuilder()
 STORY.admit("bob", "eve")
-STORY.take(STORY.renaming("bob", "robert", by="bob"))
+STORY.apply(STORY.sign_rename("bob", "robert", by="bob"))
 STORY.admit("joe")
 HEAD = STORY.directory.head
 
 
-def made_up(by: str) -> bytes:
+def forged(by: str) -> bytes:
     """Build the log's next record with an invalid signature."""
-    signed, _, _ = STORY.renaming("eve", "mallory", by=by).rpartition(b".")
+    signed, _, _ = STORY.sign_rename("eve", "mallory", by=by).rpartition(b".")
     return signed + b"." + b64u(bytes(64)).encode()
 
 
-def on(record: bytes, by: str, body: Strict) -> bytes:
+def sign_after(record: bytes, by: str, body: StrictModel) -> bytes:
     """Sign a record that follows `record`."""
     return write_record(
-        identity(by).signing, STORY.bus, DIRECTORY, Head(HEAD.sequence + 1, digest(record)), body, at=AT
+        identity(by).signing, STORY.bus, DIRECTORY, Head(HEAD.sequence + 1, digest(record)), body, at=SIGNED_AT
     )
 
 
@@ -33,7 +33,7 @@ RENAMING = UserRename(user=user("eve"), handle="eva")
 JOINING = UserJoin(invite=user("an invite"), handle="eva", card=identity("eve").card(), proof="A" * 86)
 
 
-def test_an_honest_log_reads_as_record_by_record() -> None:
+def test_valid_page_matches_single_reads() -> None:
     assert read_records(STORY.records) == [*map(read_record, STORY.records)]
     assert read_records([]) == []
 
@@ -42,12 +42,12 @@ def test_an_honest_log_reads_as_record_by_record() -> None:
     ("by", "following"),
     [
         ("ada", []),
-        ("ada", [on(made_up("ada"), "ada", RENAMING)]),
-        ("ada", [on(made_up("ada"), "bob", RENAMING)]),
+        ("ada", [sign_after(forged("ada"), "ada", RENAMING)]),
+        ("ada", [sign_after(forged("ada"), "bob", RENAMING)]),
         ("ada", [STORY.sign("ada", RENAMING)]),
-        ("ada", [on(made_up("ada"), "ada", RENAMING)[:-86] + b"A" * 86]),
-        ("ada", [on(made_up("ada"), "ada", RENAMING), b"no record"]),
-        ("eve", [on(made_up("eve"), "eve", JOINING)]),
+        ("ada", [sign_after(forged("ada"), "ada", RENAMING)[:-86] + b"A" * 86]),
+        ("ada", [sign_after(forged("ada"), "ada", RENAMING), b"no record"]),
+        ("eve", [sign_after(forged("eve"), "eve", JOINING)]),
     ],
     ids=[
         "last",
@@ -59,8 +59,8 @@ def test_an_honest_log_reads_as_record_by_record() -> None:
         "join follows",
     ],
 )
-def test_a_record_that_its_signer_never_saw_ends_the_log(by: str, following: list[bytes]) -> None:
-    *found, error = read_records([*STORY.records, made_up(by), *following])
-    assert [record.head.sequence for record in found if isinstance(record, Record)] == [*range(1, HEAD.sequence + 1)]
+def test_stops_at_forged_record(by: str, following: list[bytes]) -> None:
+    *records, error = read_records([*STORY.records, forged(by), *following])
+    assert [record.head.sequence for record in records if isinstance(record, Record)] == [*range(1, HEAD.sequence + 1)]
     assert isinstance(error, MalformedRecordError)
     assert "signature" in error.message

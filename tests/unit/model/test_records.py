@@ -6,43 +6,50 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.builders import ANY_DIGEST, AT, RoomStory, Story, identity, salt, user
-from tests.support.forging import REMOVED, altered, header, payload_of, token
+from tests.support.builders import ANY_DIGEST, SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, salt, user
+from tests.support.forging import REMOVED, alter_record, header, payload_of, token
 from unibus.crypto.encoding import b64u, dump_json, unb64u
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import HeadConflictError, MalformedRecordError, UnibusError, WrongBusError
-from unibus.model.bodies import InviteCreate, RoomRetention, Strict, UserRevoke
-from unibus.model.records import DIRECTORY, chain, read_record, room_id, write_record
+from unibus.model.bodies import InviteCreate, RoomRetention, StrictModel, UserRevoke
+from unibus.model.records import DIRECTORY, check_chain, read_record, room_id, write_record
 
-STORY = Story()
+STORY = DirectoryBuilder()
 STORY.admit("bob")
-ROOM = RoomStory(STORY)
+ROOM = RoomBuilder(STORY)
 GENESIS, ADMISSION, CREATION = STORY.records[0], STORY.records[1], ROOM.records[0]
-ROTATION = ROOM.rotation().raw
-ADDITION = ROOM.addition("bob").raw
-LEAST, MOST = (
+ROTATION = ROOM.sign_rotate().raw
+ADDITION = ROOM.sign_add("bob").raw
+MIN_RETENTION, MAX_RETENTION = (
     ROOM.sign("ada", RoomRetention(seconds=seconds, bytes=size)).raw for seconds, size in ((60, 2**16), (2**32, 2**50))
 )
 INVITE = STORY.sign("ada", InviteCreate(invite=user("an invite"), role="member", expires=2**40))
 
 
-def signed(payload: object) -> bytes:
+def sign(payload: object) -> bytes:
     return token(header(), payload)
 
 
-@pytest.mark.parametrize("raw", [GENESIS, ADMISSION, CREATION, ROTATION, ADDITION, LEAST, MOST, INVITE])
-def test_a_record_reads_back_as_signed(raw: bytes) -> None:
+@pytest.mark.parametrize(
+    "raw", [GENESIS, ADMISSION, CREATION, ROTATION, ADDITION, MIN_RETENTION, MAX_RETENTION, INVITE]
+)
+def test_round_trip(raw: bytes) -> None:
     record = read_record(raw)
     payload = payload_of(raw)
     assert record.raw == raw
     assert record.signer == user("ada")
     assert record.type == payload["type"]
     assert record.body.model_dump(mode="json", exclude_none=True) == payload["body"]
-    assert (record.bus, record.log, record.sequence, record.at) == (payload["bus"], payload["log"], payload["seq"], AT)
+    assert (record.bus, record.log, record.sequence, record.at) == (
+        payload["bus"],
+        payload["log"],
+        payload["seq"],
+        SIGNED_AT,
+    )
 
 
 NON_CANONICAL = ANY_DIGEST[:-1] + "B"  # decodes to the same 32 bytes where readers are lenient
-DEVIATIONS: list[tuple[bytes, str, object]] = [
+INVALID_FIELDS: list[tuple[bytes, str, object]] = [
     (ADMISSION, "v", 2),
     (ADMISSION, "v", 1.0),
     (ADMISSION, "v", True),
@@ -92,20 +99,20 @@ DEVIATIONS: list[tuple[bytes, str, object]] = [
     (ADDITION, "body.user", user("bob").lower()),
     (ADDITION, "body.user", user("bob") + "\n"),
     (ADDITION, "body.role", "admin"),
-    (LEAST, "body.seconds", 59),
-    (LEAST, "body.bytes", 2**16 - 1),
-    (MOST, "body.seconds", 2**32 + 1),
-    (MOST, "body.bytes", 2**50 + 1),
+    (MIN_RETENTION, "body.seconds", 59),
+    (MIN_RETENTION, "body.bytes", 2**16 - 1),
+    (MAX_RETENTION, "body.seconds", 2**32 + 1),
+    (MAX_RETENTION, "body.bytes", 2**50 + 1),
     (INVITE, "body.expires", 2**40 + 1),
 ]
 
 
-@pytest.mark.parametrize(("raw", "path", "value"), DEVIATIONS, ids=[f"{d[1]}={d[2]!r:.30}" for d in DEVIATIONS])
-def test_any_deviation_in_form_is_refused(raw: bytes, path: str, value: object) -> None:
+@pytest.mark.parametrize(("raw", "path", "value"), INVALID_FIELDS, ids=[f"{d[1]}={d[2]!r:.30}" for d in INVALID_FIELDS])
+def test_invalid_field_is_rejected(raw: bytes, path: str, value: object) -> None:
     if isinstance(value, str) and not value.isprintable() and "\ud800" in value:
-        forged = signed(dump_json(payload_of(raw)).replace(b'"user.admit"', b'"\\ud800"'))
+        forged = sign(dump_json(payload_of(raw)).replace(b'"user.admit"', b'"\\ud800"'))
     else:
-        forged = altered(raw, path, value)
+        forged = alter_record(raw, path, value)
     with pytest.raises(MalformedRecordError) as caught:
         read_record(forged)
     assert len(caught.value.message) < 200
@@ -125,21 +132,25 @@ def test_any_deviation_in_form_is_refused(raw: bytes, path: str, value: object) 
     ],
     ids=lambda payload: repr(payload[:10]),
 )
-def test_a_payload_that_is_not_one_plain_object_is_refused(payload: bytes) -> None:
+def test_malformed_payload_is_rejected(payload: bytes) -> None:
     with pytest.raises(MalformedRecordError):
-        read_record(signed(payload))
+        read_record(sign(payload))
 
 
-def test_thousands_of_members_are_refused_before_each_is_looked_at() -> None:
-    payload, many = payload_of(ADMISSION), {f"{number:x}": 0 for number in range(5000)}
-    for padded in (payload | many, payload | {"body": payload["body"] | many}, payload | {"dir": many}):
+def test_too_many_fields_are_rejected_early() -> None:
+    payload, extra_fields = payload_of(ADMISSION), {f"{number:x}": 0 for number in range(5000)}
+    for padded in (
+        payload | extra_fields,
+        payload | {"body": payload["body"] | extra_fields},
+        payload | {"dir": extra_fields},
+    ):
         with pytest.raises(MalformedRecordError, match="too many fields"):
             read_record(token(header(), padded))
 
 
-def test_an_unknown_member_cannot_flood_or_paint_the_message() -> None:
+def test_field_name_is_sanitized_in_error() -> None:
     with pytest.raises(MalformedRecordError) as caught:
-        read_record(altered(ADMISSION, "body.\x1b[2J" + "x" * 30_000, 1))
+        read_record(alter_record(ADMISSION, "body.\x1b[2J" + "x" * 30_000, 1))
     assert len(caught.value.message) < 200
     assert "\x1b" not in caught.value.message
 
@@ -174,30 +185,32 @@ PATHS = st.sampled_from(
 
 
 @given(st.sampled_from([ADDITION, ROTATION]), PATHS, JSON)
-def test_a_record_with_any_member_altered_reads_whole_or_is_refused(raw: bytes, path: str, value: object) -> None:
+def test_random_field_value_parses_or_is_rejected(raw: bytes, path: str, value: object) -> None:
     try:
-        record = read_record(altered(raw, path, value))
+        record = read_record(alter_record(raw, path, value))
     except (MalformedRecordError, UnicodeEncodeError):
         return
-    assert isinstance(record.body, Strict)
+    assert isinstance(record.body, StrictModel)
     assert len(record.head.digest) == 32
 
 
 @given(st.binary(max_size=400))
-def test_arbitrary_signed_bytes_are_refused(payload: bytes) -> None:
+def test_random_signed_bytes_are_rejected(payload: bytes) -> None:
     with pytest.raises(MalformedRecordError):
-        read_record(signed(payload))
+        read_record(sign(payload))
 
 
-def test_a_card_is_no_record() -> None:
+def test_card_is_not_a_record() -> None:
     with pytest.raises(MalformedRecordError, match="typ"):
         read_record(identity("ada").card().encode())
 
 
 def revocation(**changes: Any) -> bytes:
-    place: dict[str, Any] = {"bus": STORY.bus, "log": DIRECTORY, "after": STORY.directory.head} | changes
+    position: dict[str, Any] = {"bus": STORY.bus, "log": DIRECTORY, "after": STORY.directory.head} | changes
     body = UserRevoke(user=user("bob"))
-    return write_record(identity("ada").signing, place["bus"], place["log"], place["after"], body, at=AT)
+    return write_record(
+        identity("ada").signing, position["bus"], position["log"], position["after"], body, at=SIGNED_AT
+    )
 
 
 @pytest.mark.parametrize(
@@ -205,43 +218,41 @@ def revocation(**changes: Any) -> bytes:
     [
         ({"bus": ANY_DIGEST}, WrongBusError),
         ({"bus": None}, WrongBusError),
-        ({"after": EMPTY}, HeadConflictError),
+        ({"after": EMPTY_HEAD}, HeadConflictError),
         ({"after": Head(1, STORY.directory.head.digest)}, HeadConflictError),
         ({"after": Head(3, STORY.directory.head.digest)}, HeadConflictError),
         ({"after": Head(2, bytes(32))}, HeadConflictError),
     ],
 )
-def test_a_record_that_is_not_the_next_of_its_chain_is_refused(
-    changes: dict[str, Any], error: type[UnibusError]
-) -> None:
+def test_broken_chain_is_rejected(changes: dict[str, Any], error: type[UnibusError]) -> None:
     with pytest.raises(error) as caught:
-        chain(read_record(revocation(**changes)), STORY.bus, DIRECTORY, STORY.directory.head)
+        check_chain(read_record(revocation(**changes)), STORY.bus, DIRECTORY, STORY.directory.head)
     if error is HeadConflictError:
         assert caught.value.extra == {"sequence": 2, "hash": STORY.directory.head.hash}
     with pytest.raises(error):
         STORY.directory.check(read_record(revocation(**changes)))
     with pytest.raises(MalformedRecordError, match="belongs to the log"):
-        chain(read_record(ADDITION), STORY.bus, DIRECTORY, STORY.directory.head)
+        check_chain(read_record(ADDITION), STORY.bus, DIRECTORY, STORY.directory.head)
 
 
-def test_a_first_record_with_a_predecessor_is_refused() -> None:
-    forged = read_record(altered(GENESIS, "prev", ANY_DIGEST))
+def test_genesis_with_predecessor_is_rejected() -> None:
+    forged = read_record(alter_record(GENESIS, "prev", ANY_DIGEST))
     with pytest.raises(HeadConflictError):
-        chain(forged, None, DIRECTORY, EMPTY)
+        check_chain(forged, None, DIRECTORY, EMPTY_HEAD)
 
 
-def test_the_id_of_a_room_depends_on_all_that_names_it() -> None:
-    named = [
+def test_room_id_depends_on_all_inputs() -> None:
+    inputs = [
         (bus, creator, text)
         for bus in (STORY.bus, ANY_DIGEST)
         for creator in (user("ada"), user("bob"))
         for text in (salt("a"), salt("b"))
     ]
-    ids = [room_id(*each) for each in named]
+    ids = [room_id(*arguments) for arguments in inputs]
     assert all(len(room) == 26 for room in ids)
-    assert len(set(ids)) == len(named)
+    assert len(set(ids)) == len(inputs)
 
 
-def test_the_head_is_the_hash_of_the_exact_bytes() -> None:
+def test_head_hashes_exact_bytes() -> None:
     assert read_record(GENESIS).head == Head(1, unb64u(STORY.bus))
     assert b64u(read_record(ADMISSION).previous or b"") == STORY.bus

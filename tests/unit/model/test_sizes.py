@@ -3,24 +3,24 @@
 import pytest
 
 from unibus.errors import InvalidInputError
-from unibus.model.sizes import parse_size, show_size
+from unibus.model.sizes import format_size, parse_size
 
 
 @pytest.mark.parametrize(
     ("text", "size"), [("0", 0), ("7", 7), ("3K", 3072), ("5M", 5 << 20), ("10G", 10 << 30), ("2t", 2 << 40)]
 )
-def test_sizes(text: str, size: int) -> None:
+def test_parse_size(text: str, size: int) -> None:
     assert parse_size(text) == size
 
 
 @pytest.mark.parametrize("text", ["", "G", "-1", "1.5G", "1GB", "1 G", "٣M", "9" * 13])
-def test_what_is_no_size_is_refused(text: str) -> None:
+def test_invalid_size(text: str) -> None:
     with pytest.raises(InvalidInputError, match="such as 500M"):
         parse_size(text)
 
 
 @pytest.mark.parametrize(
-    ("size", "shown"),
+    ("size", "expected"),
     [
         (0, "0 bytes"),
         (1, "1 byte"),
@@ -30,5 +30,5 @@ def test_what_is_no_size_is_refused(text: str) -> None:
         (2048 << 40, "2048 TiB"),
     ],
 )
-def test_a_size_is_shown_as_people_read_it(size: int, shown: str) -> None:
-    assert show_size(size) == shown
+def test_format_size(size: int, expected: str) -> None:
+    assert format_size(size) == expected

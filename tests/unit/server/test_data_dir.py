@@ -7,12 +7,12 @@ import pytest
 
 from tests.support.full_disk import full_disk
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.server.data_dir import RESTORED, STORE, TOKEN, DataDir, unsafe
-from unibus.server.store.sqlite.files import COMPANIONS
+from unibus.server.data_dir import RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir, permission_problem
+from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
 
 @pytest.mark.parametrize("mode", [0o777, 0o1777, 0o770, 0o702])
-def test_a_directory_that_others_may_write_in_is_refused_and_left_alone(tmp_path: Path, mode: int) -> None:
+def test_writable_directory_is_rejected_untouched(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "data"
     path.mkdir()
     path.chmod(mode)
@@ -21,7 +21,7 @@ def test_a_directory_that_others_may_write_in_is_refused_and_left_alone(tmp_path
     assert list(path.iterdir()) == []
 
 
-def test_a_directory_that_cannot_be_is_not_to_be_made_anybodys_own(tmp_path: Path) -> None:
+def test_invalid_path_gets_no_chown_hint(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with (
         pytest.raises(StartupError, match=r"not a directory; use another --data-dir$"),
@@ -31,50 +31,50 @@ def test_a_directory_that_cannot_be_is_not_to_be_made_anybodys_own(tmp_path: Pat
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o755])
-def test_one_that_others_may_at_most_read_is_taken(tmp_path: Path, mode: int) -> None:
+def test_readable_directory_is_accepted(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "data"
     path.mkdir()
     path.chmod(mode)
-    with DataDir(path) as held:
-        assert held.bootstrap_token() == held.bootstrap_token()
+    with DataDir(path) as data_dir:
+        assert data_dir.bootstrap_token() == data_dir.bootstrap_token()
 
 
-def test_a_directory_of_another_user_is_for_that_user_also_where_root_asks(tmp_path: Path) -> None:
+def test_foreign_directory_is_rejected_even_for_root(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
-    facts = tmp_path.stat()
-    theirs = os.stat_result((*facts[:4], 998, *facts[5:]))
-    assert [unsafe(tmp_path, theirs, user) for user in (998, 0, 1000)] == [
+    stat = tmp_path.stat()
+    foreign_stat = os.stat_result((*stat[:4], 998, *stat[5:]))
+    assert [permission_problem(tmp_path, foreign_stat, uid) for uid in (998, 0, 1000)] == [
         None,
         *[f"{tmp_path} belongs to another user (uid 998): run this as that user"] * 2,
     ]
 
 
-def test_a_token_whose_writing_was_cut_off_is_made_anew(tmp_path: Path) -> None:
-    with DataDir(tmp_path / "data") as held:
-        held.token_path.touch(0o600)
-        token = held.bootstrap_token()
+def test_empty_token_is_regenerated(tmp_path: Path) -> None:
+    with DataDir(tmp_path / "data") as data_dir:
+        data_dir.token_path.touch(0o600)
+        token = data_dir.bootstrap_token()
         assert len(token) == 43
-        assert (tmp_path / "data" / TOKEN).read_text() == token + "\n"
-        assert held.token_path.stat().st_mode & 0o777 == 0o600
+        assert (tmp_path / "data" / TOKEN_FILE).read_text() == token + "\n"
+        assert data_dir.token_path.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_full_disk_keeps_nobody_from_holding_the_directory_and_is_named_by_who_needs_room(tmp_path: Path) -> None:
-    with full_disk(), DataDir(tmp_path / "data") as held:
+def test_lock_works_on_a_full_disk(tmp_path: Path) -> None:
+    with full_disk(), DataDir(tmp_path / "data") as data_dir:
         with pytest.raises(StorageUnavailableError, match="cannot read or write the bootstrap token"):
-            held.bootstrap_token()
-        with pytest.raises(StartupError, match="process unknown"), DataDir(held.path):
+            data_dir.bootstrap_token()
+        with pytest.raises(StartupError, match="process unknown"), DataDir(data_dir.path):
             pass
-    with DataDir(tmp_path / "data") as held:
-        assert len(held.bootstrap_token()) == 43
+    with DataDir(tmp_path / "data") as data_dir:
+        assert len(data_dir.bootstrap_token()) == 43
 
 
-def test_a_restored_store_does_not_get_what_a_killed_daemon_left_beside_the_one_before(tmp_path: Path) -> None:
-    restored = tmp_path / "data" / RESTORED
+def test_restore_removes_stale_journal_files(tmp_path: Path) -> None:
+    restored = tmp_path / "data" / RESTORED_DIR
     restored.mkdir(0o700, parents=True)
     (tmp_path / "data").chmod(0o700)
-    (restored / STORE).write_text("restored")
-    for companion in COMPANIONS:
-        (tmp_path / "data" / (STORE + companion)).write_text("of another store")
-    with DataDir(tmp_path / "data") as held:
-        assert [file.name for file in held.path.glob(f"{STORE}*")] == [STORE]
-        assert (held.path / STORE).read_text() == "restored"
+    (restored / STORE_FILE).write_text("restored")
+    for companion in SIDECAR_SUFFIXES:
+        (tmp_path / "data" / (STORE_FILE + companion)).write_text("of another store")
+    with DataDir(tmp_path / "data") as data_dir:
+        assert [file.name for file in data_dir.path.glob(f"{STORE_FILE}*")] == [STORE_FILE]
+        assert (data_dir.path / STORE_FILE).read_text() == "restored"

@@ -26,5 +26,5 @@ def command(context: click.Context, base: Path) -> None:
     context.meta["unibus.deploy"] = base
 
 
-for part in (nodes, certs, env, bundle, deploy, roll, scale, remove, local, demo):
-    command.add_command(part)
+for subcommand in (nodes, certs, env, bundle, deploy, roll, scale, remove, local, demo):
+    command.add_command(subcommand)

@@ -11,36 +11,36 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.cluster.generate import pass_base, warn
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.output import examples, note, printable
+from unibus.cli.cluster.generate import pass_base, print_warnings
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, print_note, sanitize
 from unibus.errors import ForbiddenError, UnreachableError
 from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     from unibus.deploy.health import NodeHealth
-    from unibus.deploy.nodes import Cluster, ClusterNode
+    from unibus.deploy.nodes import ClusterSpec, NodeSpec
     from unibus.deploy.remote import Ssh
     from unibus.deploy.rollout import Restart, Start
 
-_LOOK_EVERY = 1.0
-_ssh_config = click.option(
+_POLL_INTERVAL = 1.0
+_ssh_config_option = click.option(
     "--ssh-config", type=click.Path(path_type=Path, dir_okay=False, exists=True), help="Alternative ssh config file."
 )
-_yes = click.option("--yes", is_flag=True, help="Apply the changes. The default is a dry run.")
+_yes_option = click.option("--yes", is_flag=True, help="Apply the changes. The default is a dry run.")
 
 
 @click.command("bundle")
 @click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="Path of the unibus source tree.")
 @pass_base
-@pass_shared
-def bundle(cli: Shared, base: Path, checkout: Path | None) -> None:
+@pass_cli
+def bundle(cli: CliContext, base: Path, checkout: Path | None) -> None:
     """Build the installation bundle.
 
     The bundle contains wheels of unibus and its dependencies, at the versions pinned in requirements.lock.
     """
-    name = _build(base, checkout)
-    cli.tell({"bundle": name}, f"bundle {name} in {printable(str(base / 'cluster' / 'build' / 'bundle'))}")
+    name = _build_bundle(base, checkout)
+    cli.print_result({"bundle": name}, f"bundle {name} in {sanitize(str(base / 'cluster' / 'build' / 'bundle'))}")
 
 
 @click.command(
@@ -50,12 +50,12 @@ def bundle(cli: Shared, base: Path, checkout: Path | None) -> None:
 @click.option("--node", "only", multiple=True, metavar="NAME", help="Deploy only to this node. Can be repeated.")
 @click.option("--cluster-is-stopped", "stopped", is_flag=True, help="Confirm that all nodes were stopped on purpose.")
 @click.option("--checkout", type=click.Path(path_type=Path, file_okay=False), help="Path of the unibus source tree.")
-@_ssh_config
-@_yes
+@_ssh_config_option
+@_yes_option
 @pass_base
-@pass_shared
+@pass_cli
 def deploy(
-    cli: Shared,
+    cli: CliContext,
     base: Path,
     *,
     only: tuple[str, ...],
@@ -70,34 +70,34 @@ def deploy(
     """
     from unibus.deploy import layout, remote
     from unibus.deploy.deployment import plan
-    from unibus.deploy.material import check_made, read_cluster
-    from unibus.deploy.staging import holding
+    from unibus.deploy.staging import lock_directory
+    from unibus.deploy.workspace import check_up_to_date, read_cluster
 
     cluster, ssh = read_cluster(base), remote.Ssh(ssh_config)
     _check_names(only, cluster)
-    warn(cluster.warnings)
+    print_warnings(cluster.warnings)
     for node in cluster.nodes:
-        remote.files(base, node)  # report missing files before the slow bundle build
-    check_made(base, cluster, now=time.time())
-    _build(base, checkout)
-    with holding(base, base / layout.SECRETS):
-        here = remote.local(base, cluster)
-        facts, silent = remote.look(cluster, ssh, remote.run)
-        for name, why in silent.items():
-            note(f"{name}: {printable(why)}")
-        steps = plan(cluster, here, facts, _health(base, cluster), only=only, stopped=stopped)
+        remote.read_upload_files(base, node)  # report missing files before the slow bundle build
+    check_up_to_date(base, cluster, now=time.time())
+    _build_bundle(base, checkout)
+    with lock_directory(base, base / layout.SECRETS):
+        desired = remote.desired_state(base, cluster)
+        facts, errors = remote.collect_facts(cluster, ssh, remote.run)
+        for name, error in errors.items():
+            print_note(f"{name}: {sanitize(error)}")
+        steps = plan(cluster, desired, facts, _fetch_cluster_health(base, cluster), only=only, stopped=stopped)
         for step in steps:
-            with remote.gathered(base, step.node) if yes else nullcontext(base / layout.SECRETS / "…") as files:
-                command = remote.commands(step, base, here.bundle, files, ssh)
-                _tell(cli, step.node, f"{step.what} {', '.join(step.names)}".strip(), command)
+            with remote.stage_upload(base, step.node) if yes else nullcontext(base / layout.SECRETS / "…") as files:
+                command = remote.step_command(step, base, desired.bundle, files, ssh)
+                _print_step(cli, step.node, f"{step.kind} {', '.join(step.names)}".strip(), command)
                 if yes:
                     remote.run(command, "")
     if not steps:
-        note("all nodes are up to date; nothing to do")
+        print_note("all nodes are up to date; nothing to do")
     elif yes:
-        note("installed, but nothing was started: run unibus cluster roll to start the nodes one at a time")
+        print_note("installed, but nothing was started: run unibus cluster roll to start the nodes one at a time")
     else:
-        note("dry run, nothing was changed: pass --yes to apply")
+        print_note("dry run, nothing was changed: pass --yes to apply")
 
 
 @click.command("roll")
@@ -111,12 +111,12 @@ def deploy(
     type=click.IntRange(min=1),
     help="Seconds to wait for each node.",
 )
-@_ssh_config
-@_yes
+@_ssh_config_option
+@_yes_option
 @pass_base
-@pass_shared
+@pass_cli
 def roll(
-    cli: Shared,
+    cli: CliContext,
     base: Path,
     *,
     restart_all: bool,
@@ -131,70 +131,70 @@ def roll(
     previous node is healthy and the cluster has quorum.
     """
     from unibus.deploy import remote, rollout
-    from unibus.deploy.material import read_cluster
+    from unibus.deploy.workspace import read_cluster
 
     cluster, ssh = read_cluster(base), remote.Ssh(ssh_config)
     done: list[str] = []
-    told = ""
-    until = time.monotonic() + timeout
+    last_summary = ""
+    deadline = time.monotonic() + timeout
     while True:
-        facts, silent = remote.look(cluster, ssh, remote.run)
-        if silent:
-            raise UnreachableError("; ".join(f"{name}: {why}" for name, why in silent.items()))
-        health = _health(base, cluster)
+        facts, errors = remote.collect_facts(cluster, ssh, remote.run)
+        if errors:
+            raise UnreachableError("; ".join(f"{name}: {error}" for name, error in errors.items()))
+        health = _fetch_cluster_health(base, cluster)
         match rollout.next_action(cluster, facts, health, done, restart_all=restart_all, new_secret=new_secret):
-            case rollout.Refuse(reason):
+            case rollout.Abort(reason):
                 raise ForbiddenError(reason)
             case rollout.Finished():
-                note("all nodes are running the installed release")
+                print_note("all nodes are running the installed release")
                 return
             case rollout.Wait(reason):
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     raise UnreachableError(f"{reason}; rollout stopped after waiting {timeout} s")
-                if (what := reason.partition(":")[0]) != told:  # the details may change with every poll
-                    told = what
-                    note(f"waiting: {printable(reason)}")
-                time.sleep(_LOOK_EVERY)
+                if (summary := reason.partition(":")[0]) != last_summary:  # the details may change with every poll
+                    last_summary = summary
+                    print_note(f"waiting: {sanitize(reason)}")
+                time.sleep(_POLL_INTERVAL)
             case (rollout.Start() | rollout.Restart()) as action if yes:
-                remote.run(_show(cli, cluster, action, ssh), "")
+                remote.run(_announce(cli, cluster, action, ssh), "")
                 done.append(action.node)
-                until = time.monotonic() + timeout
+                deadline = time.monotonic() + timeout
             case _:
-                for action in rollout.outline(cluster, facts, restart_all=restart_all, new_secret=new_secret):
-                    _show(cli, cluster, action, ssh)
-                note("dry run, nothing was changed: pass --yes to apply, one node at a time")
+                for action in rollout.preview(cluster, facts, restart_all=restart_all, new_secret=new_secret):
+                    _announce(cli, cluster, action, ssh)
+                print_note("dry run, nothing was changed: pass --yes to apply, one node at a time")
                 return
 
 
-def _show(cli: Shared, cluster: "Cluster", action: "Start | Restart", ssh: "Ssh") -> list[str]:
+def _announce(cli: CliContext, cluster: "ClusterSpec", action: "Start | Restart", ssh: "Ssh") -> list[str]:
     """Print and return the command that performs `action`."""
-    from unibus.deploy.remote import service
+    from unibus.deploy.remote import service_command
 
     (node,) = (node for node in cluster.nodes if node.name == action.node)
-    command = service(action, node, ssh)
-    _tell(cli, node, type(action).__name__.lower(), command)
+    command = service_command(action, node, ssh)
+    _print_step(cli, node, type(action).__name__.lower(), command)
     return command
 
 
-def _tell(cli: Shared, node: "ClusterNode", what: str, command: list[str]) -> None:
-    value = {"node": node.name, "step": what, "command": command}
-    cli.tell(value, f"HUMAN  {node.name}: {printable(what)}", f"       {' '.join(map(shell_quote, command))}")
+def _print_step(cli: CliContext, node: "NodeSpec", summary: str, command: list[str]) -> None:
+    value = {"node": node.name, "step": summary, "command": command}
+    cli.print_result(value, f"HUMAN  {node.name}: {sanitize(summary)}", f"       {' '.join(map(shell_quote, command))}")
 
 
-def _health(base: Path, cluster: "Cluster") -> "dict[str, NodeHealth]":
-    from unibus.deploy.health import ask
-    from unibus.deploy.layout import CLIENT_AUTHORITY
+def _fetch_cluster_health(base: Path, cluster: "ClusterSpec") -> "dict[str, NodeHealth]":
+    from unibus.deploy.health import fetch_node_health
+    from unibus.deploy.layout import CLIENT_CA
 
-    return {node.name: ask(cluster, node, base / CLIENT_AUTHORITY.certificate) for node in cluster.nodes}
+    return {node.name: fetch_node_health(cluster, node, base / CLIENT_CA.certificate) for node in cluster.nodes}
 
 
-def _build(base: Path, checkout: Path | None) -> str:
+def _build_bundle(base: Path, checkout: Path | None) -> str:
     from unibus.deploy.bundle import build
     from unibus.deploy.layout import BUNDLE
 
-    return build((checkout or base.resolve().parent).resolve(), base / BUNDLE, note)
+    return build((checkout or base.resolve().parent).resolve(), base / BUNDLE, print_note)
 
 
-def _check_names(only: tuple[str, ...], cluster: "Cluster") -> None:
+def _check_names(only: tuple[str, ...], cluster: "ClusterSpec") -> None:
     if unknown := set(only) - {node.name for node in cluster.nodes}:
         raise click.UsageError(f"nodes.env has no node {', '.join(sorted(unknown))}")

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run
-from unibus.cli.output import examples, note, printable, say
-from unibus.cli.progress import stages
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples, print_line, print_note, sanitize
+from unibus.cli.progress import progress_bar
 from unibus.errors import StartupError
 from unibus.files import shell_quote
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.cli.cluster.local_nodes import LocalNodes
@@ -40,16 +40,16 @@ BASE_PORT = 8470
     show_default=True,
     help="First of the three ports of node n1. Each further node starts 10 higher.",
 )
-@pass_shared
-def local(cli: Shared, count: int, directory: Path | None, base_port: int) -> None:
+@pass_cli
+def local(cli: CliContext, count: int, directory: Path | None, base_port: int) -> None:
     """Run a trial cluster on this machine.
 
     Runs in the foreground until Ctrl-C. The nodes are real daemons and use TLS everywhere, with generated certificate
     authorities. A node that exits is not restarted.
     """
-    from unibus.deploy.local import lay_out
+    from unibus.deploy.local import assign_ports
 
-    nodes = lay_out(count, base_port)
+    nodes = assign_ports(count, base_port)
     if directory is not None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         run(_run(cli, directory.absolute(), nodes))
@@ -58,64 +58,68 @@ def local(cli: Shared, count: int, directory: Path | None, base_port: int) -> No
         run(_run(cli, Path(name), nodes))
 
 
-async def _run(cli: Shared, base: Path, nodes: "tuple[LocalNode, ...]") -> None:
+async def _run(cli: CliContext, base: Path, nodes: "tuple[LocalNode, ...]") -> None:
     from unibus.cli.cluster.local_nodes import local_nodes
 
     loop = asyncio.get_running_loop()
-    asked = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        loop.add_signal_handler(number, asked.set)
-    async with local_nodes(base, nodes) as made:
-        serving = asyncio.create_task(_serve(cli, made), name="local cluster")
-        ending = asyncio.create_task(asked.wait(), name="wait for stop signal")
+    stop_requested = asyncio.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        loop.add_signal_handler(signum, stop_requested.set)
+    async with local_nodes(base, nodes) as cluster:
+        serve_task = asyncio.create_task(_serve(cli, cluster), name="local cluster")
+        stop_task = asyncio.create_task(stop_requested.wait(), name="wait for stop signal")
         try:
-            await asyncio.wait({serving, ending}, return_when=asyncio.FIRST_COMPLETED)
-            if serving.done():
-                await serving
+            await asyncio.wait({serve_task, stop_task}, return_when=asyncio.FIRST_COMPLETED)
+            if serve_task.done():
+                await serve_task
         finally:
-            await end_tasks(serving, ending)
+            await cancel_tasks(serve_task, stop_task)
 
 
-async def _serve(cli: Shared, made: "LocalNodes") -> None:
+async def _serve(cli: CliContext, cluster: "LocalNodes") -> None:
     """Start the nodes, print their addresses and wait until all have exited."""
-    note(f"starting {len(made.nodes)} nodes (about ten seconds)")
-    for node in made.nodes:
-        await made.start(node)
+    print_note(f"starting {len(cluster.nodes)} nodes (about ten seconds)")
+    for node in cluster.nodes:
+        await cluster.start(node)
     try:
-        with stages() as progress:
+        with progress_bar() as progress:
             progress("waiting for the cluster to form", 0, None)
-            await made.well()
+            await cluster.wait_healthy()
     except StartupError as error:
         if "cannot listen on --" in error.message:  # the daemon's bind flags are not available here
             raise StartupError(f"{error.message} (set the ports with --base-port)") from error
         raise
-    _tell(cli, made)
-    ends = {asyncio.create_task(process.wait()): name for name, process in made.running.items()}
-    left = set(ends)
-    while left:
-        done, left = await asyncio.wait(left, return_when=asyncio.FIRST_COMPLETED)
-        for end in done:
-            name = ends[end]
-            again = f"(. {shell_quote(str(made.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
-            note(f"{name} exited with status {end.result()}; to start it again: {again}")
+    _print_instructions(cli, cluster)
+    exit_tasks = {asyncio.create_task(process.wait()): name for name, process in cluster.processes.items()}
+    pending = set(exit_tasks)
+    while pending:
+        done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            name = exit_tasks[task]
+            restart_command = (
+                f"(. {shell_quote(str(cluster.base / 'cluster' / 'out' / name / 'cluster.env'))}; unibus-membershipd)"
+            )
+            print_note(f"{name} exited with status {task.result()}; to start it again: {restart_command}")
 
 
-def _tell(cli: Shared, made: "LocalNodes") -> None:
-    from unibus.cli.cluster.local_nodes import token_of
-    from unibus.deploy.local import authority, data_dir
+def _print_instructions(cli: CliContext, cluster: "LocalNodes") -> None:
+    from unibus.cli.cluster.local_nodes import find_bootstrap_token
+    from unibus.deploy.local import client_ca_path, data_dir
 
-    ca, token = authority(made.base), token_of(made)
+    ca, token = client_ca_path(cluster.base), find_bootstrap_token(cluster)
     if cli.json:
-        told = [{"name": node.name, "url": node.url, "data": str(data_dir(made.base, node))} for node in made.nodes]
-        cli.tell({"nodes": told, "url": made.url, "ca": str(ca), "token": str(token) if token else None})
+        nodes = [
+            {"name": node.name, "url": node.url, "data": str(data_dir(cluster.base, node))} for node in cluster.nodes
+        ]
+        cli.print_result({"nodes": nodes, "url": cluster.url, "ca": str(ca), "token": str(token) if token else None})
         return
-    for node in made.nodes:
-        say(f"  {node.name}  {node.url}  {printable(str(data_dir(made.base, node)))}")
-    say(f"  ca  {printable(str(ca))}")
-    say("")
-    say("in another terminal:")
+    for node in cluster.nodes:
+        print_line(f"  {node.name}  {node.url}  {sanitize(str(data_dir(cluster.base, node)))}")
+    print_line(f"  ca  {sanitize(str(ca))}")
+    print_line("")
+    print_line("in another terminal:")
     # Suggest a separate identity, because one that belongs to another bus would be rejected.
-    identity = shell_quote(str(made.base / "you.nk"))
-    say(f"  export UNIBUS_URL={made.url} UNIBUS_CA={shell_quote(ca)} UNIBUS_IDENTITY={identity}")
+    identity = shell_quote(str(cluster.base / "you.nk"))
+    print_line(f"  export UNIBUS_URL={cluster.url} UNIBUS_CA={shell_quote(ca)} UNIBUS_IDENTITY={identity}")
     if token is not None:
-        say(f"  unibus init YOUR-HANDLE --token-file {shell_quote(token)}")
+        print_line(f"  unibus init YOUR-HANDLE --token-file {shell_quote(token)}")

@@ -15,16 +15,16 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from unibus.client._http.health import fetch_health
-from unibus.client._http.tls import make_context
-from unibus.deploy.local import LocalNode, authority, data_dir, environment, prepare
+from unibus.client._http.tls import create_tls_context
+from unibus.deploy.local import LocalNode, client_ca_path, data_dir, environment, prepare
 from unibus.errors import StartupError, UnibusError
-from unibus.model.health import Health
+from unibus.model.api.health import Health
 from unibus.server.broker.process import launch
 
-WELL_WITHIN = 60.0
-END_WITHIN = 15.0
-_ASK_WITHIN = 3.0
-_LOOK = 0.1
+STARTUP_TIMEOUT = 60.0
+STOP_TIMEOUT = 15.0
+_HEALTH_TIMEOUT = 3.0
+_POLL_INTERVAL = 0.1
 
 
 class LocalNodes:
@@ -32,8 +32,8 @@ class LocalNodes:
 
     def __init__(self, base: Path, nodes: Sequence[LocalNode]) -> None:
         self.base, self.nodes = base, tuple(nodes)
-        self.running: dict[str, asyncio.subprocess.Process] = {}
-        self.tls = make_context(authority(base))
+        self.processes: dict[str, asyncio.subprocess.Process] = {}
+        self.tls = create_tls_context(client_ca_path(base))
 
     @property
     def url(self) -> str:
@@ -41,18 +41,18 @@ class LocalNodes:
         return ",".join(node.url for node in self.nodes)
 
     @property
-    def ended(self) -> dict[str, int]:
+    def exit_statuses(self) -> dict[str, int]:
         """The exit status of each node that has exited, by name."""
-        return {name: one.returncode for name, one in self.running.items() if one.returncode is not None}
+        return {name: process.returncode for name, process in self.processes.items() if process.returncode is not None}
 
-    def log_of(self, node: LocalNode) -> Path:
+    def log_path(self, node: LocalNode) -> Path:
         """Return the path of a node's log file."""
         return self.base / f"{node.name}.log"
 
     async def start(self, node: LocalNode) -> None:
         """Start a node without waiting for it to become healthy."""
-        with self.log_of(node).open("ab") as log:
-            self.running[node.name] = await asyncio.create_subprocess_exec(
+        with self.log_path(node).open("ab") as log:
+            self.processes[node.name] = await asyncio.create_subprocess_exec(
                 *launch.command_prefix(),
                 sys.executable,
                 "-m",
@@ -67,53 +67,53 @@ class LocalNodes:
     async def health(self, node: LocalNode) -> Health | None:
         """Fetch a node's health, or return None if it is unreachable."""
         with contextlib.suppress(UnibusError):
-            return await fetch_health(node.url, _ASK_WITHIN, self.tls)
+            return await fetch_health(node.url, _HEALTH_TIMEOUT, self.tls)
         return None
 
-    async def well(self) -> None:
+    async def wait_healthy(self) -> None:
         """Wait until all nodes are healthy.
 
         Raises:
             StartupError: A node exited or did not become healthy in time.
         """
-        waiting = list(self.nodes)
-        until = time.monotonic() + WELL_WITHIN
-        while waiting:
-            for name, status in self.ended.items():
+        pending = list(self.nodes)
+        deadline = time.monotonic() + STARTUP_TIMEOUT
+        while pending:
+            for name, status in self.exit_statuses.items():
                 (node,) = (node for node in self.nodes if node.name == name)
-                raise StartupError(f"{name} exited with status {status}: {self._last_words(node)}")
-            if time.monotonic() > until:
+                raise StartupError(f"{name} exited with status {status}: {self._last_log_line(node)}")
+            if time.monotonic() > deadline:
                 raise StartupError(
-                    f"{waiting[0].name} is not healthy after {WELL_WITHIN:.0f} s: see {self.log_of(waiting[0])}"
+                    f"{pending[0].name} is not healthy after {STARTUP_TIMEOUT:.0f} s: see {self.log_path(pending[0])}"
                 )
-            told = await self.health(waiting[0])
-            if told is not None and told.status == "ok":
-                del waiting[0]
+            health = await self.health(pending[0])
+            if health is not None and health.status == "ok":
+                del pending[0]
             else:
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_INTERVAL)
 
     async def kill(self, node: LocalNode) -> None:
         """Kill a node with SIGKILL, which also kills its nats-server."""
-        process = self.running[node.name]
+        process = self.processes[node.name]
         process.kill()
         await process.wait()
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Stop all nodes with SIGTERM, then SIGKILL, and wait for them to exit."""
-        left = [one for one in self.running.values() if one.returncode is None]
-        for process in left:
+        alive = [process for process in self.processes.values() if process.returncode is None]
+        for process in alive:
             with contextlib.suppress(ProcessLookupError):
                 process.send_signal(signal.SIGTERM)
-        ends = [asyncio.ensure_future(process.wait()) for process in left]
-        if ends:
-            await asyncio.wait(ends, timeout=END_WITHIN)
-        for process in left:
+        exit_tasks = [asyncio.ensure_future(process.wait()) for process in alive]
+        if exit_tasks:
+            await asyncio.wait(exit_tasks, timeout=STOP_TIMEOUT)
+        for process in alive:
             if process.returncode is None:
                 process.kill()
-        await asyncio.gather(*ends)
+        await asyncio.gather(*exit_tasks)
 
-    def _last_words(self, node: LocalNode) -> str:
-        lines = self.log_of(node).read_text(errors="replace").splitlines()
+    def _last_log_line(self, node: LocalNode) -> str:
+        lines = self.log_path(node).read_text(errors="replace").splitlines()
         return (lines or ["no output"])[-1].removeprefix("unibus-membershipd: ")
 
 
@@ -126,14 +126,14 @@ async def local_nodes(base: Path, nodes: Sequence[LocalNode]) -> AsyncIterator[L
         KeyStoreError: A secret has unsafe permissions.
     """
     prepare(base, nodes, now=time.time(), random=os.urandom)
-    made = LocalNodes(base, nodes)
+    cluster = LocalNodes(base, nodes)
     try:
-        yield made
+        yield cluster
     finally:
-        await made.end()
+        await cluster.stop()
 
 
-def token_of(made: LocalNodes) -> Path | None:
+def find_bootstrap_token(cluster: LocalNodes) -> Path | None:
     """Return the path of the first node's bootstrap token, or None if the bus is already initialized."""
-    path = data_dir(made.base, made.nodes[0]) / "bootstrap-token"
+    path = data_dir(cluster.base, cluster.nodes[0]) / "bootstrap-token"
     return path if path.exists() else None

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import DEADLINE, Shared, pass_shared, run
-from unibus.cli.output import columns, emit, examples, note, printable, say
-from unibus.errors import InvalidInputError, reason_of
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
+from unibus.cli.output import examples, format_table, print_json, print_line, print_note, sanitize
+from unibus.errors import InvalidInputError, describe_os_error
 
 
 @click.command(
@@ -17,9 +17,9 @@ from unibus.errors import InvalidInputError, reason_of
     ),
 )
 @click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
-@pass_shared
+@pass_cli
 @click.pass_context
-def command(context: click.Context, cli: Shared, nodes: tuple[str, ...]) -> None:
+def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...]) -> None:
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
@@ -28,61 +28,61 @@ def command(context: click.Context, cli: Shared, nodes: tuple[str, ...]) -> None
     import asyncio
 
     from unibus.client._http.health import fetch_health
-    from unibus.deploy.posture import HEAD, Asked, faults, row
+    from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
     from unibus.errors import UnibusError
 
     tls = cli.tls
 
-    async def ask(url: str) -> Asked:
+    async def probe(url: str) -> NodeReport:
         try:
-            return Asked(url, await fetch_health(url, DEADLINE, tls))
+            return NodeReport(url, await fetch_health(url, REQUEST_TIMEOUT, tls))
         except UnibusError as error:
-            return Asked(url, None, error.message)
+            return NodeReport(url, None, error.message)
 
-    async def ask_all(urls: list[str]) -> list[Asked]:
-        return await asyncio.gather(*(ask(url) for url in urls))
+    async def probe_all(urls: list[str]) -> list[NodeReport]:
+        return await asyncio.gather(*(probe(url) for url in urls))
 
-    found = run(ask_all(urls_of(nodes or tuple(cli.url.split(",")))))
-    wrong = faults(found)
+    reports = run(probe_all(_resolve_urls(nodes or tuple(cli.url.split(",")))))
+    problems = find_faults(reports)
     if cli.json:
-        for node in found:
-            emit(
+        for node in reports:
+            print_json(
                 {
                     "url": node.url,
                     "health": node.health.model_dump(mode="json") if node.health else None,
-                    "error": node.silence or None,
+                    "error": node.error or None,
                 }
             )
-        emit({"faults": wrong})
+        print_json({"faults": problems})
     else:
-        for line in columns(HEAD, map(row, found)):
-            say(line)
-        for fault in wrong:
-            note(printable(fault))
-    context.exit(1 if wrong else 0)
+        for line in format_table(HEADER, map(format_row, reports)):
+            print_line(line)
+        for fault in problems:
+            print_note(sanitize(fault))
+    context.exit(1 if problems else 0)
 
 
-def urls_of(nodes: tuple[str, ...]) -> list[str]:
+def _resolve_urls(nodes: tuple[str, ...]) -> list[str]:
     """Expand a mix of URLs and `nodes.env` paths into node URLs."""
     urls: list[str] = []
     for node in nodes:
         if "://" in node:
             urls.append(node)
         else:
-            urls += _in_file(Path(node))
+            urls += _read_urls(Path(node))
     return urls
 
 
-def _in_file(path: Path) -> list[str]:
-    from unibus.deploy.nodes import bracketed, parse
+def _read_urls(path: Path) -> list[str]:
+    from unibus.deploy.nodes import format_host, parse
 
     try:
         cluster = parse(path.read_text())
     except OSError as error:
-        reason = reason_of(error)
+        reason = describe_os_error(error)
         raise InvalidInputError(f"{path} is neither a URL nor a readable nodes.env file: {reason}") from error
     except UnicodeDecodeError as error:
         raise InvalidInputError(f"{path} is neither a URL nor a text file") from error
     except InvalidInputError as error:
         raise InvalidInputError(f"{path}: {error.message}") from error
-    return [f"https://{bracketed(node.public)}:{cluster.http_port}" for node in cluster.nodes]
+    return [f"https://{format_host(node.public)}:{cluster.http_port}" for node in cluster.nodes]

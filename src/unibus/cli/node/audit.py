@@ -4,15 +4,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run, while_read
-from unibus.cli.output import examples, moment, note, printable
+from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
+from unibus.cli.output import examples, local_time, print_note, sanitize
 from unibus.errors import UnreachableError
 
 if TYPE_CHECKING:
+    from unibus.model.api.schemas import AuditEntry
     from unibus.model.directory import Directory
-    from unibus.model.wire import AuditEntry
 
-WAIT = 3  # seconds
+LONG_POLL_TIMEOUT = 3  # seconds
 
 
 @click.command(
@@ -23,38 +23,38 @@ WAIT = 3  # seconds
     "--since", type=click.IntRange(min=0), default=0, show_default=True, metavar="N", help="Start after entry N."
 )
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new entries until Ctrl-C.")
-@pass_shared
-def command(cli: Shared, since: int, follow: bool) -> None:
+@pass_cli
+def command(cli: CliContext, since: int, follow: bool) -> None:
     """Show the node's audit log (admins only)."""
 
-    async def work() -> None:
-        after, away = since, False
-        async with cli.bus() as bus:
+    async def print_entries() -> None:
+        after, unreachable = since, False
+        async with cli.connect() as client:
             while True:
                 try:
-                    entries = await bus.audit_log(after, wait=WAIT if follow else 0)
+                    entries = await client.audit_log(after, wait=LONG_POLL_TIMEOUT if follow else 0)
                 except UnreachableError as error:
                     if not follow:
                         raise
-                    if not away:
-                        note(f"retrying: {printable(error.message)}")
-                    away = True
+                    if not unreachable:
+                        print_note(f"retrying: {sanitize(error.message)}")
+                    unreachable = True
                     continue
-                away = False
+                unreachable = False
                 for entry in entries:
                     after = entry.number
-                    cli.tell(entry.model_dump(), line(entry, bus.directory))
+                    cli.print_result(entry.model_dump(), format_entry(entry, client.directory))
                 if not entries and not follow:
                     return
 
-    run(while_read(work))
+    run(run_until_stdout_closes(print_entries))
 
 
-def line(entry: "AuditEntry", directory: "Directory") -> str:
+def format_entry(entry: "AuditEntry", directory: "Directory") -> str:
     """Format an entry as one line, with handles in place of known user keys."""
-    when = moment(entry.at)
-    who = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
+    timestamp = local_time(entry.at)
+    actor = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
     target = f" {directory.handle_of(entry.target)}" if entry.target else ""
-    facts = ", ".join(f"{name} {value}" for name, value in entry.facts.items())
-    text = f"{entry.number:6}  {when:%Y-%m-%d %H:%M:%S}  {entry.outcome:7}  {who:12}  {entry.action}{target}  {facts}"
-    return printable(f"{text}  from {entry.origin}")
+    details = ", ".join(f"{name} {value}" for name, value in entry.facts.items())
+    text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:7}  {actor:12}  {entry.action}{target}  {details}"
+    return sanitize(f"{text}  from {entry.origin}")

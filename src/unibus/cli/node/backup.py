@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, nats_server_option, pass_shared, run
-from unibus.cli.output import examples, printable
-from unibus.cli.progress import stages
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.output import examples, sanitize
+from unibus.cli.progress import progress_bar
 from unibus.errors import BackupInvalidError
-from unibus.model.sizes import show_size
+from unibus.model.sizes import format_size
 
 
 @click.command(
@@ -19,8 +19,8 @@ from unibus.model.sizes import show_size
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @click.option("--allow-message-loss", is_flag=True, help="Create the backup even if the node has lost messages.")
 @nats_server_option
-@pass_shared
-def command(cli: Shared, file: Path, allow_message_loss: bool, nats_server: Path | None) -> None:
+@pass_cli
+def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: Path | None) -> None:
     """Back up the running bus to a new FILE, signed by your identity (admins only).
 
     FILE is created only if it passes verification, so exit status 0 means that it can be restored. It contains no
@@ -32,12 +32,16 @@ def command(cli: Shared, file: Path, allow_message_loss: bool, nats_server: Path
         if damage := await verify_backup(download, progress=progress, nats_server=nats_server, scratch=file.parent):
             raise BackupInvalidError(f"the downloaded backup cannot be restored and was discarded: {damage[0].detail}")
 
-    async def work() -> tuple[str, int]:
-        async with cli.bus() as bus:
+    async def download_backup() -> tuple[str, int]:
+        async with cli.connect() as client:
             progress("waiting for the node", 0, None)
-            fetching = partial(progress, "fetching")
-            return bus.id, await bus.backup(file, progress=fetching, allow_message_loss=allow_message_loss, check=check)
+            on_progress = partial(progress, "fetching")
+            return client.id, await client.backup(
+                file, progress=on_progress, allow_message_loss=allow_message_loss, check=check
+            )
 
-    with stages() as progress:
-        bus, size = run(work())
-    cli.tell({"bus": bus, "path": str(file), "bytes": size}, f"wrote {printable(str(file))}, {show_size(size)}")
+    with progress_bar() as progress:
+        bus_id, size = run(download_backup())
+    cli.print_result(
+        {"bus": bus_id, "path": str(file), "bytes": size}, f"wrote {sanitize(str(file))}, {format_size(size)}"
+    )

@@ -5,12 +5,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import DEADLINE, Shared, pass_shared, run
-from unibus.cli.output import as_typed, emit, examples, printable, say, span
-from unibus.model.sizes import count, show_size
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli, run
+from unibus.cli.output import examples, format_duration, print_json, print_line, sanitize, with_global_options
+from unibus.model.sizes import format_size, pluralize
 
 if TYPE_CHECKING:
-    from unibus.model.health import BrokerStatus, Health, StoreStatus
+    from unibus.model.api.health import BrokerStatus, Health, StoreStatus
 
 _ACCESS = {
     "enforce": "authenticated users, limited to their rooms (enforce)",
@@ -23,54 +23,69 @@ _ACCESS = {
     "health",
     epilog=examples("unibus --url https://bus.example:8470 --ca authority.pem health"),
 )
-@pass_shared
+@pass_cli
 @click.pass_context
-def command(context: click.Context, cli: Shared) -> None:
+def command(context: click.Context, cli: CliContext) -> None:
     """Show a node's health and security settings.
 
     Exits with status 1 if the node is degraded.
     """
     from unibus.client._http.health import fetch_health
 
-    found = run(fetch_health(cli.url, DEADLINE, cli.tls))
+    health = run(fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls))
     if cli.json:
-        emit(found.model_dump(mode="json"))
+        print_json(health.model_dump(mode="json"))
     else:
-        for name, value in rows(found):
-            say(f"{name:10}{printable(value)}")
-    context.exit(0 if found.status == "ok" else 1)
+        for name, value in summary_rows(health):
+            print_line(f"{name:10}{sanitize(value)}")
+    context.exit(0 if health.status == "ok" else 1)
 
 
-def rows(found: "Health") -> Iterator[tuple[str, str]]:
+def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     """Yield the (label, value) rows of the summary, starting with the status and any problems."""
-    store, bus, cluster = found.store, found.broker, found.cluster
-    yield "status", found.status
-    for reason in found.reasons:
+    store, broker, cluster = health.store, health.broker, health.cluster
+    yield "status", health.status
+    for reason in health.reasons:
         yield "", reason
-    yield "node", f"{found.node}, version {found.version}, up for {span(found.uptime_seconds)}"
-    if not found.initialized:
-        yield "users", as_typed("none yet: run unibus init to create the first admin")
-    known = store.durable or store.engine != "kv" or bus.ready  # KV durability depends on the broker
-    yield "records", ", ".join([store.engine, *([_durable(store)] if known else []), *_copies(store)])
-    access = found.bus_auth
+    yield "node", f"{health.node}, version {health.version}, up for {format_duration(health.uptime_seconds)}"
+    if not health.initialized:
+        yield "users", with_global_options("none yet: run unibus init to create the first admin")
+    durability_known = store.durable or store.engine != "kv" or broker.ready  # KV durability depends on the broker
+    yield (
+        "records",
+        ", ".join(
+            [store.engine, *([_describe_durability(store)] if durability_known else []), *_describe_replicas(store)]
+        ),
+    )
+    access = health.bus_auth
     yield "access", _ACCESS.get(access, access)
-    if bus.up:  # unknown while the broker is down
-        yield "tls", f"yes, until {found.tls_expires}" if found.tls else "no"
-        if bus.jetstream:
-            kept = f"{show_size(bus.stored_bytes or 0)} of {show_size(bus.max_bytes)}" if bus.max_bytes else ""
-            yield "messages", ", ".join(filter(None, [kept, _durable(bus)]))
-        address = f"{bus.kind} nats-server {bus.version} on {bus.listen}"
-        yield "broker", f"{address}, {count(bus.connections, 'connection')}, {count(bus.restarts, 'restart')}"
+    if broker.up:  # unknown while the broker is down
+        yield "tls", f"yes, until {health.tls_expires}" if health.tls else "no"
+        if broker.jetstream:
+            usage = (
+                f"{format_size(broker.stored_bytes or 0)} of {format_size(broker.max_bytes)}"
+                if broker.max_bytes
+                else ""
+            )
+            yield "messages", ", ".join(filter(None, [usage, _describe_durability(broker)]))
+        address = f"{broker.kind} nats-server {broker.version} on {broker.listen}"
+        yield (
+            "broker",
+            f"{address}, {pluralize(broker.connections, 'connection')}, {pluralize(broker.restarts, 'restart')}",
+        )
     if cluster:
-        routes = "mutual TLS" if found.route_tls else "no TLS"
-        yield "cluster", f"{cluster.name}, routes with {routes}; {as_typed('unibus posture')} shows all nodes"
+        routes = "mutual TLS" if health.route_tls else "no TLS"
+        yield (
+            "cluster",
+            f"{cluster.name}, routes with {routes}; {with_global_options('unibus posture')} shows all nodes",
+        )
 
 
-def _durable(part: "StoreStatus | BrokerStatus") -> str:
-    return "durable" if part.durable else "not durable (a power failure can lose data)"
+def _describe_durability(status: "StoreStatus | BrokerStatus") -> str:
+    return "durable" if status.durable else "not durable (a power failure can lose data)"
 
 
-def _copies(store: "StoreStatus") -> Iterator[str]:
+def _describe_replicas(store: "StoreStatus") -> Iterator[str]:
     if store.replicas:
         yield f"{store.current_replicas} of {store.replicas} replicas current"
         yield f"leader {store.leader}" if store.leader else "no leader"

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
+from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
 
 
@@ -22,18 +22,18 @@ from unibus.cli.output import examples
     show_default=True,
     help="The daemon's data directory, where the private keys are stored.",
 )
-@pass_shared
-def command(cli: Shared, data_dir: Path) -> None:
+@pass_cli
+def command(cli: CliContext, data_dir: Path) -> None:
     """Print the configuration for an external nats-server, used with the daemon's --nats-url.
 
     Run this on the daemon's host, as the daemon's user. The output contains only public keys. The private keys are
     generated on the first run and stay in the data directory.
     """
     from unibus.server.broker.external.config import render
-    from unibus.server.broker.key_file import bus_keys
-    from unibus.server.broker.options import BrokerOptions
-    from unibus.server.data_dir import make_private
+    from unibus.server.broker.external.key_file import load_or_create_keys
+    from unibus.server.broker.settings.options import BrokerOptions
+    from unibus.server.data_dir import ensure_private_dir
 
-    make_private(data_dir)
-    text = render(bus_keys(data_dir, os.urandom), BrokerOptions(data_dir).max_payload)
-    cli.tell({"config": text}, text.rstrip("\n"))
+    ensure_private_dir(data_dir)
+    text = render(load_or_create_keys(data_dir, os.urandom), BrokerOptions(data_dir).max_payload)
+    cli.print_result({"config": text}, text.rstrip("\n"))

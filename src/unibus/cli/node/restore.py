@@ -5,9 +5,9 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, nats_server_option, pass_shared, run
-from unibus.cli.output import examples, moment
-from unibus.cli.progress import stages
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.output import examples, local_time
+from unibus.cli.progress import progress_bar
 from unibus.files import shell_quote
 
 
@@ -25,35 +25,35 @@ from unibus.files import shell_quote
     help="Data directory to restore into. It must not contain a bus.",
 )
 @nats_server_option
-@pass_shared
-def command(cli: Shared, file: Path, data_dir: Path, nats_server: Path | None) -> None:
+@pass_cli
+def command(cli: CliContext, file: Path, data_dir: Path, nats_server: Path | None) -> None:
     """Restore the backup FILE into a new data directory on this host.
 
     The whole backup is verified first. If verification fails, the directory is left unchanged.
     """
     from unibus.server.backup.restore import restore
 
-    with stages() as progress:
-        found = run(restore(file, data_dir, nats_server=nats_server, clock=time.time, progress=progress))
-    made = moment(found.at)
-    cli.tell(
+    with progress_bar() as progress:
+        summary = run(restore(file, data_dir, nats_server=nats_server, clock=time.time, progress=progress))
+    created_at = local_time(summary.at)
+    cli.print_result(
         {
-            "bus": found.bus,
-            "created_at": made.isoformat(),
-            "created_by": found.user,
-            "handle": found.handle,
-            "rooms": found.rooms,
-            "records": found.records,
-            "messages": found.messages,
-            "blobs": found.blobs,
+            "bus": summary.bus,
+            "created_at": created_at.isoformat(),
+            "created_by": summary.user,
+            "handle": summary.handle,
+            "rooms": summary.rooms,
+            "records": summary.records,
+            "messages": summary.messages,
+            "blobs": summary.blobs,
             "data_dir": str(data_dir),
         },
-        f"restored bus {found.bus}",
-        f"  backup   {made:%Y-%m-%d %H:%M}, created by {found.handle} ({found.user})",
-        f"  rooms    {found.rooms}",
-        f"  records  {found.records}",
-        f"  frames   {found.messages}",
-        f"  blobs    {found.blobs}",
+        f"restored bus {summary.bus}",
+        f"  backup   {created_at:%Y-%m-%d %H:%M}, created by {summary.handle} ({summary.user})",
+        f"  rooms    {summary.rooms}",
+        f"  records  {summary.records}",
+        f"  frames   {summary.messages}",
+        f"  blobs    {summary.blobs}",
         "check the bus id and the backup's creator, then start the daemon. it accepts requests one minute from now:",
         f"  unibus-membershipd --data-dir {shell_quote(data_dir)}",
     )

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, nats_server_option, pass_shared, run
-from unibus.cli.output import columns, examples
-from unibus.cli.progress import stages
+from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.output import examples, format_table
+from unibus.cli.progress import progress_bar
 from unibus.errors import DataDamagedError
 
 
@@ -16,23 +16,23 @@ from unibus.errors import DataDamagedError
 )
 @click.argument("backup", required=False, type=click.Path(path_type=Path, dir_okay=False, exists=True))
 @nats_server_option
-@pass_shared
-def command(cli: Shared, backup: Path | None, nats_server: Path | None) -> None:
+@pass_cli
+def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> None:
     """Check all records, sealed keys, blobs and messages. List what is damaged and exit with status 1 if anything is.
 
     Without BACKUP, check the node at --url (admins only) and update its health. Checking a BACKUP needs no identity
     and no running node; temporary copies go to $TMPDIR.
     """
-    with stages() as progress:
+    with progress_bar() as progress:
         if backup is None:
-            damage = cli.on_bus(lambda bus: bus.verify_storage(progress=progress))
+            damage = cli.run_with_client(lambda client: client.verify_storage(progress=progress))
         else:
             from unibus.server.backup.restore import verify_backup
 
             damage = run(verify_backup(backup, progress=progress, nats_server=nats_server))
     rows = [(item.kind, item.name or "-", item.detail) for item in damage]
-    lines = columns(("kind", "name", "problem"), rows) if damage else ["no damage found"]
-    cli.tell({"ok": not damage, "damage": [item.model_dump() for item in damage]}, *lines)
+    lines = format_table(("kind", "name", "problem"), rows) if damage else ["no damage found"]
+    cli.print_result({"ok": not damage, "damage": [item.model_dump() for item in damage]}, *lines)
     if damage:
         advice = "use another backup" if backup else 'keep your backups, and see "Damaged data" in docs/operations.md'
         raise DataDamagedError(f"found {len(damage)} damaged item{'s' if len(damage) > 1 else ''}: {advice}")

@@ -4,14 +4,14 @@ import os
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.dashes import TakesText
-from unibus.cli.output import examples, printable, text_or_base64
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, sanitize, text_or_base64
+from unibus.cli.text_arguments import TextCommand
 
 
 @click.command(
     "ask",
-    cls=TakesText,
+    cls=TextCommand,
     epilog=examples('unibus ask ops bob "are you there?"'),
 )
 @click.argument("room")
@@ -25,11 +25,11 @@ from unibus.cli.output import examples, printable, text_or_base64
     show_default=True,
     help="Seconds to wait for the reply.",
 )
-@pass_shared
-def command(cli: Shared, room: str, handle: str, text: tuple[str, ...], timeout: float) -> None:
+@pass_cli
+def command(cli: CliContext, room: str, handle: str, text: tuple[str, ...], timeout: float) -> None:
     """Send TEXT as a request to the member HANDLE of ROOM, and print the reply.
 
     The member, usually a bot, must be listening. Other members do not receive the request, and nothing is stored.
     """
-    answer = cli.in_room(room, lambda found: found.request(handle, os.fsencode(" ".join(text)), timeout=timeout))
-    cli.tell({"handle": handle, **text_or_base64(answer)}, printable(answer.decode(errors="replace")))
+    reply = cli.run_in_room(room, lambda target: target.request(handle, os.fsencode(" ".join(text)), timeout=timeout))
+    cli.print_result({"handle": handle, **text_or_base64(reply)}, sanitize(reply.decode(errors="replace")))

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.output import examples, note, printable
-from unibus.cli.progress import stages
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, print_note, sanitize
+from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.files import shell_quote
 from unibus.model.blobs import check_blob_name
-from unibus.model.sizes import show_size
+from unibus.model.sizes import format_size
 
 if TYPE_CHECKING:
     from unibus.client._blobs.manifests import Blob
@@ -21,18 +21,20 @@ if TYPE_CHECKING:
     from unibus.client.room import Room
 
 
-class TakesIds(click.Command):
+class BlobIdCommand(click.Command):
     """A command that accepts blob ids that start with a dash, as one in 64 does."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, prefixing such ids so that click does not treat them as options."""
-        return super().parse_args(ctx, [_AS_ID + arg if arg.startswith("-") and _is_id(arg) else arg for arg in args])
+        return super().parse_args(
+            ctx, [_ID_PREFIX + arg if arg.startswith("-") and _is_id(arg) else arg for arg in args]
+        )
 
 
-_AS_ID = "id:"
+_ID_PREFIX = "id:"
 
 
-def _own_name(path: str) -> str:
+def _default_name(path: str) -> str:
     try:
         return check_blob_name(Path(path).absolute().name)
     except InvalidInputError as error:
@@ -55,38 +57,38 @@ def command() -> None:
 @click.argument("path")
 @click.option("--name", help="Name shown to members. Required if PATH is -.  [default: the file's name]")
 @click.option("--type", "media_type", help="Media type, such as image/png.")
-@pass_shared
-def put(cli: Shared, room: str, path: str, name: str | None, media_type: str | None) -> None:
+@pass_cli
+def put(cli: CliContext, room: str, path: str, name: str | None, media_type: str | None) -> None:
     """Upload a file to a room.
 
     PATH can be - for standard input. To resume an interrupted upload, run the same command again.
     """
     if path == "-" and name is None:
         raise click.UsageError("--name is required when reading from standard input")
-    shown = _own_name(path) if name is None else name
+    blob_name = _default_name(path) if name is None else name
 
-    async def store(found: "Room") -> str:
+    async def upload(target_room: "Room") -> str:
         source = sys.stdin.buffer if path == "-" else Path(path)
-        with stages(transfer=True) as show:
-            progress = partial(show, shown)
-            return await found.put_blob(
-                source, shown, media_type=media_type, resume=cli.uploads_path, progress=progress
+        with progress_bar(transfer=True) as update:
+            progress = partial(update, blob_name)
+            return await target_room.put_blob(
+                source, blob_name, media_type=media_type, resume=cli.uploads_path, progress=progress
             )
 
-    blob = cli.in_room(room, store)
-    cli.tell({"room": room, "blob": blob, "name": shown}, f"stored {printable(shown)}", f"  id  {blob}")
+    blob = cli.run_in_room(room, upload)
+    cli.print_result({"room": room, "blob": blob, "name": blob_name}, f"stored {sanitize(blob_name)}", f"  id  {blob}")
 
 
 @command.command(
     "get",
-    cls=TakesIds,
+    cls=BlobIdCommand,
     epilog=examples("unibus blob get ops report.pdf", "unibus blob get ops report.pdf /tmp/copy.pdf"),
 )
 @click.argument("room")
 @click.argument("blob")
 @click.argument("path", required=False, type=click.Path(path_type=Path))
-@pass_shared
-def get(cli: Shared, room: str, blob: str, path: Path | None) -> None:
+@pass_cli
+def get(cli: CliContext, room: str, blob: str, path: Path | None) -> None:
     """Download a blob to a new file.
 
     PATH defaults to the blob's name. To resume an interrupted download, run the same command again.
@@ -94,48 +96,51 @@ def get(cli: Shared, room: str, blob: str, path: Path | None) -> None:
     if path == Path("-"):
         raise click.UsageError("cannot download to standard output: PATH must be a file or directory")
 
-    async def fetch(found: "Room") -> tuple["Blob", Path]:
-        meant = await _find(found, blob)
-        target = _target(meant.name, path)
-        with stages(transfer=True) as show:
-            return await found.get_blob(meant.id, target, progress=partial(show, meant.name)), target
+    async def download(target_room: "Room") -> tuple["Blob", Path]:
+        entry = await _find_blob(target_room, blob)
+        destination = _destination_path(entry.name, path)
+        with progress_bar(transfer=True) as update:
+            return await target_room.get_blob(entry.id, destination, progress=partial(update, entry.name)), destination
 
-    fetched, target = cli.in_room(room, fetch)
-    cli.tell(
-        {**_facts(fetched), "path": str(target)},
-        f"fetched {printable(str(target))}, {show_size(fetched.size)}, from {fetched.handle}",
+    result, destination = cli.run_in_room(room, download)
+    cli.print_result(
+        {**_to_json(result), "path": str(destination)},
+        f"fetched {sanitize(str(destination))}, {format_size(result.size)}, from {result.handle}",
     )
 
 
 @command.command("list")
 @click.argument("room")
-@pass_shared
-def list_blobs(cli: Shared, room: str) -> None:
+@pass_cli
+def list_blobs(cli: CliContext, room: str) -> None:
     """List the blobs in a room."""
-    blobs = cli.in_room(room, lambda found: found.blobs(on_rejected=_refused))
-    rows = ([b.name, show_size(b.size), b.handle, f"{b.stored_at.astimezone():%Y-%m-%d %H:%M}", b.id] for b in blobs)
-    cli.tell_each(map(_facts, blobs), ["name", "size", "from", "stored", "id"], rows)
+    blobs = cli.run_in_room(room, lambda target_room: target_room.blobs(on_rejected=_report_rejected))
+    rows = (
+        [blob.name, format_size(blob.size), blob.handle, f"{blob.stored_at.astimezone():%Y-%m-%d %H:%M}", blob.id]
+        for blob in blobs
+    )
+    cli.print_table(map(_to_json, blobs), ["name", "size", "from", "stored", "id"], rows)
 
 
-@command.command("rm", cls=TakesIds)
+@command.command("rm", cls=BlobIdCommand)
 @click.argument("room")
 @click.argument("blob")
-@pass_shared
-def remove(cli: Shared, room: str, blob: str) -> None:
+@pass_cli
+def remove(cli: CliContext, room: str, blob: str) -> None:
     """Delete a blob.
 
     Room owners can delete any blob, other members only their own.
     """
 
-    async def delete(found: "Room") -> str:
+    async def delete(target_room: "Room") -> str:
         # Skip the lookup for ids, so that a blob with an invalid manifest can be deleted.
-        named = blob.removeprefix(_AS_ID)
-        meant = named if _is_id(named) else (await _find(found, named)).id
-        await found.delete_blob(meant)
-        return meant
+        name_or_id = blob.removeprefix(_ID_PREFIX)
+        blob_id = name_or_id if _is_id(name_or_id) else (await _find_blob(target_room, name_or_id)).id
+        await target_room.delete_blob(blob_id)
+        return blob_id
 
-    deleted = cli.in_room(room, delete)
-    cli.tell({"room": room, "deleted": deleted}, f"deleted {deleted}")
+    deleted_id = cli.run_in_room(room, delete)
+    cli.print_result({"room": room, "deleted": deleted_id}, f"deleted {deleted_id}")
 
 
 def _is_id(text: str) -> bool:
@@ -148,21 +153,21 @@ def _is_id(text: str) -> bool:
     return True
 
 
-async def _find(room: "Room", text: str) -> "Blob":
-    text = text.removeprefix(_AS_ID)
+async def _find_blob(room: "Room", text: str) -> "Blob":
+    text = text.removeprefix(_ID_PREFIX)
     if _is_id(text):
         return await room.blob(text)
-    found = [blob for blob in await room.blobs(on_rejected=_refused) if blob.name == text]
-    listed = f"see unibus blob list {shell_quote(room.name)}"
-    if len(found) == 1:
-        return found[0]
-    if found:
-        newest = max(found, key=lambda blob: blob.stored_at)
-        raise NotFoundError(f"several blobs are named {text!r}: use an id, such as the newest, {newest.id}; {listed}")
-    raise NotFoundError(f"no blob named {text!r} in this room: {listed}")
+    matches = [blob for blob in await room.blobs(on_rejected=_report_rejected) if blob.name == text]
+    hint = f"see unibus blob list {shell_quote(room.name)}"
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        newest = max(matches, key=lambda blob: blob.stored_at)
+        raise NotFoundError(f"several blobs are named {text!r}: use an id, such as the newest, {newest.id}; {hint}")
+    raise NotFoundError(f"no blob named {text!r} in this room: {hint}")
 
 
-def _target(name: str, path: Path | None) -> Path:
+def _destination_path(name: str, path: Path | None) -> Path:
     if path is not None and not path.is_dir():
         return path
     if name[0] in ".-~":
@@ -171,7 +176,7 @@ def _target(name: str, path: Path | None) -> Path:
     return (path or Path()) / name
 
 
-def _facts(blob: "Blob") -> dict[str, object]:
+def _to_json(blob: "Blob") -> dict[str, object]:
     return {
         "blob": blob.id,
         "name": blob.name,
@@ -183,5 +188,5 @@ def _facts(blob: "Blob") -> dict[str, object]:
     }
 
 
-def _refused(refusal: "RejectedFrame") -> None:
-    note(f"rejected a blob: {printable(refusal.error.message)} ({refusal.error.code})")
+def _report_rejected(rejection: "RejectedFrame") -> None:
+    print_note(f"rejected a blob: {sanitize(rejection.error.message)} ({rejection.error.code})")

@@ -4,9 +4,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.output import columns, examples, printable
-from unibus.cli.rooms.room_changes import archive, kept, leave, purge, rename, retain, role, rotate, same_name
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, format_table, sanitize
+from unibus.cli.rooms.room_changes import (
+    archive,
+    describe_retention,
+    leave,
+    purge,
+    rename,
+    retain,
+    role,
+    rotate,
+    same_name_option,
+)
 
 if TYPE_CHECKING:
     from unibus.client.client import Client
@@ -22,7 +32,7 @@ def command() -> None:
     """
 
 
-def _facts(room: "Room") -> dict[str, object]:
+def _to_json(room: "Room") -> dict[str, object]:
     state = room.state
     return {
         "room": room.id,
@@ -48,54 +58,52 @@ def _facts(room: "Room") -> dict[str, object]:
     show_default=True,
     help="Whether new members can read earlier messages (shared) or not (since-join).",
 )
-@same_name
-@pass_shared
-def create(cli: Shared, name: str, history: "History", same_name: bool) -> None:
+@same_name_option
+@pass_cli
+def create(cli: CliContext, name: str, history: "History", same_name: bool) -> None:
     """Create a room and become its owner.
 
     Names are not unique across the bus: a room that you are not in may have the same name.
     """
-    made = _facts(cli.on_bus(lambda bus: bus.create_room(name, history, unique=not same_name)))
-    cli.tell(made, f"created room {name}", f"  id  {made['room']}")
+    info = _to_json(cli.run_with_client(lambda client: client.create_room(name, history, unique=not same_name)))
+    cli.print_result(info, f"created room {name}", f"  id  {info['room']}")
 
 
 @command.command("list")
-@pass_shared
-def list_rooms(cli: Shared) -> None:
+@pass_cli
+def list_rooms(cli: CliContext) -> None:
     """List your rooms.
 
     The "named by" column shows what to pass as ROOM: the name, or the id if the name is ambiguous or refers to another
     room.
     """
 
-    async def work(bus: "Client") -> list[dict[str, object]]:
-        found = await bus.rooms()
-        by_name = await bus.resolvable_by_name(found)
-        return [{**_facts(room), "named_by": "name" if room.id in by_name else "id"} for room in found]
+    async def fetch_rooms(client: "Client") -> list[dict[str, object]]:
+        member_rooms = await client.rooms()
+        by_name = await client.resolvable_by_name(member_rooms)
+        return [{**_to_json(room), "named_by": "name" if room.id in by_name else "id"} for room in member_rooms]
 
-    rooms = cli.on_bus(work)
+    rooms = cli.run_with_client(fetch_rooms)
     rows = (
         [str(r["name"]), str(len(r["members"])), *(str(r[key]) for key in ("history", "state", "named_by", "room"))]  # type: ignore[arg-type]  # members is sized
         for r in rooms
     )
-    cli.tell_each(rooms, ["name", "members", "history", "state", "named by", "id"], rows)
+    cli.print_table(rooms, ["name", "members", "history", "state", "named by", "id"], rows)
 
 
 @command.command("show")
 @click.argument("room")
-@pass_shared
-def show(cli: Shared, room: str) -> None:
+@pass_cli
+def show(cli: CliContext, room: str) -> None:
     """Show a room's settings and members.
 
     They are verified against the room's signed log.
     """
-    found = cli.on_bus(lambda bus: bus.room(room))
-    facts = _facts(found)
-    shown = (
-        f"{key:8} {printable(str(facts[key]))}" for key in ("name", "room", "state", "history", "epoch", "records")
-    )
-    keeps = f"retains  {kept(found.state.retention.seconds, found.state.retention.bytes)}"
-    cli.tell(facts, *shown, keeps, "", *columns(["member", "role"], sorted(found.members.items())))
+    target = cli.run_with_client(lambda client: client.room(room))
+    info = _to_json(target)
+    lines = (f"{key:8} {sanitize(str(info[key]))}" for key in ("name", "room", "state", "history", "epoch", "records"))
+    retention = f"retains  {describe_retention(target.state.retention.seconds, target.state.retention.bytes)}"
+    cli.print_result(info, *lines, retention, "", *format_table(["member", "role"], sorted(target.members.items())))
 
 
 @command.command(
@@ -111,25 +119,25 @@ def show(cli: Shared, room: str) -> None:
     show_default=True,
     help="Readers cannot send. Owners manage the room's members.",
 )
-@pass_shared
-def add(cli: Shared, room: str, handle: str, role: "RoomRole") -> None:
+@pass_cli
+def add(cli: CliContext, room: str, handle: str, role: "RoomRole") -> None:
     """Add a user to a room."""
-    cli.in_room(room, lambda found: found.add(handle, role))
-    cli.tell({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
+    cli.run_in_room(room, lambda target: target.add(handle, role))
+    cli.print_result({"room": room, "added": handle, "role": role}, f"added {handle} to {room} as {role}")
 
 
 @command.command("remove")
 @click.argument("room")
 @click.argument("handle")
-@pass_shared
-def remove(cli: Shared, room: str, handle: str) -> None:
+@pass_cli
+def remove(cli: CliContext, room: str, handle: str) -> None:
     """Remove a member from a room.
 
     The member loses access immediately, and later messages use a new key.
     """
-    cli.in_room(room, lambda found: found.remove(handle))
-    cli.tell({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
+    cli.run_in_room(room, lambda target: target.remove(handle))
+    cli.print_result({"room": room, "removed": handle}, f"removed {handle} from {room} and rotated the room key")
 
 
-for part in (leave, role, rename, rotate, retain, archive, purge):
-    command.add_command(part)
+for subcommand in (leave, role, rename, rotate, retain, archive, purge):
+    command.add_command(subcommand)

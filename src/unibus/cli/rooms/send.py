@@ -13,26 +13,26 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import DEADLINE, Shared, pass_shared
-from unibus.cli.dashes import TakesText
-from unibus.cli.output import emit, examples, note, printable, say
+from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
+from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
+from unibus.cli.text_arguments import TextCommand
 from unibus.errors import UnibusError
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.client._sending.batching import PublishFuture
     from unibus.client.messages import Position
     from unibus.client.room import Room
 
-UNCONFIRMED = 50_000  # unacknowledged messages at which reading pauses
-CHUNK = 2**16
-LONGEST = 2**20  # above the message size limit, so a longer line is rejected without being read in full
-LOOK_SECONDS = 2.0  # a message that is pending for a whole interval is reported as stalled
+MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
+READ_SIZE = 2**16
+MAX_LINE_BYTES = 2**20  # above the message size limit, so a longer line is rejected without being read in full
+STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is reported as stalled
 
 
 @click.command(
     "send",
-    cls=TakesText,
+    cls=TextCommand,
     epilog=examples(
         'unibus send ops "the door is open"',
         'unibus send ops -- "$TEXT"',
@@ -41,28 +41,28 @@ LOOK_SECONDS = 2.0  # a message that is pending for a whole interval is reported
 )
 @click.argument("room")
 @click.argument("text", nargs=-1)
-@pass_shared
-def command(cli: Shared, room: str, text: tuple[str, ...]) -> None:
+@pass_cli
+def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
 
-    async def send(found: "Room") -> "tuple[int, Position | None]":
-        messages = one(os.fsencode(" ".join(text))) if text else lines(sys.stdin.fileno())
-        return await send_all(found, messages, lambda: hindrance(cli))
+    async def send(target: "Room") -> "tuple[int, Position | None]":
+        messages = _single_message(os.fsencode(" ".join(text))) if text else _read_lines(sys.stdin.fileno())
+        return await send_all(target, messages, lambda: _diagnose_stall(cli))
 
-    count, position = cli.in_room(room, send)
+    count, position = cli.run_in_room(room, send)
     if cli.json:
-        emit({"room": room, "sent": count, "position": str(position) if position else None})
+        print_json({"room": room, "sent": count, "position": str(position) if position else None})
     elif count == 1:
-        say(f"sent {position}")
+        print_line(f"sent {position}")
     else:
-        say(f"sent {count} messages, the last at {position}" if count else "nothing to send")
+        print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
 
 
 async def send_all(
-    room: "Room", messages: AsyncIterator[bytes], why: Callable[[], Awaitable[str]]
+    room: "Room", messages: AsyncIterator[bytes], diagnose: Callable[[], Awaitable[str]]
 ) -> "tuple[int, Position | None]":
     """Send messages in order, stopping at the first failure.
 
@@ -74,91 +74,91 @@ async def send_all(
     Returns:
         The number of stored messages and the position of the last one.
     """
-    stored = 0
+    stored_count = 0
     position: Position | None = None
-    waiting: deque[PublishFuture] = deque()
+    pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
 
-    async def post_all() -> None:
+    async def publish_all() -> None:
         async for message in messages:
             await room.wait_writable()
-            waiting.append(room.send_nowait(message))
+            pending.append(room.send_nowait(message))
             changed.set()
-            while len(waiting) > UNCONFIRMED:
+            while len(pending) > MAX_PENDING:
                 changed.clear()
                 await changed.wait()
 
-    explaining = asyncio.create_task(explain(waiting, why), name="report stalls")
-    posting = asyncio.create_task(post_all(), name="publish messages")
-    posting.add_done_callback(lambda _: changed.set())
+    monitor = asyncio.create_task(_report_stalls(pending, diagnose), name="report stalls")
+    publisher = asyncio.create_task(publish_all(), name="publish messages")
+    publisher.add_done_callback(lambda _: changed.set())
     try:
-        while waiting or not posting.done():
-            if waiting:
-                position, stored = await waiting[0], stored + 1
-                waiting.popleft()
+        while pending or not publisher.done():
+            if pending:
+                position, stored_count = await pending[0], stored_count + 1
+                pending.popleft()
                 changed.set()
             else:
                 changed.clear()
                 await changed.wait()
-        await posting
+        await publisher
     except UnibusError:
         with contextlib.suppress(UnibusError, TimeoutError):
             async with asyncio.timeout(0):  # collect the other failures without waiting, so only one is reported
                 await room.flush()
-        if stored:
-            note(f"messages stored before the error: {stored}")
+        if stored_count:
+            print_note(f"messages stored before the error: {stored_count}")
         raise
     finally:
-        await end_tasks(posting, explaining)
-    return stored, position
+        await cancel_tasks(publisher, monitor)
+    return stored_count, position
 
 
-async def explain(waiting: "deque[PublishFuture]", why: Callable[[], Awaitable[str]]) -> None:
+async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[], Awaitable[str]]) -> None:
     """Print a note when sending stalls, when the reason changes and when it resumes."""
-    told = ""
+    last_reason = ""
     while True:
-        first = waiting[0] if waiting else None
-        await asyncio.sleep(LOOK_SECONDS)
-        stands = first is not None and bool(waiting) and waiting[0] is first
-        reason = await why() if stands else ""
-        if reason != told:
-            note(f"not stored yet, retrying: {reason}" if reason else "messages are being stored again")
-        told = reason
+        first = pending[0] if pending else None
+        await asyncio.sleep(STALL_CHECK_INTERVAL)
+        stalled = first is not None and bool(pending) and pending[0] is first
+        reason = await diagnose() if stalled else ""
+        if reason != last_reason:
+            print_note(f"not stored yet, retrying: {reason}" if reason else "messages are being stored again")
+        last_reason = reason
 
 
-async def hindrance(cli: Shared) -> str:
+async def _diagnose_stall(cli: CliContext) -> str:
     """Return the problems that the node's health endpoint reports."""
     from unibus.client._http.health import fetch_health
 
     try:
-        found = await fetch_health(cli.url, DEADLINE, cli.tls)
+        health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls)
     except UnibusError as error:
-        return printable(error.message)
-    return printable("; ".join(found.reasons)) or "the bus is not responding"
+        return sanitize(error.message)
+    return sanitize("; ".join(health.reasons)) or "the bus is not responding"
 
 
-async def one(message: bytes) -> AsyncIterator[bytes]:
+async def _single_message(message: bytes) -> AsyncIterator[bytes]:
     yield message
 
 
-async def lines(descriptor: int) -> AsyncIterator[bytes]:
+async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:
     """Yield lines from a file descriptor as they arrive, without the newline."""
-    rest = b""
+    buffer = b""
     while True:
-        await _readable(descriptor)
-        chunk = os.read(descriptor, CHUNK)
+        await _wait_readable(descriptor)
+        chunk = os.read(descriptor, READ_SIZE)
         if not chunk:
             break
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
+        *complete_lines, buffer = (buffer + chunk).split(b"\n")
+        for line in complete_lines:
             yield line
-        if len(rest) > LONGEST:
+        if len(buffer) > MAX_LINE_BYTES:
             break
-    if rest:
-        yield rest
+    if buffer:
+        yield buffer
 
 
-async def _readable(descriptor: int) -> None:
+async def _wait_readable(descriptor: int) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     try:

@@ -4,23 +4,23 @@ import os
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.dashes import TakesText
+from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
+from unibus.cli.text_arguments import TextCommand
 
 
 @click.command(
     "signal",
-    cls=TakesText,
+    cls=TextCommand,
     epilog=examples('unibus signal ops "bob is typing"'),
 )
 @click.argument("room")
 @click.argument("text", nargs=-1, required=True)
-@pass_shared
-def command(cli: Shared, room: str, text: tuple[str, ...]) -> None:
+@pass_cli
+def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
     """Send TEXT to the members of ROOM who are currently listening.
 
     Signals are not stored. Receive them with `unibus tail --signals`.
     """
-    cli.in_room(room, lambda found: found.signal(os.fsencode(" ".join(text))))
-    cli.tell({"room": room}, "signal sent")
+    cli.run_in_room(room, lambda target: target.signal(os.fsencode(" ".join(text))))
+    cli.print_result({"room": room}, "signal sent")

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run, while_read
-from unibus.cli.output import emit, examples, note, printable, say, text_or_base64
+from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
+from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, text_or_base64
 
 if TYPE_CHECKING:
     from unibus.client._signals.rules import EphemeralMessage
@@ -30,45 +30,45 @@ if TYPE_CHECKING:
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
 @click.option("--no-follow", is_flag=True, help="Exit after the last stored message.")
 @click.option("--signals", is_flag=True, help="Show signals (see `unibus signal`) instead of stored messages.")
-@pass_shared
-def command(cli: Shared, room: str, since: str, count: int | None, no_follow: bool, signals: bool) -> None:
+@pass_cli
+def command(cli: CliContext, room: str, since: str, count: int | None, no_follow: bool, signals: bool) -> None:
     """Verify and print the messages of ROOM as they arrive, until Ctrl-C."""
     if signals and (since != "now" or no_follow):
         raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else '--since'} does not apply")
     if no_follow and since == "now":
         raise click.UsageError("--no-follow requires a starting point, such as --since start")
 
-    async def work() -> None:
+    async def print_messages() -> None:
         from unibus.client.messages import parse_position
 
-        begin = since if since in {"start", "now"} else parse_position(since)
-        seen, day = 0, datetime.now().astimezone().date()
-        async with cli.bus() as bus:
-            found = await bus.room(room)
-            coming: AsyncGenerator[Message | EphemeralMessage, None] = (
-                found.signals(on_rejected=_refused)
+        start = since if since in {"start", "now"} else parse_position(since)
+        printed_count, day = 0, datetime.now().astimezone().date()
+        async with cli.connect() as client:
+            target = await client.room(room)
+            stream: AsyncGenerator[Message | EphemeralMessage, None] = (
+                target.signals(on_rejected=_report_rejected)
                 if signals
-                else found.messages(begin, follow=not no_follow, on_rejected=_refused)
+                else target.messages(start, follow=not no_follow, on_rejected=_report_rejected)
             )
-            async with aclosing(coming) as messages:
+            async with aclosing(stream) as messages:
                 async for message in messages:
-                    if not cli.json and (sent := message.sent_at.astimezone().date()) != day:
-                        say(str(day := sent))
-                    show(message, as_json=cli.json)
-                    seen += 1
-                    if seen == count:
+                    if not cli.json and (sent_day := message.sent_at.astimezone().date()) != day:
+                        print_line(str(day := sent_day))
+                    print_message(message, as_json=cli.json)
+                    printed_count += 1
+                    if printed_count == count:
                         return
 
-    run(while_read(work))
+    run(run_until_stdout_closes(print_messages))
 
 
-def show(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
+def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
     """Print a message or signal as one line."""
     if not as_json:
-        say(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {printable(message.text)}")
+        print_line(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {sanitize(message.text)}")
         return
     position = getattr(message, "position", None)  # signals have no position
-    emit(
+    print_json(
         {
             "position": position and str(position),
             "sent_at": message.sent_at.isoformat(),
@@ -79,6 +79,6 @@ def show(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
     )
 
 
-def _refused(refusal: "RejectedFrame") -> None:
-    what = refusal.what if refusal.sequence else "rejected a signal"
-    note(f"{what}: {printable(refusal.error.message)} ({refusal.error.code})")
+def _report_rejected(rejection: "RejectedFrame") -> None:
+    summary = rejection.summary if rejection.sequence else "rejected a signal"
+    print_note(f"{summary}: {sanitize(rejection.error.message)} ({rejection.error.code})")

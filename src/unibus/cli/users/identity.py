@@ -2,7 +2,7 @@
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run
+from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.cli.users.identity_transfer import export, fingerprint, import_
 
@@ -13,8 +13,8 @@ def command() -> None:
 
 
 @command.command("new")
-@pass_shared
-def new(cli: Shared) -> None:
+@pass_cli
+def new(cli: CliContext) -> None:
     """Create an identity.
 
     Only you can read the file. An existing identity is never overwritten.
@@ -22,7 +22,7 @@ def new(cli: Shared) -> None:
     from unibus.client.identities.identity_file import new_identity
 
     identity = new_identity(cli.identity_path)
-    cli.tell(
+    cli.print_result(
         {"user": identity.user, "path": str(cli.identity_path)},
         f"created {identity.user}",
         f"  in {cli.identity_path}: back this file up, it cannot be recovered",
@@ -32,23 +32,23 @@ def new(cli: Shared) -> None:
 @command.command("show")
 @click.option("--card", "field", flag_value="card", help="Print your card: the public keys an admin needs to add you.")
 @click.option("--seed", "field", flag_value="seed", help="Print your secret seed. Anyone who has it can act as you.")
-@pass_shared
-def show(cli: Shared, field: str | None) -> None:
+@pass_cli
+def show(cli: CliContext, field: str | None) -> None:
     """Show your public key, card or seed."""
     from unibus.client._state.trust_store import TrustStore
 
-    identity = cli.identity()
+    identity = cli.load_identity()
     if field == "card":
-        cli.tell({"card": identity.card()}, identity.card())
+        cli.print_result({"card": identity.card()}, identity.card())
     elif field == "seed":
-        cli.tell({"seed": identity.seed}, identity.seed)
+        cli.print_result({"seed": identity.seed}, identity.seed)
     else:
-        bus = TrustStore(cli.state_path).bus
-        cli.tell(
-            {"user": identity.user, "path": str(cli.identity_path), "bus": bus},
+        bus_id = TrustStore(cli.state_path).bus
+        cli.print_result(
+            {"user": identity.user, "path": str(cli.identity_path), "bus": bus_id},
             f"user  {identity.user}",
             f"file  {cli.identity_path}",
-            f"bus   {bus or 'none yet'}",
+            f"bus   {bus_id or 'none yet'}",
         )
 
 
@@ -57,8 +57,8 @@ def show(cli: Shared, field: str | None) -> None:
     epilog=examples("unibus identity nats-seed", "unibus identity nats-seed --token"),
 )
 @click.option("--token", is_flag=True, help="Print the auth token instead of the seed.")
-@pass_shared
-def nats_seed(cli: Shared, token: bool) -> None:
+@pass_cli
+def nats_seed(cli: CliContext, token: bool) -> None:
     """Print credentials for a standard NATS client.
 
     By default, prints the secret seed of your NATS login key for this bus. The client also needs the token and the
@@ -69,11 +69,11 @@ def nats_seed(cli: Shared, token: bool) -> None:
     from unibus.model.subjects import inbox_prefix
 
     async def fetch_bus_id() -> str:
-        async with cli.bus() as bus:
-            return bus.id
+        async with cli.connect() as client:
+            return client.id
 
-    login = cli.identity().nats_login(TrustStore(cli.state_path).bus or run(fetch_bus_id()))
-    cli.tell(
+    login = cli.load_identity().nats_login(TrustStore(cli.state_path).bus or run(fetch_bus_id()))
+    cli.print_result(
         {
             "seed": login.seed,
             "nkey": login.key.public,
@@ -85,5 +85,5 @@ def nats_seed(cli: Shared, token: bool) -> None:
     )
 
 
-for part in (export, import_, fingerprint):
-    command.add_command(part)
+for subcommand in (export, import_, fingerprint):
+    command.add_command(subcommand)

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run
+from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
-from unibus.errors import InvalidInputError, KeyStoreError, reason_of
+from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 from unibus.files import shell_quote
 
-_passphrase_file = click.option(
+_passphrase_file_option = click.option(
     "--passphrase-file",
     type=click.Path(path_type=Path, dir_okay=False),
     help="Read the passphrase from the first line of this file instead of prompting.",
@@ -21,20 +21,20 @@ _passphrase_file = click.option(
 
 @click.command("export", epilog=examples("unibus identity export alice.pem"))
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@_passphrase_file
-@pass_shared
-def export(cli: Shared, file: Path, passphrase_file: Path | None) -> None:
+@_passphrase_file_option
+@pass_cli
+def export(cli: CliContext, file: Path, passphrase_file: Path | None) -> None:
     """Export your identity, protected by a passphrase.
 
     FILE is written as encrypted PKCS#8, which openssl can read.
     """
     from unibus.client.identities.identity_export import export_identity
 
-    identity = cli.identity()
+    identity = cli.load_identity()
     if file.exists():
         raise KeyStoreError(f"{file} already exists: choose another file name")
-    export_identity(identity, file, _passphrase(passphrase_file, twice=True))
-    cli.tell(
+    export_identity(identity, file, _read_passphrase(passphrase_file, confirm=True))
+    cli.print_result(
         {"user": identity.user, "exported": str(file)},
         f"wrote {identity.user}",
         f"  to {file}: anyone with this file and the passphrase can act as you",
@@ -46,9 +46,9 @@ def export(cli: Shared, file: Path, passphrase_file: Path | None) -> None:
     epilog=examples("unibus --identity alice.nk identity import alice.pem"),
 )
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@_passphrase_file
-@pass_shared
-def import_(cli: Shared, file: Path, passphrase_file: Path | None) -> None:
+@_passphrase_file_option
+@pass_cli
+def import_(cli: CliContext, file: Path, passphrase_file: Path | None) -> None:
     """Import an exported identity.
 
     An existing identity is never overwritten.
@@ -58,8 +58,8 @@ def import_(cli: Shared, file: Path, passphrase_file: Path | None) -> None:
     if cli.identity_path.exists():
         raise KeyStoreError(f"{cli.identity_path} already exists: choose another path with --identity")
     content = read_export(file)
-    identity = import_identity(content, cli.identity_path, _passphrase(passphrase_file, twice=False))
-    cli.tell(
+    identity = import_identity(content, cli.identity_path, _read_passphrase(passphrase_file, confirm=False))
+    cli.print_result(
         {"user": identity.user, "path": str(cli.identity_path)},
         f"you are {identity.user}",
         f"  in {cli.identity_path}",
@@ -71,49 +71,49 @@ def import_(cli: Shared, file: Path, passphrase_file: Path | None) -> None:
     epilog=examples("unibus identity fingerprint", "unibus identity fingerprint bob"),
 )
 @click.argument("handle", required=False)
-@pass_shared
-def fingerprint(cli: Shared, handle: str | None) -> None:
+@pass_cli
+def fingerprint(cli: CliContext, handle: str | None) -> None:
     """Show your fingerprint, or another user's.
 
     Compare fingerprints over another channel, such as a phone call. If they match, nobody has substituted the keys.
     """
     from unibus.crypto.fingerprint import fingerprint as compute_fingerprint
 
-    async def of_user(handle: str) -> tuple[str, bytes]:
-        async with cli.bus() as bus:
-            found = bus.find_user(handle)
-            return found.user, found.sealing
+    async def fetch_keys(handle: str) -> tuple[str, bytes]:
+        async with cli.connect() as client:
+            entry = client.find_user(handle)
+            return entry.user, entry.sealing
 
     if handle is None:
-        identity = cli.identity()
+        identity = cli.load_identity()
         user, sealing = identity.user, identity.sealing.public
     else:
-        user, sealing = run(of_user(handle))
+        user, sealing = run(fetch_keys(handle))
     groups = compute_fingerprint(user, sealing)
-    lines = (" ".join(groups[at : at + 4]) for at in range(0, len(groups), 4))
-    cli.tell({"user": user, "fingerprint": " ".join(groups)}, *lines)
+    lines = (" ".join(groups[start : start + 4]) for start in range(0, len(groups), 4))
+    cli.print_result({"user": user, "fingerprint": " ".join(groups)}, *lines)
 
 
-def _passphrase(file: Path | None, *, twice: bool) -> bytes:
+def _read_passphrase(file: Path | None, *, confirm: bool) -> bytes:
     from unibus.crypto.pkcs8 import passphrase_bytes
 
     if file is not None:
-        return passphrase_bytes(_first_line(file))
+        return passphrase_bytes(_read_passphrase_file(file))
     if not sys.stdin.isatty():
         raise InvalidInputError("cannot prompt for the passphrase without a terminal: use --passphrase-file")
-    asked: str = click.prompt(
-        "passphrase", hide_input=True, confirmation_prompt="repeat passphrase" if twice else False, err=True
+    passphrase: str = click.prompt(
+        "passphrase", hide_input=True, confirmation_prompt="repeat passphrase" if confirm else False, err=True
     )
-    return passphrase_bytes(asked)
+    return passphrase_bytes(passphrase)
 
 
-def _first_line(path: Path) -> str:
+def _read_passphrase_file(path: Path) -> str:
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             line = file.readline(4096)
     except OSError as error:
-        raise KeyStoreError(f"cannot read the passphrase in {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot read the passphrase in {path}: {describe_os_error(error)}") from error
     if stat.S_ISREG(mode) and mode & 0o077:
         raise KeyStoreError(f"passphrase file {path} is accessible to other users: run chmod 600 {shell_quote(path)}")
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import Shared, pass_shared, run
-from unibus.cli.output import as_typed, examples
-from unibus.errors import KeyStoreError, reason_of
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples, with_global_options
+from unibus.errors import KeyStoreError, describe_os_error
 
 
-def read_token(path: Path) -> str:
+def read_bootstrap_token(path: Path) -> str:
     """Read the bootstrap token from a file, or from standard input if `path` is `-`.
 
     Raises:
@@ -19,9 +19,9 @@ def read_token(path: Path) -> str:
     try:
         token = (sys.stdin.read(1024) if str(path) == "-" else path.read_text()[:1024]).strip()
     except (OSError, UnicodeDecodeError) as error:
-        why = reason_of(error) if isinstance(error, OSError) else "not a text file"
+        reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
         raise KeyStoreError(
-            f"cannot read the bootstrap token {path}: {why}. point --token-file at the token in the daemon's data "
+            f"cannot read the bootstrap token {path}: {reason}. point --token-file at the token in the daemon's data "
             "directory. if the bus already has users, ask an admin for an invite"
         ) from error
     if not token:
@@ -41,8 +41,8 @@ def read_token(path: Path) -> str:
     show_default="local_files/bootstrap-token",
     help="Bootstrap token file from the daemon's data directory, or - for standard input.",
 )
-@pass_shared
-def command(cli: Shared, handle: str, token_file: Path) -> None:
+@pass_cli
+def command(cli: CliContext, handle: str, token_file: Path) -> None:
     """Create a bus and become its first admin, with the user name HANDLE.
 
     Creates an identity if you have none.
@@ -52,14 +52,14 @@ def command(cli: Shared, handle: str, token_file: Path) -> None:
     from unibus.model.names import check_handle
 
     check_handle(handle)
-    token = read_token(token_file)
-    identity = cli.identity() if cli.identity_path.exists() else new_identity(cli.identity_path)
-    founding = create_bus(cli.url, identity, token, handle, state=cli.state_path, timeout=cli.deadline, tls=cli.tls)
-    bus = run(founding)
-    cli.tell(
-        {"bus": bus, "user": identity.user, "handle": handle, "identity": str(cli.identity_path)},
-        f"you are {handle}, the first admin of bus {bus}",
+    token = read_bootstrap_token(token_file)
+    identity = cli.load_identity() if cli.identity_path.exists() else new_identity(cli.identity_path)
+    request = create_bus(cli.url, identity, token, handle, state=cli.state_path, timeout=cli.timeout, tls=cli.tls)
+    bus_id = run(request)
+    cli.print_result(
+        {"bus": bus_id, "user": identity.user, "handle": handle, "identity": str(cli.identity_path)},
+        f"you are {handle}, the first admin of bus {bus_id}",
         f"  identity  {cli.identity_path}",
-        as_typed("  next      unibus user add HANDLE CARD"),
-        as_typed("            unibus room create NAME"),
+        with_global_options("  next      unibus user add HANDLE CARD"),
+        with_global_options("            unibus room create NAME"),
     )

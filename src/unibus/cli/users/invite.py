@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unibus.cli.context import Shared, pass_shared
-from unibus.cli.output import emit, examples, moment, note, say
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples, local_time, print_json, print_line, print_note
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def parse_duration(text: str) -> int:
     return int(match[1]) * _UNITS[match[2]]
 
 
-newcomers_role = click.option(
+role_option = click.option(
     "--role",
     type=click.Choice(["member", "admin"]),
     default="member",
@@ -46,13 +46,13 @@ newcomers_role = click.option(
         "unibus user invite --handle cyd --expires 7d", "unibus user invite --at https://bus.example:8470 --qr"
     ),
 )
-@newcomers_role
+@role_option
 @click.option("--handle", help="Require the new user to take this handle.")
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
 @click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
-@pass_shared
-def invite(cli: Shared, role: "Role", handle: str | None, expires: str, url: str | None, qr: bool) -> None:
+@pass_cli
+def invite(cli: CliContext, role: "Role", handle: str | None, expires: str, url: str | None, qr: bool) -> None:
     """Create a single-use invite.
 
     Anyone who has the token can join the bus, so treat it like a password.
@@ -60,63 +60,63 @@ def invite(cli: Shared, role: "Role", handle: str | None, expires: str, url: str
     from unibus.client._http.nodes import is_local, parse_urls
 
     seconds = parse_duration(expires)
-    made = cli.on_bus(lambda bus: bus.invite(role, ttl=seconds, handle=handle, url=url))
+    token = cli.run_with_client(lambda client: client.invite(role, ttl=seconds, handle=handle, url=url))
     if cli.json:
-        emit({"token": made.text, "invite": made.key.public, "role": role, "seconds": seconds})
+        print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
         return
-    say(f"unibus join {made.text}")
+    print_line(f"unibus join {token.text}")
     if qr:
         import segno
 
-        code = segno.make(made.text, error="m")
-        shown = io.StringIO()
-        code.terminal(shown, compact=True)
+        code = segno.make(token.text, error="m")
+        buffer = io.StringIO()
+        code.terminal(buffer, compact=True)
         try:
-            shown.getvalue().encode(sys.stdout.encoding)
+            buffer.getvalue().encode(sys.stdout.encoding)
         except UnicodeEncodeError:  # no half-block characters: fall back to ANSI colours, at twice the size
-            shown = io.StringIO()
-            code.terminal(shown)
-        click.echo(shown.getvalue().rstrip("\n"), color=True)
-    if all(map(is_local, parse_urls(made.url))):
-        scheme = made.url.partition(":")[0]
-        note(f"the invite points to {made.url}, which works only on this machine: use --at {scheme}://HOST:PORT")
+            buffer = io.StringIO()
+            code.terminal(buffer)
+        click.echo(buffer.getvalue().rstrip("\n"), color=True)
+    if all(map(is_local, parse_urls(token.url))):
+        scheme = token.url.partition(":")[0]
+        print_note(f"the invite points to {token.url}, which works only on this machine: use --at {scheme}://HOST:PORT")
 
 
 @click.command("invites")
-@pass_shared
-def invites(cli: Shared) -> None:
+@pass_cli
+def invites(cli: CliContext) -> None:
     """List all invites and their states."""
 
-    async def work(bus: "Client") -> tuple[list[dict[str, str | None]], list[list[str]]]:
-        directory, now, values, rows = bus.directory, datetime.now(UTC), [], []
-        for found in directory.invites.values():
-            until = moment(found.expires).astimezone(UTC)
-            user = directory.handle_of(found.used) if found.used else None
-            inviter = directory.handle_of(found.inviter)
+    async def list_invites(client: "Client") -> tuple[list[dict[str, str | None]], list[list[str]]]:
+        directory, now, values, rows = client.directory, datetime.now(UTC), [], []
+        for entry in directory.invites.values():
+            expires_at = local_time(entry.expires).astimezone(UTC)
+            user = directory.handle_of(entry.used_by) if entry.used_by else None
+            inviter = directory.handle_of(entry.inviter)
             if user is not None:
-                state, shown = "used", f"used by {user}"
-            elif found.withdrawn:
-                state = shown = "withdrawn"
-            elif until < now:
-                state = shown = "expired"
+                state, label = "used", f"used by {user}"
+            elif entry.withdrawn:
+                state = label = "withdrawn"
+            elif expires_at < now:
+                state = label = "expired"
             else:
-                state, shown = "open", f"until {until:%Y-%m-%d %H:%M} utc"
-            facts = {"expires": until.isoformat(), "used_by": user, "role": found.role, "by": inviter}
-            values.append({"invite": found.invite, "state": state, **facts})
-            rows.append([shown, found.role, inviter, found.invite])
+                state, label = "open", f"until {expires_at:%Y-%m-%d %H:%M} utc"
+            fields = {"expires": expires_at.isoformat(), "used_by": user, "role": entry.role, "by": inviter}
+            values.append({"invite": entry.invite, "state": state, **fields})
+            rows.append([label, entry.role, inviter, entry.invite])
         return values, rows
 
-    values, rows = cli.on_bus(work)
-    cli.tell_each(values, ["state", "role", "by", "invite"], rows)
+    values, rows = cli.run_with_client(list_invites)
+    cli.print_table(values, ["state", "role", "by", "invite"], rows)
 
 
 @click.command("withdraw")
 @click.argument("invite")
-@pass_shared
-def withdraw(cli: Shared, invite: str) -> None:
+@pass_cli
+def withdraw(cli: CliContext, invite: str) -> None:
     """Withdraw an unused invite.
 
     INVITE is its public key, as listed by `unibus user invites`.
     """
-    cli.on_bus(lambda bus: bus.withdraw_invite(invite))
-    cli.tell({"withdrawn": invite}, "invite withdrawn")
+    cli.run_with_client(lambda client: client.withdraw_invite(invite))
+    cli.print_result({"withdrawn": invite}, "invite withdrawn")

@@ -17,20 +17,20 @@ from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from unibus.client._context import ClientContext
-from unibus.errors import InvalidInputError, StorageUnavailableError, VerificationError, reason_of
-from unibus.files import keep
-from unibus.model.backup import END, SIGNATURE, member, padding, write_seal
-from unibus.model.damage import Damage, ProgressHandler, VerifyEvent
+from unibus.errors import InvalidInputError, StorageUnavailableError, VerificationError, describe_os_error
+from unibus.files import rename_durably
+from unibus.model.api.damage import Damage, ProgressHandler, VerifyEvent
+from unibus.model.backup import SIGNATURE, TAR_TRAILER, member_header, padding, sign_backup
 
-READ = 2**20
-_PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
+READ_SIZE = 2**20
+_REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
 """The daemon writes a snapshot to disk before it sends the first byte, which can take a long time."""
 
 
 async def verify_node(context: ClientContext, progress: ProgressHandler) -> list[Damage]:
     """Implement `Client.verify_storage`."""
     findings = []
-    async with context.api.exchange("POST", URL("/v1/verify"), patience=_PATIENCE) as response:
+    async with context.api.stream("POST", URL("/v1/verify"), timeout=_REQUEST_TIMEOUT) as response:
         try:
             async for line in response.content:
                 event = VerifyEvent.model_validate_json(line)
@@ -58,22 +58,22 @@ async def fetch_backup(
     """Implement `Client.backup`."""
     url = URL("/v1/backup").with_query({"allow_message_loss": 1} if allow_message_loss else None)
     partial = path.with_name(f".{path.name[:50]}.part")  # file names have 255 bytes, a character up to 4
-    descriptor = _open(path, partial)
+    descriptor = _create_partial(path, partial)
     try:
         with os.fdopen(descriptor, "wb") as file:
             await _receive(context, url, file, path, progress)
             size = file.tell()
         if check is not None:
             await check(partial)
-        await asyncio.to_thread(keep, partial, path)
+        await asyncio.to_thread(rename_durably, partial, path)
     except OSError as error:
-        raise _cannot_write(path, error) from error
+        raise _write_error(path, error) from error
     finally:
         partial.unlink(missing_ok=True)
     return size
 
 
-def _open(path: Path, partial: Path) -> int:
+def _create_partial(path: Path, partial: Path) -> int:
     if os.path.lexists(path):
         raise InvalidInputError(f"{path} already exists; choose another path")
     try:
@@ -81,32 +81,32 @@ def _open(path: Path, partial: Path) -> int:
     except FileExistsError as error:
         raise InvalidInputError(f"{partial} already exists; remove it unless another backup is running") from error
     except OSError as error:
-        raise _cannot_write(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _cannot_write(path: Path, error: OSError) -> InvalidInputError:
-    return InvalidInputError(f"cannot write {path}: {reason_of(error)}")
+def _write_error(path: Path, error: OSError) -> InvalidInputError:
+    return InvalidInputError(f"cannot write {path}: {describe_os_error(error)}")
 
 
 async def _receive(
     context: ClientContext, url: URL, file: BinaryIO, path: Path, progress: Callable[[int, int], object]
 ) -> None:
     hasher = hashlib.sha256()
-    held, done = b"", 0
-    async with context.api.exchange("GET", url, patience=_PATIENCE) as response:
+    tail, received_bytes = b"", 0
+    async with context.api.stream("GET", url, timeout=_REQUEST_TIMEOUT) as response:
         size = response.content_length or 0
-        async for block in response.content.iter_chunked(READ):
+        async for block in response.content.iter_chunked(READ_SIZE):
             # Hold back the end-of-archive marker, because the signature goes before it.
-            data, held = (held + block)[: -len(END)], (held + block)[-len(END) :]
+            data, tail = (tail + block)[: -len(TAR_TRAILER)], (tail + block)[-len(TAR_TRAILER) :]
             try:
                 await asyncio.to_thread(file.write, data)
             except OSError as error:  # otherwise it would be reported as a connection error
-                raise _cannot_write(path, error) from error
+                raise _write_error(path, error) from error
             await asyncio.to_thread(hasher.update, data)
-            done += len(block)
-            progress(done, size)
-    if held != END or done != size:
+            received_bytes += len(block)
+            progress(received_bytes, size)
+    if tail != TAR_TRAILER or received_bytes != size:
         raise VerificationError("the server's response is not a complete backup")
-    seal = write_seal(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
-    for block in (member(SIGNATURE, len(seal)), seal, padding(len(seal)), END):
+    signature = sign_backup(context.identity.signing, context.bus_id, int(time.time()), hasher.digest())
+    for block in (member_header(SIGNATURE, len(signature)), signature, padding(len(signature)), TAR_TRAILER):
         file.write(block)

@@ -13,23 +13,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from unibus.client._admin.migration_api import MoveTarget
+from unibus.client._admin.migration_api import MigrationClient
 from unibus.errors import ConstraintError, RateLimitedError, UnibusError, UnreachableError, VerificationError
-from unibus.model.backup import StoredBlob
-from unibus.model.blobs import MAX_PART
-from unibus.model.migration import Totals
-from unibus.tasks import end_tasks, for_each
+from unibus.model.backup import BlobPart
+from unibus.model.blobs import MAX_PART_BYTES
+from unibus.model.migration import BusTotals
+from unibus.tasks import cancel_tasks, for_each
 
-AT_ONCE = 4
-TRIES = 2
-SERVED_WITHIN = 30.0
+MAX_CONCURRENT_UPLOADS = 4
+MAX_RETRIES = 2
+ACTIVATION_TIMEOUT = 30.0
 """Seconds to wait for the target to start serving the imported bus."""
-_LOOK = 0.25
-Progress = Callable[[str, int, int | None], object]
+_POLL_INTERVAL = 0.25
+MigrationProgress = Callable[[str, int, int | None], object]
 """Called with the current stage, the units done, and the total if it is known."""
 
 
-class Source(Protocol):
+class MigratableBus(Protocol):
     """The bus to migrate. Implemented in `unibus.server.backup.migration_source`."""
 
     @property
@@ -52,31 +52,33 @@ class Source(Protocol):
     def digest(self) -> str:
         """A digest of the snapshot, used to detect changes between attempts."""
 
-    async def copy(self, progress: Progress) -> Totals:
+    async def copy(self, progress: MigrationProgress) -> BusTotals:
         """Take a snapshot, verify it, and return its totals."""
 
-    def blobs(self) -> Sequence[StoredBlob]:
+    def blobs(self) -> Sequence[BlobPart]:
         """Return all blobs in the snapshot."""
 
-    def read(self, blob: StoredBlob, start: int, stop: int) -> AsyncGenerator[bytes, None]:
+    def read(self, blob: BlobPart, start: int, stop: int) -> AsyncGenerator[bytes, None]:
         """Stream a byte range of a blob."""
 
-    def note(self, to: str, *, done: bool) -> None:
+    def mark_migrated(self, to: str, *, done: bool) -> None:
         """Write the migration marker, which prevents a daemon from serving the source."""
 
-    def forget(self) -> None:
+    def clear_marker(self) -> None:
         """Remove the migration marker after an attempt that uploaded nothing."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class MigrationResult:
     """How much was migrated (or would be, in a dry run), and whether an earlier attempt was resumed."""
 
-    totals: Totals
+    totals: BusTotals
     resumed: bool
 
 
-async def move(source: Source, target: MoveTarget, progress: Progress, *, dry_run: bool = False) -> Outcome | None:
+async def migrate(
+    source: MigratableBus, target: MigrationClient, progress: MigrationProgress, *, dry_run: bool = False
+) -> MigrationResult | None:
     """Migrate a bus into a cluster.
 
     Args:
@@ -93,111 +95,115 @@ async def move(source: Source, target: MoveTarget, progress: Progress, *, dry_ru
         BootstrapTokenError: The target rejected the token.
         BackupInvalidError: The source failed verification.
     """
-    to = str(target.url).rstrip("/")
-    served = await target.bus()
-    if served == source.bus:
+    destination = str(target.url).rstrip("/")
+    served_bus = await target.fetch_bus_id()
+    if served_bus == source.bus:
         if not dry_run:
-            source.note(to, done=True)
+            source.mark_migrated(destination, done=True)
         return None
-    if served is not None:
-        raise ConstraintError(f"{to} already serves another bus ({served}); migrate to an empty cluster")
-    view = await target.look()
-    resumed = view.stage == "begun"
-    if resumed and view.bus != source.bus:
-        raise ConstraintError(f"bus {view.bus} is being migrated to {to}; finish that migration first")
+    if served_bus is not None:
+        raise ConstraintError(f"{destination} already serves another bus ({served_bus}); migrate to an empty cluster")
+    status = await target.fetch_status()
+    resumed = status.stage == "begun"
+    if resumed and status.bus != source.bus:
+        raise ConstraintError(f"bus {status.bus} is being migrated to {destination}; finish that migration first")
     totals = await source.copy(progress)
-    if resumed and view.source != source.digest:
+    if resumed and status.source != source.digest:
         raise ConstraintError(
             "the source changed since the migration started; wipe the cluster's data directories and start again"
         )
     if dry_run:
-        return Outcome(totals, resumed)
-    source.note(to, done=False)
+        return MigrationResult(totals, resumed)
+    source.mark_migrated(destination, done=False)
     try:
-        view = await target.send("manifest", source.manifest, lambda _: None)
-        await _send(target, "records", source.records, progress)
+        status = await target.send("manifest", source.manifest, lambda _: None)
+        await _send_file(target, "records", source.records, progress)
     except UnibusError:
-        await _forget_if_nothing_came(source, target)
+        await _unmark_if_target_empty(source, target)
         raise
     await _send_blobs(source, target, progress)
-    if not view.messages:
-        await _send(target, "messages", source.messages, progress)
+    if not status.messages:
+        await _send_file(target, "messages", source.messages, progress)
     await _with_progress(target, target.finish(), progress)
-    await _until_served(source, target)
-    source.note(to, done=True)
-    return Outcome(totals, resumed)
+    await _wait_until_served(source, target)
+    source.mark_migrated(destination, done=True)
+    return MigrationResult(totals, resumed)
 
 
-async def _forget_if_nothing_came(source: Source, target: MoveTarget) -> None:
+async def _unmark_if_target_empty(source: MigratableBus, target: MigrationClient) -> None:
     try:
-        if (await target.look()).stage == "none":
-            source.forget()
+        if (await target.fetch_status()).stage == "none":
+            source.clear_marker()
     except UnibusError:
         return  # the target's state is unknown, so keep the marker
 
 
-async def _send(target: MoveTarget, what: str, path: Path, progress: Progress) -> None:
+async def _send_file(target: MigrationClient, section: str, path: Path, progress: MigrationProgress) -> None:
     size = (await asyncio.to_thread(path.stat)).st_size
-    sending = target.send(what, path, lambda done: progress(f"sending {what}", done, size))
-    await _with_progress(target, sending, progress)
+    upload = target.send(section, path, lambda done: progress(f"sending {section}", done, size))
+    await _with_progress(target, upload, progress)
 
 
-async def _with_progress(target: MoveTarget, work: Coroutine[Any, Any, object], progress: Progress) -> None:
+async def _with_progress(
+    target: MigrationClient, operation: Coroutine[Any, Any, object], progress: MigrationProgress
+) -> None:
     """Run `operation` while polling the target for progress."""
-    task = asyncio.create_task(work, name="migration")
+    task = asyncio.create_task(operation, name="migration")
     try:
-        while not (await asyncio.wait([task], timeout=_LOOK))[0]:
+        while not (await asyncio.wait([task], timeout=_POLL_INTERVAL))[0]:
             with contextlib.suppress(UnibusError):  # the operation itself reports failures
-                view = await target.look()
-                if view.activity:
-                    progress(view.activity, view.done, view.total or None)
+                status = await target.fetch_status()
+                if status.activity:
+                    progress(status.activity, status.done, status.total or None)
         await task
     finally:
-        await end_tasks(task)
+        await cancel_tasks(task)
 
 
-async def _send_blobs(source: Source, target: MoveTarget, progress: Progress) -> None:
+async def _send_blobs(source: MigratableBus, target: MigrationClient, progress: MigrationProgress) -> None:
     blobs = source.blobs()
-    size, done = sum(blob.size for blob in blobs), 0
+    total_bytes, sent_bytes = sum(blob.size for blob in blobs), 0
 
-    def sent(count: int) -> None:
-        nonlocal done
-        done += count
-        progress("sending blobs", done, size)
+    def on_sent(count: int) -> None:
+        nonlocal sent_bytes
+        sent_bytes += count
+        progress("sending blobs", sent_bytes, total_bytes)
 
-    await for_each(lambda blob: _send_blob(source, target, blob, sent), blobs, AT_ONCE)
+    await for_each(lambda blob: _send_blob(source, target, blob, on_sent), blobs, MAX_CONCURRENT_UPLOADS)
 
 
-async def _send_blob(source: Source, target: MoveTarget, blob: StoredBlob, sent: Callable[[int], None]) -> None:
-    counted, tries = 0, 0
+async def _send_blob(
+    source: MigratableBus, target: MigrationClient, blob: BlobPart, on_sent: Callable[[int], None]
+) -> None:
+    reported_bytes, retries = 0, 0
     while True:
         try:
-            view = await target.uploaded(blob.room, blob.id)
-            while not view.stored:
-                start = view.offset
-                async with aclosing(source.read(blob, start, min(blob.size, start + MAX_PART))) as blocks:
-                    view = await target.upload(blob.room, blob.id, start, blocks)
-                if view.offset <= start and not view.stored:
+            status = await target.fetch_upload(blob.room, blob.id)
+            while not status.stored:
+                start = status.offset
+                async with aclosing(source.read(blob, start, min(blob.size, start + MAX_PART_BYTES))) as blocks:
+                    status = await target.upload(blob.room, blob.id, start, blocks)
+                if status.offset <= start and not status.stored:
                     raise VerificationError(f"the upload of blob {blob.id} makes no progress")
-                sent(view.offset - counted)
-                counted = view.offset
+                on_sent(status.offset - reported_bytes)
+                reported_bytes = status.offset
         except RateLimitedError as error:
             await asyncio.sleep(float(str(error.extra.get("retry_after", 1))))
         except UnreachableError:  # a rate limit in the middle of an upload can look like a closed connection
-            tries += 1
-            if tries > TRIES:
+            retries += 1
+            if retries > MAX_RETRIES:
                 raise
             await asyncio.sleep(1)
         else:
-            sent(view.offset - counted)
+            on_sent(status.offset - reported_bytes)
             return
 
 
-async def _until_served(source: Source, target: MoveTarget) -> None:
+async def _wait_until_served(source: MigratableBus, target: MigrationClient) -> None:
     try:
-        async with asyncio.timeout(SERVED_WITHIN):
-            while await target.bus() != source.bus:  # noqa: ASYNC110 - polls a remote node
-                await asyncio.sleep(_LOOK)
+        async with asyncio.timeout(ACTIVATION_TIMEOUT):
+            while await target.fetch_bus_id() != source.bus:  # noqa: ASYNC110 - polls a remote node
+                await asyncio.sleep(_POLL_INTERVAL)
     except TimeoutError as error:
         raise UnreachableError(
             "the migration finished, but the target does not serve the bus yet; run `unibus health` there"

@@ -14,21 +14,21 @@ import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.client._http.exchange import new_session, read_whole, refusal, unreachable
 from unibus.client._http.nodes import parse_urls
+from unibus.client._http.session import connection_error, new_session, read_body, response_error
 from unibus.errors import InvalidInputError, StorageUnavailableError, UnreachableError, VerificationError
 from unibus.model.addresses import is_loopback
-from unibus.model.bodies import Strict
-from unibus.model.migration import MoveView
-from unibus.model.wire import BusView, UploadView
+from unibus.model.api.schemas import BusView, UploadView
+from unibus.model.bodies import StrictModel
+from unibus.model.migration import MigrationStatus
 
-READ = 2**20
-_PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
+READ_SIZE = 2**20
+_REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
 """The node verifies and copies all data before it responds."""
-Model = TypeVar("Model", bound=Strict)
+Model = TypeVar("Model", bound=StrictModel)
 
 
-def target_url(url: str, ca: Path | None) -> URL:
+def parse_target_url(url: str, ca: Path | None) -> URL:
     """Parse the URL of the target node.
 
     Raises:
@@ -52,81 +52,83 @@ def target_url(url: str, ca: Path | None) -> URL:
     return node
 
 
-class MoveTarget:
+class MigrationClient:
     """The node that imports a bus. `get_token` is called only when the bootstrap token is needed."""
 
-    def __init__(self, url: URL, token: Callable[[], str], session: aiohttp.ClientSession) -> None:
+    def __init__(self, url: URL, get_token: Callable[[], str], session: aiohttp.ClientSession) -> None:
         self.url = url
-        self._token = token
+        self._get_token = get_token
         self._session = session
 
-    async def bus(self) -> str | None:
+    async def fetch_bus_id(self) -> str | None:
         """Return the id of the bus that the node serves, if any."""
         try:
-            return (await self._ask(BusView, "GET", URL("/v1/bus"), token=False)).bus
+            return (await self._request(BusView, "GET", URL("/v1/bus"), authenticated=False)).bus
         except StorageUnavailableError:
             return None
 
-    async def look(self) -> MoveView:
+    async def fetch_status(self) -> MigrationStatus:
         """Fetch the migration's status. Fails if the token is wrong or the node cannot import a bus."""
-        return await self._ask(MoveView, "GET", URL("/v1/migration"))
+        return await self._request(MigrationStatus, "GET", URL("/v1/migration"))
 
-    async def send(self, what: str, path: Path, progress: Callable[[int], object]) -> MoveView:
+    async def send(self, section: str, path: Path, progress: Callable[[int], object]) -> MigrationStatus:
         """Upload the manifest, records or messages, calling `progress` with the bytes sent."""
         with path.open("rb") as file:
 
             async def blocks() -> AsyncIterator[bytes]:
-                while block := file.read(READ):
+                while block := file.read(READ_SIZE):
                     yield block
                     progress(file.tell())
 
-            return await self._ask(MoveView, "PUT", URL("/v1/migration") / what, blocks())
+            return await self._request(MigrationStatus, "PUT", URL("/v1/migration") / section, blocks())
 
-    async def uploaded(self, room: str, blob: str) -> UploadView:
+    async def fetch_upload(self, room: str, blob: str) -> UploadView:
         """Fetch how much of a blob has been uploaded."""
-        return await self._ask(UploadView, "GET", _blob(room, blob))
+        return await self._request(UploadView, "GET", _blob_path(room, blob))
 
     async def upload(self, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]) -> UploadView:
         """Send the part of a blob that begins at `offset`."""
-        return await self._ask(UploadView, "PUT", _blob(room, blob).with_query(offset=offset), blocks)
+        return await self._request(UploadView, "PUT", _blob_path(room, blob).with_query(offset=offset), blocks)
 
-    async def finish(self) -> MoveView:
+    async def finish(self) -> MigrationStatus:
         """Commit the migration: the node copies and compares all records, then starts serving the bus."""
-        return await self._ask(MoveView, "POST", URL("/v1/migration"))
+        return await self._request(MigrationStatus, "POST", URL("/v1/migration"))
 
-    async def _ask(
+    async def _request(
         self,
         model: type[Model],
         method: str,
         path: URL,
         body: AsyncIterator[bytes] | None = None,
         *,
-        token: bool = True,
+        authenticated: bool = True,
     ) -> Model:
-        headers = {"Authorization": f"Bearer {self._token()}"} if token else {}
+        headers = {"Authorization": f"Bearer {self._get_token()}"} if authenticated else {}
         url = self.url.join(path)
         try:
             async with self._session.request(
                 method, url, data=body, headers=headers, allow_redirects=False
             ) as response:
-                answer = await read_whole(response)
+                content = await read_body(response)
                 if response.status != 200:
-                    raise refusal(response, answer)
-                return model.model_validate_json(answer)
+                    raise response_error(response, content)
+                return model.model_validate_json(content)
         except TimeoutError as error:
             raise UnreachableError(f"request to {self.url} timed out; run the command again to resume") from error
         except (aiohttp.ClientError, OSError) as error:
-            raise unreachable(self.url, error) from error
+            raise connection_error(self.url, error) from error
         except ValidationError as error:
             raise VerificationError(f"unexpected response from {url}; is it a unibus node?") from error
 
 
-def _blob(room: str, blob: str) -> URL:
+def _blob_path(room: str, blob: str) -> URL:
     return URL("/v1/migration/rooms") / room / "blobs" / blob
 
 
 @asynccontextmanager
-async def reach_target(url: URL, token: Callable[[], str], tls: ssl.SSLContext | None) -> AsyncIterator[MoveTarget]:
+async def open_target(
+    url: URL, get_token: Callable[[], str], tls: ssl.SSLContext | None
+) -> AsyncIterator[MigrationClient]:
     """Open an HTTP session to the target. Without `tls`, the system's CAs are trusted."""
-    async with new_session(tls, _PATIENCE) as session:
-        yield MoveTarget(url, token, session)
+    async with new_session(tls, _REQUEST_TIMEOUT) as session:
+        yield MigrationClient(url, get_token, session)

@@ -13,26 +13,26 @@ from typing import BinaryIO
 
 from yarl import URL
 
-from unibus.client._blobs.download import fetch
-from unibus.client._blobs.manifests import Blob, believe, manifest_epoch, open_manifest, seal_manifest
-from unibus.client._blobs.parts import Parts
-from unibus.client._blobs.resume import KeptNotes, Notes
-from unibus.client._blobs.source import Source, file_source, spooled_source
-from unibus.client._blobs.upload import JSON, PART_SECONDS, Progress, Sender, blob_path
+from unibus.client._blobs.download import download_blob
+from unibus.client._blobs.manifests import Blob, manifest_epoch, open_manifest, seal_manifest, validate_manifest
+from unibus.client._blobs.parts import PartBuilder
+from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
+from unibus.client._blobs.source import PartSource, file_source, spooled_source
+from unibus.client._blobs.upload import JSON_HEADERS, PART_TIMEOUT, BlobUploader, TransferProgress, blob_path
 from unibus.client._context import ClientContext
-from unibus.client._logs.conflicts import until_first
+from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.room_log import RoomLog
-from unibus.client._reading.decryptor import Opener
+from unibus.client._reading.decryptor import FrameDecryptor
 from unibus.client.messages import RejectedFrame
-from unibus.crypto.blobs import opened_size
+from unibus.crypto.blobs import plaintext_size
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import OtherKey, read_envelope
+from unibus.crypto.frames import FrameDecryptionError, read_envelope
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, UnibusError, VerificationError
+from unibus.model.api.schemas import BlobComplete, BlobsPage, BlobView
 from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name, check_media_type, manifest_purpose
-from unibus.model.wire import BlobComplete, BlobsPage, BlobView
 
 
-def silent(_done: int, _all: int) -> None:
+def ignore_progress(_done: int, _total: int) -> None:
     """Discard progress updates."""
 
 
@@ -50,7 +50,7 @@ class RoomBlobs:
         *,
         media_type: str | None = None,
         resume: Path | str | None = None,
-        progress: Progress = silent,
+        progress: TransferProgress = ignore_progress,
     ) -> str:
         """Implement `Room.put_blob`."""
         check_blob_name(name)
@@ -58,47 +58,55 @@ class RoomBlobs:
             check_media_type(media_type)
         source = Path(source) if isinstance(source, str) else source
         if not isinstance(source, Path) and not isinstance(getattr(source, "read", str)(0), bytes):
-            what = type(source).__name__
-            raise InvalidInputError(f"source must be a path or a binary stream such as io.BytesIO(data), not {what}")
-        notes = KeptNotes(Path(resume), self._room.id, source) if resume and isinstance(source, Path) else Notes()
-        async with _opened(source, notes.key) as opened:
-            parts = Parts(opened, notes)
-            if not await asyncio.to_thread(parts.recall):
+            type_name = type(source).__name__
+            raise InvalidInputError(
+                f"source must be a path or a binary stream such as io.BytesIO(data), not {type_name}"
+            )
+        journal = (
+            FileUploadJournal(Path(resume), self._room.id, source)
+            if resume and isinstance(source, Path)
+            else UploadJournal()
+        )
+        async with _open_source(source, journal.key) as part_source:
+            parts = PartBuilder(part_source, journal)
+            if not await asyncio.to_thread(parts.matches_journal):
                 # The file changed since the last attempt. Its key must never encrypt different content.
-                notes.forget()
+                journal.discard()
                 return await self.put(source, name, media_type=media_type, resume=resume, progress=progress)
             blob = parts.id
-            if blob is None or not await self._stored(blob):
-                blob = await Sender(self._context.api, self._room.id, notes.name, parts, _as_opened(progress)).send()
-                manifest = BlobManifest(name=name, size=opened.size, key=b64u(notes.key), media_type=media_type)
-                await self._complete(notes.name, blob, manifest)
-            notes.forget()
+            if blob is None or not await self._exists(blob):
+                blob = await BlobUploader(
+                    self._context.api, self._room.id, journal.name, parts, _plaintext_progress(progress)
+                ).send()
+                manifest = BlobManifest(name=name, size=part_source.size, key=b64u(journal.key), media_type=media_type)
+                await self._complete(journal.name, blob, manifest)
+            journal.discard()
         return blob
 
-    async def get(self, blob: Blob | str, path: Path, progress: Progress = silent) -> Blob:
+    async def get(self, blob: Blob | str, path: Path, progress: TransferProgress = ignore_progress) -> Blob:
         """Implement `Room.get_blob`."""
-        found = await self.find(blob)
-        await fetch(self._context.api, self._room.id, found, path, _as_opened(progress))
-        return found
+        metadata = await self.find(blob)
+        await download_blob(self._context.api, self._room.id, metadata, path, _plaintext_progress(progress))
+        return metadata
 
     async def find(self, blob: Blob | str) -> Blob:
         """Implement `Room.blob`."""
-        wanted = _id_of(blob)
-        view = await self._context.api.call(BlobView, "GET", blob_path(self._room.id, wanted, "/info"))
-        if view.id != wanted:
-            raise VerificationError(f"requested blob {wanted}, but the server returned a different one")
-        return await self._verified(view)
+        blob_id = _blob_id(blob)
+        view = await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob_id, "/info"))
+        if view.id != blob_id:
+            raise VerificationError(f"requested blob {blob_id}, but the server returned a different one")
+        return await self._verify(view)
 
     async def list(self, on_rejected: Callable[[RejectedFrame], None]) -> list[Blob]:
         """Implement `Room.blobs`."""
-        found, after = [], ""
+        blobs, after = [], ""
         while True:
             target = URL(f"/v1/rooms/{self._room.id}/blobs") % ({"after": after} if after else {})
             page = await self._context.api.call(BlobsPage, "GET", target)
-            came = time.monotonic()
+            received_at = time.monotonic()
             for view in page.blobs:
                 try:
-                    found.append(await self._verified(view, came))
+                    blobs.append(await self._verify(view, received_at))
                 except NotFoundError:
                     if self._room.state.departure(self._context.user):
                         raise
@@ -106,16 +114,16 @@ class RoomBlobs:
                 except VerificationError as error:
                     on_rejected(RejectedFrame(self._room.id, 0, view.uploader, error))
             if page.next is None:
-                return sorted(found, key=lambda blob: (blob.name, blob.id))
+                return sorted(blobs, key=lambda blob: (blob.name, blob.id))
             if page.next <= after or not page.blobs:
                 raise VerificationError("invalid blob listing from the server: pagination does not advance")
             after = page.next
 
     async def delete(self, blob: Blob | str) -> None:
         """Implement `Room.delete_blob`."""
-        await self._context.api.remove(blob_path(self._room.id, _id_of(blob)))
+        await self._context.api.delete(blob_path(self._room.id, _blob_id(blob)))
 
-    async def _stored(self, blob: str) -> bool:
+    async def _exists(self, blob: str) -> bool:
         try:
             await self._context.api.call(BlobView, "GET", blob_path(self._room.id, blob, "/info"))
         except NotFoundError:
@@ -132,52 +140,52 @@ class RoomBlobs:
                 raise ForbiddenError("cannot upload a blob: you have read-only access to this room")
             key = await self._room.current_key()
             while state.rotation_due(context.directory):  # checked last, with no await before the key is used
-                await self._room.rotate(due=True)
+                await self._room.rotate(only_if_due=True)
                 key = await self._room.current_key()
             sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
             body = BlobComplete(manifest=b64u(sealed), id=blob).model_dump_json().encode()
             target = blob_path(self._room.id, upload, "/upload")
             try:
-                async with context.api.exchange("POST", target, body, JSON, patience=PART_SECONDS):
+                async with context.api.stream("POST", target, body, JSON_HEADERS, timeout=PART_TIMEOUT):
                     return
             except UnibusError as error:
                 # Completion is idempotent, but retrying a rejection would hide its cause: a full disk discards the
                 # upload.
-                if not context.api.may_go_on(error):
+                if not context.api.is_resumable(error):
                     raise
                 await context.api.call(BlobView, "POST", target, body)
 
-        await until_first(attempt)
+        await retry_on_conflict(attempt)
 
-    async def _verified(self, view: BlobView, came: float | None = None) -> Blob:
-        epoch, opener = manifest_epoch(view), Opener(self._context, self._room.id)
-        room = await opener.know_epoch(epoch, came)
+    async def _verify(self, view: BlobView, received_at: float | None = None) -> Blob:
+        epoch, decryptor = manifest_epoch(view), FrameDecryptor(self._context, self._room.id)
+        room = await decryptor.sync_to_epoch(epoch, received_at)
         if epoch not in room.epochs:
             frame = unb64u(view.manifest)
             # raises the specific error
-            await opener.unseal(frame, read_envelope(frame), manifest_purpose(view.id), came)
+            await decryptor.decrypt(frame, read_envelope(frame), manifest_purpose(view.id), received_at)
         try:
-            content = open_manifest(view, await self._context.keyring.key(room, epoch), room)
-        except OtherKey as error:
-            raise opener.under_other_key(room, read_envelope(unb64u(view.manifest))) from error
-        await opener.catch_up(content, came)
-        return believe(view, content, self._context.directory, opener.accept)
+            content = open_manifest(view, await self._context.keyring.get_key(room, epoch), room)
+        except FrameDecryptionError as error:
+            raise decryptor.report_unknown_key(room, read_envelope(unb64u(view.manifest))) from error
+        await decryptor.catch_up(content, received_at)
+        return validate_manifest(view, content, self._context.directory, decryptor.accept)
 
 
-def _as_opened(progress: Progress) -> Progress:
+def _plaintext_progress(progress: TransferProgress) -> TransferProgress:
     """Wrap `progress` so that it receives plaintext sizes instead of ciphertext sizes."""
-    return lambda done, size: progress(opened_size(done), opened_size(size))
+    return lambda done, size: progress(plaintext_size(done), plaintext_size(size))
 
 
-def _id_of(blob: Blob | str) -> str:
+def _blob_id(blob: Blob | str) -> str:
     return check_blob_id(blob.id if isinstance(blob, Blob) else blob)
 
 
 @contextlib.asynccontextmanager
-async def _opened(source: Path | BinaryIO, key: bytes) -> AsyncIterator[Source]:
-    made = file_source(source, key) if isinstance(source, Path) else spooled_source(source, key)
-    opened = await asyncio.to_thread(made.__enter__)
+async def _open_source(source: Path | BinaryIO, key: bytes) -> AsyncIterator[PartSource]:
+    manager = file_source(source, key) if isinstance(source, Path) else spooled_source(source, key)
+    part_source = await asyncio.to_thread(manager.__enter__)
     try:
-        yield opened
+        yield part_source
     finally:
-        await asyncio.to_thread(made.__exit__, None, None, None)
+        await asyncio.to_thread(manager.__exit__, None, None, None)

@@ -15,23 +15,30 @@ from pathlib import Path
 
 import aiohttp
 
-from unibus.client._backoff import delays
+from unibus.client._backoff import backoff_delays
 from unibus.client._blobs.manifests import Blob
-from unibus.client._blobs.upload import PATIENCE, Progress, blob_path
+from unibus.client._blobs.upload import STALL_TIMEOUT, TransferProgress, blob_path
 from unibus.client._http.api import ControlApi
-from unibus.crypto.blobs import CHUNK, COMMITMENT, SEALED_CHUNK, Opener, Sealer, sealed_size
+from unibus.crypto.blobs import (
+    CHUNK_BYTES,
+    COMMITMENT_BYTES,
+    SEALED_CHUNK_BYTES,
+    BlobDecryptor,
+    BlobEncryptor,
+    sealed_size,
+)
 from unibus.crypto.encoding import b64u
-from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, reason_of
-from unibus.file_streaming import OneAhead, start_writing
+from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, describe_os_error
+from unibus.file_streaming import DoubleBuffer, start_writeback
 
-_STEP = 8 * CHUNK
+_DECRYPT_SIZE = 8 * CHUNK_BYTES
 """Bytes decrypted at a time: few enough to stay in the CPU cache until they are written."""
-_CACHED = 16 * 2**20
+_PAGE_CACHE_BYTES = 16 * 2**20
 """Written bytes to leave in the page cache. Reusing pages is much faster than allocating new ones."""
-_STREAM_SECONDS = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
+_STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=60.0)
 
 
-class Download:
+class BlobDownload:
     """Decrypts one blob into a file. `position` counts ciphertext bytes. The synchronous methods block."""
 
     def __init__(self, blob: Blob, descriptor: int) -> None:
@@ -40,23 +47,26 @@ class Download:
         self._hasher = sha256()
         self.size = sealed_size(blob.size)
         self.position = 0
-        self._written = self._handed_on = 0
-        self._opener = Opener(blob.key)
-        self._plain = memoryview(bytearray(2 * _STEP + CHUNK))
+        self._written = self._writeback_offset = 0
+        self._decryptor = BlobDecryptor(blob.key)
+        self._plaintext = memoryview(bytearray(2 * _DECRYPT_SIZE + CHUNK_BYTES))
 
-    def take_up(self) -> None:
+    def resume(self) -> None:
         """Resume after the whole chunks of an earlier attempt, encrypting them again to restore the hash."""
-        there = os.fstat(self._descriptor).st_size
-        kept = min(there, max(0, self._blob.size - 1)) // CHUNK
-        os.ftruncate(self._descriptor, kept * CHUNK)
-        sealer, sealed = Sealer(self._blob.key), memoryview(bytearray(COMMITMENT + SEALED_CHUNK))
-        for number in range(kept):
-            plain = os.pread(self._descriptor, CHUNK, number * CHUNK)
-            size = sealer.seal(number, plain, sealed, last=False)
-            self._hasher.update(sealed[:size])
+        file_size = os.fstat(self._descriptor).st_size
+        complete_chunks = min(file_size, max(0, self._blob.size - 1)) // CHUNK_BYTES
+        os.ftruncate(self._descriptor, complete_chunks * CHUNK_BYTES)
+        encryptor, ciphertext = (
+            BlobEncryptor(self._blob.key),
+            memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES)),
+        )
+        for number in range(complete_chunks):
+            plaintext = os.pread(self._descriptor, CHUNK_BYTES, number * CHUNK_BYTES)
+            size = encryptor.encrypt_chunk(number, plaintext, ciphertext, last=False)
+            self._hasher.update(ciphertext[:size])
             self.position += size
-        self._written = kept * CHUNK
-        self._opener = Opener(self._blob.key, kept)
+        self._written = complete_chunks * CHUNK_BYTES
+        self._decryptor = BlobDecryptor(self._blob.key, complete_chunks)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
         """Hash, decrypt and write the next ciphertext.
@@ -69,7 +79,7 @@ class Download:
         if self.position > self.size:
             raise BlobInvalidError(f"the server sent more than the blob's {self.size} bytes")
         # Both threads release the GIL, so they run in parallel. Wait for both before raising.
-        steps = (asyncio.to_thread(step, pieces) for step in (self._hash, self._open))
+        steps = (asyncio.to_thread(step, pieces) for step in (self._hash, self._decrypt))
         for error in await asyncio.gather(*steps, return_exceptions=True):
             if error is not None:
                 raise error
@@ -78,25 +88,25 @@ class Download:
         for piece in pieces:
             self._hasher.update(piece)
 
-    def _open(self, pieces: Sequence[bytes]) -> None:
+    def _decrypt(self, pieces: Sequence[bytes]) -> None:
         filled = 0
         for piece in pieces:
             view = memoryview(piece)
             while view:
-                if filled >= _STEP:
-                    self._write(self._plain[:filled])
+                if filled >= _DECRYPT_SIZE:
+                    self._write(self._plaintext[:filled])
                     filled = 0
-                filled += self._opener.update(view[:_STEP], self._plain[filled:])
-                view = view[_STEP:]
-        self._write(self._plain[:filled])
+                filled += self._decryptor.update(view[:_DECRYPT_SIZE], self._plaintext[filled:])
+                view = view[_DECRYPT_SIZE:]
+        self._write(self._plaintext[:filled])
         # Include earlier data in the range, so that pages which have reached the disk are released.
-        begin = max(0, self._handed_on - _CACHED)
-        start_writing(self._descriptor, begin, self._written - begin)
-        self._handed_on = self._written
+        start = max(0, self._writeback_offset - _PAGE_CACHE_BYTES)
+        start_writeback(self._descriptor, start, self._written - start)
+        self._writeback_offset = self._written
 
     def finish(self) -> None:
         """Write the last chunk, verify the blob's hash and size, and sync the file."""
-        self._write(self._plain[: self._opener.finish(self._plain)])
+        self._write(self._plaintext[: self._decryptor.finish(self._plaintext)])
         if b64u(self._hasher.digest()) != self._blob.id or self._written != self._blob.size:
             raise BlobInvalidError("the downloaded data decrypts, but its hash does not match the blob id")
         os.fsync(self._descriptor)
@@ -107,35 +117,35 @@ class Download:
                 written = os.pwrite(self._descriptor, view, self._written)
                 view, self._written = view[written:], self._written + written
         except OSError as error:
-            raise InvalidInputError(f"cannot write the blob: {reason_of(error)}") from error
+            raise InvalidInputError(f"cannot write the blob: {describe_os_error(error)}") from error
 
 
-async def fetch(api: ControlApi, room: str, blob: Blob, path: Path, progress: Progress) -> None:
+async def download_blob(api: ControlApi, room: str, blob: Blob, path: Path, progress: TransferProgress) -> None:
     """Download `blob` to a new file at `path`. See `Room.get_blob` for the errors."""
     partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # file names have 255 bytes, a character up to 4
-    with _beside(path, partial) as descriptor:
-        download = Download(blob, descriptor)
+    with _open_partial(path, partial) as descriptor:
+        download = BlobDownload(blob, descriptor)
         try:
-            await asyncio.to_thread(download.take_up)
+            await asyncio.to_thread(download.resume)
             await _receive(api, room, blob, download, progress)
             await asyncio.to_thread(download.finish)
         except BlobInvalidError:
             partial.unlink()
             raise
-        _give_name(partial, path)
+        _rename_exclusive(partial, path)
 
 
 @contextlib.contextmanager
-def _beside(path: Path, partial: Path) -> Iterator[int]:
+def _open_partial(path: Path, partial: Path) -> Iterator[int]:
     if os.path.lexists(path):
         raise InvalidInputError(f"{path} already exists; choose another path")
     try:
         descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
-        raise InvalidInputError(f"cannot create a temporary file next to {path}: {reason_of(error)}") from error
+        raise InvalidInputError(f"cannot create a temporary file next to {path}: {describe_os_error(error)}") from error
     try:
-        facts = os.fstat(descriptor)
-        if not stat.S_ISREG(facts.st_mode) or facts.st_uid != os.geteuid() or facts.st_nlink != 1:
+        status = os.fstat(descriptor)
+        if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid() or status.st_nlink != 1:
             # Another user could have planted it, to read the plaintext or to have a linked file overwritten.
             raise InvalidInputError(f"{partial} exists and was not created by unibus; remove it or choose another path")
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -146,7 +156,7 @@ def _beside(path: Path, partial: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _give_name(partial: Path, path: Path) -> None:
+def _rename_exclusive(partial: Path, path: Path) -> None:
     # A plain rename would overwrite a file that was created in the meantime.
     try:
         try:
@@ -157,28 +167,28 @@ def _give_name(partial: Path, path: Path) -> None:
         else:
             partial.unlink()
     except OSError as error:
-        raise InvalidInputError(f"cannot write {path}: {reason_of(error)}") from error
+        raise InvalidInputError(f"cannot write {path}: {describe_os_error(error)}") from error
 
 
-async def _receive(api: ControlApi, room: str, blob: Blob, download: Download, progress: Progress) -> None:
+async def _receive(api: ControlApi, room: str, blob: Blob, download: BlobDownload, progress: TransferProgress) -> None:
     loop = asyncio.get_running_loop()
-    moved, reached, pauses = loop.time(), download.position, delays()
+    progressed_at, last_position, backoff = loop.time(), download.position, backoff_delays()
     progress(download.position, download.size)
     while download.position < download.size:
-        api.opened()
+        api.check_open()
         try:
             await _stream(api, room, blob, download, progress)
         except UnibusError as error:
-            if not api.may_go_on(error):
+            if not api.is_resumable(error):
                 raise
-            if download.position > reached:
-                moved, reached, pauses = loop.time(), download.position, delays()
-            if loop.time() - moved > PATIENCE:
+            if download.position > last_position:
+                progressed_at, last_position, backoff = loop.time(), download.position, backoff_delays()
+            if loop.time() - progressed_at > STALL_TIMEOUT:
                 raise
-            await asyncio.sleep(next(pauses))
+            await asyncio.sleep(next(backoff))
 
 
-async def _stream(api: ControlApi, room: str, blob: Blob, download: Download, progress: Progress) -> None:
+async def _stream(api: ControlApi, room: str, blob: Blob, download: BlobDownload, progress: TransferProgress) -> None:
     start = download.position
 
     async def add(pieces: list[bytes]) -> None:
@@ -187,12 +197,12 @@ async def _stream(api: ControlApi, room: str, blob: Blob, download: Download, pr
 
     headers = {"Range": f"bytes={start}-", "If-Range": f'"{blob.id}"'}
     target = blob_path(room, blob.id)
-    async with api.exchange("GET", target, headers=headers, patience=_STREAM_SECONDS) as response:
-        shown = response.headers.get("Content-Range", "").partition("/")[0]
-        if response.status != 206 or shown != f"bytes {start}-{download.size - 1}":
+    async with api.stream("GET", target, headers=headers, timeout=_STREAM_TIMEOUT) as response:
+        content_range = response.headers.get("Content-Range", "").partition("/")[0]
+        if response.status != 206 or content_range != f"bytes {start}-{download.size - 1}":
             raise BlobInvalidError("the server returned a different byte range of the blob than requested")
-        async with OneAhead(add) as adding:
+        async with DoubleBuffer(add) as writer:
             async for data, _ in response.content.iter_chunks():  # avoids a copy
-                await adding.take(data)
+                await writer.write(data)
     if download.position < download.size:
         raise BlobInvalidError(f"the blob is truncated: received {download.position} of {download.size} bytes")

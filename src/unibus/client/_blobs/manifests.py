@@ -12,13 +12,13 @@ from datetime import datetime
 from unibus.client.messages import from_unix_ms
 from unibus.crypto.blobs import sealed_size
 from unibus.crypto.encoding import load_json, unb64u
-from unibus.crypto.frames import Content, Envelope, OtherKey, open_frame, read_envelope, seal_frame
+from unibus.crypto.frames import Envelope, FrameContent, FrameDecryptionError, open_frame, read_envelope, seal_frame
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BlobInvalidError, FrameInvalidError, InvalidInputError
+from unibus.model.api.schemas import BlobView
 from unibus.model.blobs import BlobManifest, manifest_purpose
 from unibus.model.directory import Directory
-from unibus.model.room import Room
-from unibus.model.wire import BlobView
+from unibus.model.room import VerifiedRoom
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,11 +59,17 @@ class Blob:
 
 
 def seal_manifest(
-    blob: str, manifest: BlobManifest, signing: SigningKey, key: bytes, room: Room, directory: Directory, now: float
+    blob: str,
+    manifest: BlobManifest,
+    signing: SigningKey,
+    key: bytes,
+    room: VerifiedRoom,
+    directory: Directory,
+    now: float,
 ) -> bytes:
     """Encrypt and sign a manifest with the room's current `key`. `now` is in Unix seconds."""
-    text = manifest.model_dump_json(exclude_none=True).encode()
-    content = Content(int(now * 1000), room.head, directory.head, (text,))
+    payload = manifest.model_dump_json(exclude_none=True).encode()
+    content = FrameContent(int(now * 1000), room.head, directory.head, (payload,))
     ref = room.epoch_ref(room.epoch.number)
     return seal_frame(signing, key, ref, secrets.token_bytes(16), 0, content, manifest_purpose(blob))
 
@@ -76,7 +82,7 @@ def manifest_epoch(view: BlobView) -> int:
         raise BlobInvalidError(f"the server returned a malformed manifest for blob {view.id}") from error
 
 
-def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
+def open_manifest(view: BlobView, key: bytes, room: VerifiedRoom) -> FrameContent:
     """Verify a manifest's signature and decrypt it.
 
     Raises:
@@ -87,7 +93,7 @@ def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
     envelope = read_envelope(frame)
     try:
         content = open_frame(frame, envelope, key, room.epoch_ref(envelope.epoch), manifest_purpose(view.id))
-    except OtherKey:
+    except FrameDecryptionError:
         raise
     except FrameInvalidError as error:
         raise BlobInvalidError(f"the manifest of blob {view.id} was modified or belongs to another blob") from error
@@ -96,8 +102,8 @@ def open_manifest(view: BlobView, key: bytes, room: Room) -> Content:
     return content
 
 
-def believe(
-    view: BlobView, content: Content, directory: Directory, accept: Callable[[Envelope, Content], None]
+def validate_manifest(
+    view: BlobView, content: FrameContent, directory: Directory, accept: Callable[[Envelope, FrameContent], None]
 ) -> Blob:
     """Validate a decrypted manifest. `accept` applies the frame rules and raises on a violation.
 
@@ -107,11 +113,11 @@ def believe(
     envelope = read_envelope(unb64u(view.manifest))
     accept(envelope, content)
     try:
-        (text,) = content.messages
-        manifest = BlobManifest.model_validate(load_json(text))
+        (payload,) = content.messages
+        manifest = BlobManifest.model_validate(load_json(payload))
     except (ValueError, InvalidInputError) as error:
         raise BlobInvalidError(f"the manifest of blob {view.id} is malformed") from error
-    who = directory.handle_of(envelope.sender)
+    handle = directory.handle_of(envelope.sender)
     if view.size != sealed_size(manifest.size):
         raise BlobInvalidError(f"the reported size of blob {view.id} does not match its manifest")
-    return Blob(view.id, envelope.sender, who, from_unix_ms(content.sent_at), manifest)
+    return Blob(view.id, envelope.sender, handle, from_unix_ms(content.sent_at), manifest)

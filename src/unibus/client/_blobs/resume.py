@@ -19,7 +19,7 @@ from unibus.files import write_new
 _DIGEST = re.compile(rb"[A-Za-z0-9_-]{43}\n")
 
 
-class Notes:
+class UploadJournal:
     """An in-memory journal. `name` identifies the upload; `parts` has the running SHA-256 after each part."""
 
     def __init__(self) -> None:
@@ -31,38 +31,38 @@ class Notes:
         """Record the next part. Call this before sending it."""
         self.parts.append(digest)
 
-    def forget(self) -> None:
+    def discard(self) -> None:
         """Discard the journal, because the upload is complete or its source changed."""
 
 
-class KeptNotes(Notes):
+class FileUploadJournal(UploadJournal):
     """A journal that is stored in `directory`. It continues an earlier upload of `source` to `room`, if any."""
 
     def __init__(self, directory: Path, room: str, source: Path) -> None:
         super().__init__()
         self._directory = directory
-        named = transcript("unibus upload v2", room, os.fsencode(source.resolve()))
-        self._path = directory / f"{sha256(named).hexdigest()[:32]}.upload"
-        self._kept = False
+        identifier = transcript("unibus upload v2", room, os.fsencode(source.resolve()))
+        self._path = directory / f"{sha256(identifier).hexdigest()[:32]}.upload"
+        self._persisted = False
         with contextlib.suppress(FileNotFoundError):
-            self._take_up(self._path.read_bytes())
+            self._load(self._path.read_bytes())
 
-    def _take_up(self, noted: bytes) -> None:
-        head, _, rest = noted.partition(b"\n")
+    def _load(self, content: bytes) -> None:
+        header, _, rest = content.partition(b"\n")
         with contextlib.suppress(InvalidInputError):
-            match load_json(head):
+            match load_json(header):
                 case {"key": str(key), "name": str(name)}:
-                    found = _DIGEST.findall(rest)
-                    if b"".join(found) == rest:
+                    digests = _DIGEST.findall(rest)
+                    if b"".join(digests) == rest:
                         self.key, self.name = unb64u(key, size=KEY_BYTES), name
-                        self.parts = [unb64u(digest.decode().strip()) for digest in found]
-                        self._kept = True
+                        self.parts = [unb64u(digest.decode().strip()) for digest in digests]
+                        self._persisted = True
 
     def add(self, digest: bytes) -> None:
         """Record the next part and sync the journal to disk."""
         try:
-            if not self._kept:
-                self._begin()
+            if not self._persisted:
+                self._create()
             with self._path.open("ab") as file:
                 file.write(b64u(digest).encode() + b"\n")
                 file.flush()
@@ -71,13 +71,13 @@ class KeptNotes(Notes):
             raise KeyStoreError(f"cannot write the upload's resume state in {self._directory}: {error}") from error
         super().add(digest)
 
-    def _begin(self) -> None:
+    def _create(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         partial = self._path.with_suffix(f".{secrets.token_hex(4)}")
         write_new(partial, dump_json({"key": b64u(self.key), "name": self.name}) + b"\n")
         partial.rename(self._path)
-        self._kept = True
+        self._persisted = True
 
-    def forget(self) -> None:
+    def discard(self) -> None:
         """Delete the journal file."""
         self._path.unlink(missing_ok=True)

@@ -12,30 +12,37 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
-from unibus.crypto.blobs import CHUNK, COMMITMENT, SEALED_CHUNK, Sealer, chunks, sealed_size
-from unibus.errors import InvalidInputError, reason_of
-from unibus.model.blobs import MAX_PART
+from unibus.crypto.blobs import (
+    CHUNK_BYTES,
+    COMMITMENT_BYTES,
+    SEALED_CHUNK_BYTES,
+    BlobEncryptor,
+    chunk_count,
+    sealed_size,
+)
+from unibus.errors import InvalidInputError, describe_os_error
+from unibus.model.blobs import MAX_PART_BYTES
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-PART_CHUNKS = (MAX_PART - COMMITMENT) // SEALED_CHUNK
-PART = PART_CHUNKS * SEALED_CHUNK
-FIRST_PART = COMMITMENT + PART
+PART_CHUNKS = (MAX_PART_BYTES - COMMITMENT_BYTES) // SEALED_CHUNK_BYTES
+PART_SIZE = PART_CHUNKS * SEALED_CHUNK_BYTES
+FIRST_PART_SIZE = COMMITMENT_BYTES + PART_SIZE
 """The first part is the largest, because it includes the key commitment."""
 
 
-def part_begins(number: int) -> int:
+def part_offset(number: int) -> int:
     """Return the ciphertext offset of a part. Parts are numbered from 0."""
-    return COMMITMENT + number * PART if number else 0
+    return COMMITMENT_BYTES + number * PART_SIZE if number else 0
 
 
-class Source(Protocol):
+class PartSource(Protocol):
     """Provides `size` plaintext bytes as encrypted parts of up to `PART_CHUNKS` chunks."""
 
     size: int
 
-    def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
         """Write a part's ciphertext to the start of `buffer`, add it to `hasher`, and return its length.
 
         Raises:
@@ -43,7 +50,7 @@ class Source(Protocol):
         """
 
 
-def changed() -> InvalidInputError:
+def source_changed_error() -> InvalidInputError:
     """Return the error for a file that was modified during its upload."""
     return InvalidInputError("the file changed during the upload; try again when nothing is writing to it")
 
@@ -53,54 +60,56 @@ class FileSource:
 
     def __init__(self, descriptor: int, key: bytes) -> None:
         self._descriptor = descriptor
-        self._sealer = Sealer(key)
-        self._state = self._look()
-        self.size = self._state[0]
-        self._plain = memoryview(bytearray(CHUNK))
+        self._encryptor = BlobEncryptor(key)
+        self._initial_stat = self._stat()
+        self.size = self._initial_stat[0]
+        self._plaintext = memoryview(bytearray(CHUNK_BYTES))
 
-    def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
         """See `PartSource.read_part`."""
-        filled, last = 0, chunks(self.size) - 1
+        filled, last = 0, chunk_count(self.size) - 1
         for chunk in range(number * PART_CHUNKS, min((number + 1) * PART_CHUNKS, last + 1)):
-            plain = self._plain[: self.size - chunk * CHUNK]
-            if _read(self._descriptor, plain, chunk * CHUNK) != len(plain):
-                raise changed()
-            sealed = into[filled : filled + self._sealer.seal(chunk, plain, into[filled:], last=chunk == last)]
-            hasher.update(sealed)
-            filled += len(sealed)
-        if self._look() != self._state:
-            raise changed()
+            plaintext = self._plaintext[: self.size - chunk * CHUNK_BYTES]
+            if _read_into(self._descriptor, plaintext, chunk * CHUNK_BYTES) != len(plaintext):
+                raise source_changed_error()
+            ciphertext = buffer[
+                filled : filled + self._encryptor.encrypt_chunk(chunk, plaintext, buffer[filled:], last=chunk == last)
+            ]
+            hasher.update(ciphertext)
+            filled += len(ciphertext)
+        if self._stat() != self._initial_stat:
+            raise source_changed_error()
         return filled
 
-    def _look(self) -> tuple[int, int]:
-        facts = os.fstat(self._descriptor)
-        return facts.st_size, facts.st_mtime_ns
+    def _stat(self) -> tuple[int, int]:
+        status = os.fstat(self._descriptor)
+        return status.st_size, status.st_mtime_ns
 
 
 class SpooledSource:
     """A stream that has been encrypted into an anonymous temporary file."""
 
-    def __init__(self, sealed: BinaryIO, size: int) -> None:
-        self._sealed = sealed
+    def __init__(self, spool: BinaryIO, size: int) -> None:
+        self._spool = spool
         self.size = size
 
-    def part(self, number: int, into: memoryview, hasher: "_Hash") -> int:
+    def read_part(self, number: int, buffer: memoryview, hasher: "_Hash") -> int:
         """See `PartSource.read_part`."""
-        begin, end = part_begins(number), min(part_begins(number + 1), sealed_size(self.size))
-        wanted = into[: end - begin]
-        if _read(self._sealed.fileno(), wanted, begin) != len(wanted):
+        start, end = part_offset(number), min(part_offset(number + 1), sealed_size(self.size))
+        ciphertext = buffer[: end - start]
+        if _read_into(self._spool.fileno(), ciphertext, start) != len(ciphertext):
             raise InvalidInputError("the upload's temporary file was truncated; try again")
-        hasher.update(wanted)
-        return len(wanted)
+        hasher.update(ciphertext)
+        return len(ciphertext)
 
 
 @contextlib.contextmanager
-def file_source(path: Path, key: bytes) -> Iterator[Source]:
+def file_source(path: Path, key: bytes) -> Iterator[PartSource]:
     """Open a regular file as a part source."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as error:
-        raise InvalidInputError(f"cannot read {path}: {reason_of(error)}") from error
+        raise InvalidInputError(f"cannot read {path}: {describe_os_error(error)}") from error
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise InvalidInputError(f"{path} is not a regular file; pass it as a stream (`-` on the command line)")
@@ -110,33 +119,33 @@ def file_source(path: Path, key: bytes) -> Iterator[Source]:
 
 
 @contextlib.contextmanager
-def spooled_source(stream: BinaryIO, key: bytes) -> Iterator[Source]:
+def spooled_source(stream: BinaryIO, key: bytes) -> Iterator[PartSource]:
     """Encrypt all of `stream` into a temporary file and open that as a part source."""
-    sealer, into = Sealer(key), memoryview(bytearray(COMMITMENT + SEALED_CHUNK))
-    with tempfile.TemporaryFile() as sealed:
+    encryptor, buffer = BlobEncryptor(key), memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES))
+    with tempfile.TemporaryFile() as spool:
         size = number = 0
-        plain = _fill(stream)
+        plaintext = _read_chunk(stream)
         while True:
-            following = _fill(stream)
-            sealed.write(into[: sealer.seal(number, plain, into, last=not following)])
-            size, number = size + len(plain), number + 1
-            if not following:
+            next_chunk = _read_chunk(stream)
+            spool.write(buffer[: encryptor.encrypt_chunk(number, plaintext, buffer, last=not next_chunk)])
+            size, number = size + len(plaintext), number + 1
+            if not next_chunk:
                 break
-            plain = following
-        sealed.flush()
-        yield SpooledSource(sealed, size)
+            plaintext = next_chunk
+        spool.flush()
+        yield SpooledSource(spool, size)
 
 
-def _fill(stream: BinaryIO) -> bytes:
-    gathered = stream.read(CHUNK)
-    while 0 < len(gathered) < CHUNK and (block := stream.read(CHUNK - len(gathered))):
-        gathered += block
-    return gathered
+def _read_chunk(stream: BinaryIO) -> bytes:
+    chunk = stream.read(CHUNK_BYTES)
+    while 0 < len(chunk) < CHUNK_BYTES and (block := stream.read(CHUNK_BYTES - len(chunk))):
+        chunk += block
+    return chunk
 
 
-def _read(descriptor: int, into: memoryview, start: int) -> int:
+def _read_into(descriptor: int, buffer: memoryview, start: int) -> int:
     """Fill `buffer` from offset `start` and return the length, which is short only at the end of the file."""
     filled = 0
-    while filled < len(into) and (size := os.preadv(descriptor, [into[filled:]], start + filled)):
+    while filled < len(buffer) and (size := os.preadv(descriptor, [buffer[filled:]], start + filled)):
         filled += size
     return filled

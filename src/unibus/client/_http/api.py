@@ -17,11 +17,11 @@ import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.client._backoff import PASSING, waits
-from unibus.client._http.exchange import Exchange, NamedBody, read_whole
-from unibus.client._http.failover import ANSWER_SECONDS, CONNECT_SECONDS, Trying, Verdict, verdict
-from unibus.client._http.nodes import Nodes, parse_urls
-from unibus.client._http.served import served_bus
+from unibus.client._backoff import TRANSIENT_STATUSES, wait_log
+from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.failover import CONNECT_TIMEOUT, READ_TIMEOUT, FailureKind, RetryState, classify_failure
+from unibus.client._http.nodes import NodePool, parse_urls
+from unibus.client._http.session import PrehashedBody, SignedSession, read_body
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import (
@@ -35,25 +35,25 @@ from unibus.errors import (
     VerificationError,
     WrongBusError,
 )
-from unibus.model.bodies import Strict
-from unibus.model.wire import (
+from unibus.model.api.schemas import (
     AppendRequest,
     AuditPage,
     BusView,
-    FoundRequest,
+    CreateBusRequest,
     HeadView,
     JoinRequest,
     JoinView,
     KeysPage,
     NodeName,
     RecordsPage,
-    Replicas,
+    ReplicaCount,
     RoomsPage,
 )
+from unibus.model.bodies import StrictModel
 
-DEADLINE = 30.0  # seconds per call, including retries
-NOTICED = 1.0  # seconds of failover after which the cause is logged
-Model = TypeVar("Model", bound=Strict)
+DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries
+WAIT_NOTICE_DELAY = 1.0  # seconds of failover after which the cause is logged
+Model = TypeVar("Model", bound=StrictModel)
 T = TypeVar("T")
 
 log = logging.getLogger("unibus.client")
@@ -77,15 +77,15 @@ class ControlApi:
         url: str,
         key: SigningKey,
         clock: Callable[[], float],
-        deadline: float = DEADLINE,
+        timeout: float = DEFAULT_TIMEOUT,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        self.nodes = Nodes(parse_urls(url))
+        self.nodes = NodePool(parse_urls(url))
         self.tls = tls
-        self._deadline = deadline
-        self._exchange = Exchange(key, clock, deadline, tls)
-        self._serves: dict[URL, str] = {}
-        self._audited: URL | None = None
+        self._timeout = timeout
+        self._session = SignedSession(key, clock, timeout, tls)
+        self._bus_by_node: dict[URL, str] = {}
+        self._audit_node: URL | None = None
         self.bus: str | None = None
 
     @property
@@ -95,17 +95,17 @@ class ControlApi:
 
     async def open(self) -> None:
         """Open the HTTP session."""
-        await self._exchange.open()
+        await self._session.open()
 
-    def opened(self) -> None:
+    def check_open(self) -> None:
         """Fail if the session is closed, so that callers stop retrying."""
-        self._exchange.opened()
+        self._session.require_open()
 
     async def close(self) -> None:
         """Close the HTTP session. Idempotent."""
-        await self._exchange.close()
+        await self._session.close()
 
-    async def bus_view(self) -> BusView:
+    async def get_bus(self) -> BusView:
         """Fetch the bus's public description."""
         _, view = await self.locate()
         return view
@@ -113,22 +113,22 @@ class ControlApi:
     async def locate(self) -> tuple[URL, BusView]:
         """Return a working node and its description of the bus, which includes its NATS address."""
 
-        async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> tuple[URL, BusView]:
-            return node, await self._once(node, BusView, "GET", URL("/v1/bus"), limits=limits)
+        async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> tuple[URL, BusView]:
+            return node, await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout)
 
-        node, view = await self._anywhere(attempt)
+        node, view = await self._with_failover(attempt)
         if view.bus is not None:
-            self._serves[node] = view.bus
-        self.nodes.learn(view.nodes)
+            self._bus_by_node[node] = view.bus
+        self.nodes.update(view.nodes)
         return node, view
 
-    async def found(self, token: str, record: bytes) -> HeadView:
+    async def create_bus(self, token: str, record: bytes) -> HeadView:
         """Create the bus, using the bootstrap token of the first configured node."""
-        body = FoundRequest(record=record.decode("ascii")).model_dump_json().encode()
+        body = CreateBusRequest(record=record.decode("ascii")).model_dump_json().encode()
         headers = {"Authorization": f"Bearer {token}"}
-        return await self.call(HeadView, "POST", URL("/v1/bus"), body, headers, only=self.nodes.given[0])
+        return await self.call(HeadView, "POST", URL("/v1/bus"), body, headers, pinned_node=self.nodes.configured[0])
 
-    async def records(self, log_name: str, after: int, known: int = 0) -> RecordsPage:
+    async def get_records(self, log_name: str, after: int, min_sequence: int = 0) -> RecordsPage:
         """Fetch a page of a log.
 
         Args:
@@ -142,23 +142,27 @@ class ControlApi:
         """
 
         def check(page: RecordsPage) -> None:
-            if page.head.sequence < known:
+            if page.head.sequence < min_sequence:
                 raise LogRolledBackError(
-                    f"the server's {log_name} log ends at {page.head.sequence}, but {known} records were verified"
+                    f"the server's {log_name} log ends at {page.head.sequence}, but {min_sequence} records were verified"
                 )
 
-        return await self.call(RecordsPage, "GET", URL(_path(log_name, "records")) % {"after": str(after)}, check=check)
+        return await self.call(
+            RecordsPage, "GET", URL(_log_path(log_name, "records")) % {"after": str(after)}, check=check
+        )
 
     async def append(self, log_name: str, record: bytes, sealed: Mapping[str, bytes]) -> HeadView:
         """Append a record with the sealed keys that it commits to."""
-        sent = AppendRequest(record=record.decode("ascii"), sealed={user: b64u(key) for user, key in sealed.items()})
-        return await self.call(HeadView, "POST", URL(_path(log_name, "records")), sent.model_dump_json().encode())
+        request = AppendRequest(record=record.decode("ascii"), sealed={user: b64u(key) for user, key in sealed.items()})
+        return await self.call(
+            HeadView, "POST", URL(_log_path(log_name, "records")), request.model_dump_json().encode()
+        )
 
-    async def keys(self, log_name: str, after: int) -> KeysPage:
+    async def get_keys(self, log_name: str, after: int) -> KeysPage:
         """Fetch the room keys that were sealed to this identity after record `after`."""
-        return await self.call(KeysPage, "GET", URL(_path(log_name, "keys")) % {"after": str(after)})
+        return await self.call(KeysPage, "GET", URL(_log_path(log_name, "keys")) % {"after": str(after)})
 
-    async def invitation(self) -> JoinView:
+    async def get_invite(self) -> JoinView:
         """Fetch the invite that belongs to this client's signing key."""
         return await self.call(JoinView, "GET", URL("/v1/join"))
 
@@ -167,41 +171,41 @@ class ControlApi:
         body = JoinRequest(record=record.decode("ascii")).model_dump_json().encode()
         return await self.call(HeadView, "POST", URL("/v1/join"), body)
 
-    async def audit(self, after: int, wait: int) -> AuditPage:
+    async def get_audit_log(self, after: int, wait: int) -> AuditPage:
         """Fetch a page of one node's audit log, waiting up to `wait` seconds for a new entry."""
-        self._audited = self._audited or self.nodes.current
+        self._audit_node = self._audit_node or self.nodes.current
         target = URL("/v1/audit") % {"after": str(after), "wait": str(wait)}
-        return await self.call(AuditPage, "GET", target, only=self._audited)
+        return await self.call(AuditPage, "GET", target, pinned_node=self._audit_node)
 
-    async def rooms(self, after: str) -> RoomsPage:
+    async def list_rooms(self, after: str) -> RoomsPage:
         """Fetch a page of this identity's room ids."""
         return await self.call(RoomsPage, "GET", URL("/v1/rooms") % ({"after": after} if after else {}))
 
-    async def keep_on(self, replicas: int) -> None:
+    async def set_replicas(self, replicas: int) -> None:
         """Raise the cluster's replica count. Requires the admin role."""
-        await self.call(Replicas, "POST", URL("/v1/cluster/replicas"), dump_json({"replicas": replicas}))
+        await self.call(ReplicaCount, "POST", URL("/v1/cluster/replicas"), dump_json({"replicas": replicas}))
 
-    async def give_up(self, node: str) -> None:
+    async def remove_peer(self, node: str) -> None:
         """Remove a permanently lost node from the cluster. Requires the admin role."""
         await self.call(NodeName, "POST", URL("/v1/cluster/remove"), dump_json({"node": node}))
 
-    async def remove(self, path: URL) -> None:
+    async def delete(self, path: URL) -> None:
         """Delete a resource. A 404 counts as success if an earlier attempt may have deleted it."""
-        unsure = False
+        maybe_deleted = False
 
-        async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> None:
-            nonlocal unsure
+        async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> None:
+            nonlocal maybe_deleted
             try:
-                async with self._exchange.ask(node, "DELETE", path, bus=self.bus, patience=limits):
+                async with self._session.request(node, "DELETE", path, bus=self.bus, timeout=timeout):
                     pass
             except NotFoundError:
-                if not unsure:
+                if not maybe_deleted:
                     raise
             except (UnreachableError, ServerTimeoutError):
-                unsure = True
+                maybe_deleted = True
                 raise
 
-        await self._anywhere(attempt)
+        await self._with_failover(attempt)
 
     async def call(
         self,
@@ -212,30 +216,30 @@ class ControlApi:
         headers: Mapping[str, str] | None = None,
         *,
         check: Callable[[Model], None] = lambda _: None,
-        only: URL | None = None,
+        pinned_node: URL | None = None,
     ) -> Model:
         """Send a request with retries and failover, and parse the response as `model`.
 
         An error raised by `check` counts as a failure of the responding node. `pinned_node` disables failover.
         """
 
-        async def attempt(node: URL, limits: aiohttp.ClientTimeout | None) -> Model:
-            answer = await self._once(node, model, method, path, body, headers or {}, limits=limits)
-            check(answer)
-            return answer
+        async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> Model:
+            response = await self._call_node(node, model, method, path, body, headers or {}, timeout=timeout)
+            check(response)
+            return response
 
-        return await self._anywhere(attempt, only)
+        return await self._with_failover(attempt, pinned_node)
 
     @asynccontextmanager
-    async def exchange(
+    async def stream(
         self,
         method: str,
         path: URL,
         body: bytes = b"",
         headers: Mapping[str, str] | None = None,
         *,
-        patience: aiohttp.ClientTimeout | None = None,
-        named: NamedBody | None = None,
+        timeout: aiohttp.ClientTimeout | None = None,
+        prehashed: PrehashedBody | None = None,
     ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
         """Send one request to the current node, without retries, and yield the streaming response.
 
@@ -243,92 +247,95 @@ class ControlApi:
         """
         node = self.nodes.current
         try:
-            await self._meet(node)
-            asked = self._exchange.ask(node, method, path, body, headers, bus=self.bus, patience=patience, named=named)
-            async with asked as response:
+            await self._verify_node(node)
+            request = self._session.request(
+                node, method, path, body, headers, bus=self.bus, timeout=timeout, prehashed=prehashed
+            )
+            async with request as response:
                 yield response
         except UnibusError as error:
-            if verdict(error) is not Verdict.FINAL:
-                self.nodes.leave(node)
+            if classify_failure(error) is not FailureKind.FINAL:
+                self.nodes.demote(node)
             raise
 
-    def may_go_on(self, error: UnibusError) -> bool:
+    def is_resumable(self, error: UnibusError) -> bool:
         """Return whether a transfer should be resumed after `error`."""
-        passing = isinstance(error, UnreachableError | NonceReplayedError | RateLimitedError)
-        return passing or (self.nodes.several and error.status in PASSING)
+        transient = isinstance(error, UnreachableError | NonceReplayedError | RateLimitedError)
+        return transient or (self.nodes.can_fail_over and error.status in TRANSIENT_STATUSES)
 
-    async def _anywhere(
-        self, attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]], only: URL | None = None
+    async def _with_failover(
+        self, attempt: Callable[[URL, aiohttp.ClientTimeout | None], Awaitable[T]], pinned_node: URL | None = None
     ) -> T:
-        nodes = self.nodes if only is None else Nodes([only])
-        trying = Trying(nodes)
+        nodes = self.nodes if pinned_node is None else NodePool([pinned_node])
+        retries = RetryState(nodes)
         try:
-            async with asyncio.timeout(self._deadline) as deadline:
+            async with asyncio.timeout(self._timeout) as deadline:
                 while True:
-                    self._exchange.opened()
-                    node, limits = nodes.current, None
-                    if nodes.several:
-                        limits = aiohttp.ClientTimeout(
-                            sock_connect=CONNECT_SECONDS * trying.patience, sock_read=ANSWER_SECONDS * trying.patience
+                    self._session.require_open()
+                    node, timeout = nodes.current, None
+                    if nodes.can_fail_over:
+                        timeout = aiohttp.ClientTimeout(
+                            sock_connect=CONNECT_TIMEOUT * retries.timeout_factor,
+                            sock_read=READ_TIMEOUT * retries.timeout_factor,
                         )
                     try:
-                        await self._meet(node)
-                        return await attempt(node, limits)
+                        await self._verify_node(node)
+                        return await attempt(node, timeout)
                     except UnibusError as error:
-                        pause = trying.failed(node, error)
-                        left = (deadline.when() or 0) - asyncio.get_running_loop().time()
-                        if pause is None or pause > left:
-                            raise (trying.told or error) from None
-                        if nodes.several:
+                        delay = retries.record_failure(node, error)
+                        remaining = (deadline.when() or 0) - asyncio.get_running_loop().time()
+                        if delay is None or delay > remaining:
+                            raise (retries.best_error or error) from None
+                        if nodes.can_fail_over:
                             log.info("request to %s failed: %s (%s)", node, error.message, error.code)
-                            if pause and self._deadline - left + pause > NOTICED:
-                                waits.info("%s", (trying.told or error).message)
-                    await asyncio.sleep(pause)
+                            if delay and self._timeout - remaining + delay > WAIT_NOTICE_DELAY:
+                                wait_log.info("%s", (retries.best_error or error).message)
+                    await asyncio.sleep(delay)
         except TimeoutError:
-            raise trying.told or UnreachableError(
-                f"request to {nodes.current} timed out after {self._deadline:g} s"
+            raise retries.best_error or UnreachableError(
+                f"request to {nodes.current} timed out after {self._timeout:g} s"
             ) from None
 
-    async def _meet(self, node: URL) -> None:
+    async def _verify_node(self, node: URL) -> None:
         """Check with an unsigned request that a failover candidate serves this bus, before anything is signed."""
-        if self.bus is None or not self.nodes.several or self._serves.get(node) == self.bus:
+        if self.bus is None or not self.nodes.can_fail_over or self._bus_by_node.get(node) == self.bus:
             return
-        limits = aiohttp.ClientTimeout(sock_connect=CONNECT_SECONDS, sock_read=ANSWER_SECONDS)
+        timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT, sock_read=READ_TIMEOUT)
         try:
-            view = await self._once(node, BusView, "GET", URL("/v1/bus"), limits=limits, signed=False)
-            served: str | None = served_bus(view)
+            view = await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout, signed=False)
+            bus_id: str | None = verify_bus_id(view)
         except UnibusError as error:
-            if verdict(error) is not Verdict.FINAL:
+            if classify_failure(error) is not FailureKind.FINAL:
                 raise
-            served = None
-        if served != self.bus:
+            bus_id = None
+        if bus_id != self.bus:
             raise WrongBusError(f"{node} does not serve the bus {self.bus[:12]}…; check the URL")
-        self._serves[node] = served
+        self._bus_by_node[node] = bus_id
 
-    async def _once(
+    async def _call_node(
         self,
         node: URL,
         model: type[Model],
         method: str,
         path: URL,
         body: bytes = b"",
-        extra: Mapping[str, str] | None = None,
+        extra_headers: Mapping[str, str] | None = None,
         *,
-        limits: aiohttp.ClientTimeout | None,
+        timeout: aiohttp.ClientTimeout | None,
         signed: bool = True,
     ) -> Model:
-        headers = {**(extra or {}), "Content-Type": "application/json"} if body else extra
+        headers = {**(extra_headers or {}), "Content-Type": "application/json"} if body else extra_headers
         bus = self.bus if signed else None
-        async with self._exchange.ask(node, method, path, body, headers, bus=bus, patience=limits) as response:
-            answer = await read_whole(response)
+        async with self._session.request(node, method, path, body, headers, bus=bus, timeout=timeout) as response:
+            content = await read_body(response)
             if response.headers.get("Connection", "").lower() == "close":
-                self.nodes.leave(node)  # the node is shutting down
+                self.nodes.demote(node)  # the node is shutting down
         try:
-            return model.model_validate_json(answer)
+            return model.model_validate_json(content)
         except ValidationError as error:
             raise VerificationError(f"invalid response from {path}: expected a {model.__name__}") from error
 
 
-def _path(log_name: str, what: str) -> str:
+def _log_path(log_name: str, resource: str) -> str:
     kind, _, room = log_name.partition("/")
-    return f"/v1/rooms/{room}/{what}" if kind == "room" else f"/v1/directory/{what}"
+    return f"/v1/rooms/{room}/{resource}" if kind == "room" else f"/v1/directory/{resource}"

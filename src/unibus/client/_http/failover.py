@@ -8,8 +8,8 @@ from enum import Enum
 
 from yarl import URL
 
-from unibus.client._backoff import PASSING, delays
-from unibus.client._http.nodes import Nodes
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._http.nodes import NodePool
 from unibus.errors import (
     CertificateRejectedError,
     LogRolledBackError,
@@ -23,74 +23,74 @@ from unibus.errors import (
     WrongBusError,
 )
 
-CONNECT_SECONDS = 2.0
-ANSWER_SECONDS = 4.0
+CONNECT_TIMEOUT = 2.0
+READ_TIMEOUT = 4.0
 """Per-node timeouts in the first round of failover. They double with each round."""
-ROUND_CAP = 0.5
+MAX_ROUND_DELAY = 0.5
 """Maximum seconds between rounds. It is short so that clients notice the end of a leader election quickly."""
 
 
-class Verdict(Enum):
+class FailureKind(Enum):
     """Whether an error is final, transient, or specific to the node that returned it."""
 
     FINAL = 1
-    PASSING = 2
-    FAULT = 3
+    TRANSIENT = 2
+    NODE_FAULT = 3
 
 
-def verdict(error: UnibusError) -> Verdict:
+def classify_failure(error: UnibusError) -> FailureKind:
     """Classify an error for failover."""
     match error:
         case LogRolledBackError():
-            return Verdict.PASSING  # the node may only be lagging
+            return FailureKind.TRANSIENT  # the node may only be lagging
         case CertificateRejectedError() | WrongBusError() | SignatureStaleError() | NonceUnknownError():
-            return Verdict.FAULT
+            return FailureKind.NODE_FAULT
         case VerificationError():
-            return Verdict.FINAL
+            return FailureKind.FINAL
         case NonceReplayedError():
-            return Verdict.PASSING  # each attempt has a new nonce, so the transport duplicated the request
-    if error.status in PASSING:
-        return Verdict.PASSING
-    return Verdict.FAULT if error.status >= 500 else Verdict.FINAL
+            return FailureKind.TRANSIENT  # each attempt has a new nonce, so the transport duplicated the request
+    if error.status in TRANSIENT_STATUSES:
+        return FailureKind.TRANSIENT
+    return FailureKind.NODE_FAULT if error.status >= 500 else FailureKind.FINAL
 
 
-class Trying:
+class RetryState:
     """Tracks the attempts of one request. `best_error` is the most informative failure so far."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: NodePool) -> None:
         self._nodes = nodes
-        self._pauses = delays(cap=ROUND_CAP) if nodes.several else delays()
-        self._round: dict[URL, UnibusError] = {}
-        self.patience = 1.0
-        self.told: UnibusError | None = None
+        self._backoff = backoff_delays(cap=MAX_ROUND_DELAY) if nodes.can_fail_over else backoff_delays()
+        self._round_errors: dict[URL, UnibusError] = {}
+        self.timeout_factor = 1.0
+        self.best_error: UnibusError | None = None
 
-    def failed(self, node: URL, error: UnibusError) -> float | None:
+    def record_failure(self, node: URL, error: UnibusError) -> float | None:
         """Record a failure and return the seconds until the next attempt, or None to give up."""
-        found = verdict(error)
-        if self.told is None or found is Verdict.FINAL or _tells(error) >= _tells(self.told):
-            self.told = error
-        if not self._nodes.several:
-            return None if error.status not in PASSING else max(next(self._pauses), _asked_to_wait(error))
-        if found is Verdict.FINAL:
+        kind = classify_failure(error)
+        if self.best_error is None or kind is FailureKind.FINAL or _rank(error) >= _rank(self.best_error):
+            self.best_error = error
+        if not self._nodes.can_fail_over:
+            return None if error.status not in TRANSIENT_STATUSES else max(next(self._backoff), _retry_after(error))
+        if kind is FailureKind.FINAL:
             return None
         if isinstance(error, RateLimitedError):
-            return max(next(self._pauses), _asked_to_wait(error))  # failover would bypass the rate limit
-        self._nodes.leave(node)
-        self._round[node] = error
-        if len(self._round) < len(self._nodes):
+            return max(next(self._backoff), _retry_after(error))  # failover would bypass the rate limit
+        self._nodes.demote(node)
+        self._round_errors[node] = error
+        if len(self._round_errors) < len(self._nodes):
             return 0.0
-        failures, self._round = self._round.values(), {}
-        self.patience *= 2
-        if all(verdict(each) is Verdict.FAULT for each in failures):
+        failures, self._round_errors = self._round_errors.values(), {}
+        self.timeout_factor *= 2
+        if all(classify_failure(failure) is FailureKind.NODE_FAULT for failure in failures):
             return None
-        return max(next(self._pauses), min(_asked_to_wait(each) for each in failures))
+        return max(next(self._backoff), min(_retry_after(failure) for failure in failures))
 
 
-def _tells(error: UnibusError) -> int:
+def _rank(error: UnibusError) -> int:
     """Rank errors by how informative they are."""
     return 0 if isinstance(error, UnreachableError) else 2 if isinstance(error, LogRolledBackError) else 1
 
 
-def _asked_to_wait(error: UnibusError) -> float:
-    asked = error.extra.get("retry_after")
-    return asked if isinstance(asked, int | float) and asked > 0 else 0.0
+def _retry_after(error: UnibusError) -> float:
+    seconds = error.extra.get("retry_after")
+    return seconds if isinstance(seconds, int | float) and seconds > 0 else 0.0

@@ -7,13 +7,13 @@ import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.client._http.exchange import new_session, read_whole, unreachable
 from unibus.client._http.nodes import parse_urls
+from unibus.client._http.session import connection_error, new_session, read_body
 from unibus.errors import UnreachableError, VerificationError
-from unibus.model.health import Health
+from unibus.model.api.health import Health
 
 
-async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = None) -> Health:
+async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = None) -> Health:
     """Fetch `/healthz` from the first node that responds.
 
     Args:
@@ -31,21 +31,21 @@ async def fetch_health(url: str, seconds: float, tls: ssl.SSLContext | None = No
     *others, last = parse_urls(url)
     for node in others:
         with contextlib.suppress(UnreachableError):
-            return await _fetch(node, seconds, tls)
-    return await _fetch(last, seconds, tls)
+            return await _fetch(node, timeout, tls)
+    return await _fetch(last, timeout, tls)
 
 
-async def _fetch(node: URL, seconds: float, tls: ssl.SSLContext | None) -> Health:
+async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Health:
     address = node / "healthz"
     try:
         async with (
-            new_session(tls, aiohttp.ClientTimeout(total=seconds)) as session,
+            new_session(tls, aiohttp.ClientTimeout(total=timeout)) as session,
             session.get(address, allow_redirects=False) as response,
         ):
-            return Health.model_validate_json(await read_whole(response))
+            return Health.model_validate_json(await read_body(response))
     except TimeoutError as error:
-        raise UnreachableError(f"request to {node} timed out after {seconds:g} s") from error
+        raise UnreachableError(f"request to {node} timed out after {timeout:g} s") from error
     except (aiohttp.ClientError, OSError) as error:
-        raise unreachable(address.origin(), error) from error
+        raise connection_error(address.origin(), error) from error
     except ValidationError as error:
         raise VerificationError(f"unexpected response from {address}; is it a unibus node?") from error

@@ -12,7 +12,7 @@ from yarl import URL
 
 from unibus.errors import InvalidInputError
 
-MOST = 16
+MAX_NODES = 16
 _NUMBER = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]*")
 _HOST = re.compile(r"[A-Za-z0-9._:%-]+")  # yarl also accepts shell metacharacters
 
@@ -23,8 +23,8 @@ def parse_url(text: str) -> URL:
         url = URL(text)
     except ValueError as error:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470") from error
-    beyond = url.user or url.password or url.path not in {"", "/"} or url.query_string or url.fragment
-    if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or beyond:
+    extra_parts = url.user or url.password or url.path not in {"", "/"} or url.query_string or url.fragment
+    if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
     return url.with_path("/")
 
@@ -37,24 +37,29 @@ def parse_urls(text: str) -> tuple[URL, ...]:
     """
     if not isinstance(text, str):  # typically None from an unset environment variable
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
-    found = tuple(dict.fromkeys(parse_url(part.strip()) for part in text.split(",")))
-    if len(found) > MOST:
-        raise InvalidInputError(f"too many node URLs: {len(found)} (at most {MOST})")
-    if len({url.scheme for url in found}) > 1:
+    urls = tuple(dict.fromkeys(parse_url(part.strip()) for part in text.split(",")))
+    if len(urls) > MAX_NODES:
+        raise InvalidInputError(f"too many node URLs: {len(urls)} (at most {MAX_NODES})")
+    if len({url.scheme for url in urls}) > 1:
         raise InvalidInputError("node URLs must not mix http and https")
-    return found
+    return urls
 
 
-def merged(given: Sequence[URL], learnt: Iterable[object]) -> tuple[URL, ...]:
+def merge_nodes(configured: Sequence[URL], advertised: Iterable[object]) -> tuple[URL, ...]:
     """Return the configured nodes followed by the acceptable advertised ones, up to `MAX_NODES`."""
-    nodes = dict.fromkeys(given)
-    local = any(is_local(url) for url in given)
-    for text in learnt:
+    nodes = dict.fromkeys(configured)
+    allow_local = any(is_local(url) for url in configured)
+    for text in advertised:
         try:
             url = parse_url(text) if isinstance(text, str) and len(text) <= 256 else None
         except InvalidInputError:
             url = None
-        if url is not None and url.scheme == given[0].scheme and (local or not is_local(url)) and len(nodes) < MOST:
+        if (
+            url is not None
+            and url.scheme == configured[0].scheme
+            and (allow_local or not is_local(url))
+            and len(nodes) < MAX_NODES
+        ):
             nodes[url] = None
     return tuple(nodes)
 
@@ -69,17 +74,17 @@ def is_local(url: URL) -> bool:
         numeric = _NUMBER.fullmatch(host.rpartition(".")[2]) is not None
         return numeric or host == "localhost" or host.endswith(".localhost")
     mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
-    return any(each.is_loopback or each.is_unspecified or each.is_link_local for each in (address, mapped or address))
+    return any(ip.is_loopback or ip.is_unspecified or ip.is_link_local for ip in (address, mapped or address))
 
 
-class Nodes:
+class NodePool:
     """The known nodes in failover order."""
 
-    def __init__(self, given: Sequence[URL]) -> None:
-        self.given = tuple(given)
-        self.on_leave: Callable[[URL], None] = lambda _: None
+    def __init__(self, configured: Sequence[URL]) -> None:
+        self.configured = tuple(configured)
+        self.on_demote: Callable[[URL], None] = lambda _: None
         """Called with each node that is moved to the end."""
-        self._order = list(given)
+        self._order = list(configured)
 
     def __len__(self) -> int:
         return len(self._order)
@@ -93,22 +98,22 @@ class Nodes:
         return self._order[0]
 
     @property
-    def several(self) -> bool:
+    def can_fail_over(self) -> bool:
         """Whether there is more than one node."""
         return len(self._order) > 1
 
-    def leave(self, node: URL) -> None:
+    def demote(self, node: URL) -> None:
         """Move a failed node to the end."""
-        if node in self._order and self.several:
+        if node in self._order and self.can_fail_over:
             self._order.remove(node)
             self._order.append(node)
-            self.on_leave(node)
+            self.on_demote(node)
 
-    def turn_to(self, node: URL) -> None:
+    def prefer(self, node: URL) -> None:
         """Move `node` to the front, without treating the others as failed."""
         self._order.sort(key=lambda url: url != node)
 
-    def learn(self, learnt: Iterable[object]) -> None:
+    def update(self, advertised: Iterable[object]) -> None:
         """Replace the advertised nodes, keeping the order of those that are already known."""
-        nodes = merged(self.given, learnt)
+        nodes = merge_nodes(self.configured, advertised)
         self._order = [*(url for url in self._order if url in nodes), *(url for url in nodes if url not in self._order)]

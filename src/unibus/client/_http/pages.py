@@ -7,35 +7,35 @@ from dataclasses import dataclass
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import UnibusError
+from unibus.model.api.schemas import RecordsPage
 from unibus.model.records import Record, read_records
-from unibus.model.wire import RecordsPage
-from unibus.tasks import end_tasks, spread
+from unibus.tasks import cancel_tasks, map_in_threads
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class LogPage:
     """Parsed records and the head that the server reports. A parse error takes the last position."""
 
     records: Sequence[Record | UnibusError]
     head: Head
 
 
-async def read_pages(fetch: Callable[[int], Awaitable[RecordsPage]], after: int) -> AsyncGenerator[Page, None]:
+async def read_pages(fetch: Callable[[int], Awaitable[RecordsPage]], after: int) -> AsyncGenerator[LogPage, None]:
     """Yield the pages after record `after`, until one is empty or reaches its reported head.
 
     Close the generator when leaving it early, to cancel the prefetch.
     """
-    fetching = asyncio.ensure_future(fetch(after))
+    prefetch = asyncio.ensure_future(fetch(after))
     try:
         while True:
-            found = await fetching
-            after += len(found.records)
-            last = not found.records or after >= found.head.sequence
-            if not last:
-                fetching = asyncio.ensure_future(fetch(after))
-            records = await spread(read_records, [text.encode() for text in found.records])
-            yield Page(records, Head(found.head.sequence, unb64u(found.head.hash, size=32)))
-            if last:
+            page = await prefetch
+            after += len(page.records)
+            is_last = not page.records or after >= page.head.sequence
+            if not is_last:
+                prefetch = asyncio.ensure_future(fetch(after))
+            records = await map_in_threads(read_records, [text.encode() for text in page.records])
+            yield LogPage(records, Head(page.head.sequence, unb64u(page.head.hash, size=32)))
+            if is_last:
                 return
     finally:
-        await end_tasks(fetching)
+        await cancel_tasks(prefetch)

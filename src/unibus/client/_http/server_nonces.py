@@ -13,41 +13,41 @@ from unibus.crypto.httpsig import is_server_nonce
 
 T = TypeVar("T")
 
-FRESH = 60.0
+NONCE_TTL = 60.0
 """Seconds for which a nonce is used. An idle node accepts it for twice as long."""
-AVOIDED = 10.0
+REJECTION_COOLDOWN = 10.0
 """Seconds without nonces for an address that rejected one: it may be a load balancer."""
-MOST = 100
+MAX_ADDRESSES = 100
 
 
-class ServerNonces:
+class ServerNonceCache:
     """The latest nonce of each node. `clock` returns monotonic seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._heard: dict[URL, tuple[str, float]] = {}
-        self._refused: dict[URL, float] = {}
+        self._nonces: dict[URL, tuple[str, float]] = {}
+        self._rejected_at: dict[URL, float] = {}
 
-    def of(self, node: URL) -> str | None:
+    def get(self, node: URL) -> str | None:
         """Return a nonce that `node` is likely to accept, if there is one."""
         now = self._clock()
-        if now - self._refused.get(node, -AVOIDED) < AVOIDED:
+        if now - self._rejected_at.get(node, -REJECTION_COOLDOWN) < REJECTION_COOLDOWN:
             return None
-        nonce, heard = self._heard.get(node, ("", -FRESH))
-        return nonce if now - heard < FRESH else None
+        nonce, received_at = self._nonces.get(node, ("", -NONCE_TTL))
+        return nonce if now - received_at < NONCE_TTL else None
 
-    def heard(self, node: URL, values: Sequence[str]) -> None:
+    def update(self, node: URL, values: Sequence[str]) -> None:
         """Cache the value of a response's nonce header, if it is exactly one valid nonce."""
         if len(values) == 1 and is_server_nonce(values[0]):
-            _remember(self._heard, node, (values[0], self._clock()))
+            _put_bounded(self._nonces, node, (values[0], self._clock()))
 
-    def refused(self, node: URL) -> None:
+    def record_rejection(self, node: URL) -> None:
         """Record that `node` rejected its nonce."""
-        _remember(self._refused, node, self._clock())
+        _put_bounded(self._rejected_at, node, self._clock())
 
 
-def _remember(known: dict[URL, T], node: URL, what: T) -> None:
-    known.pop(node, None)  # reinsert as the newest entry
-    known[node] = what
-    if len(known) > MOST:
-        del known[next(iter(known))]
+def _put_bounded(cache: dict[URL, T], node: URL, value: T) -> None:
+    cache.pop(node, None)  # reinsert as the newest entry
+    cache[node] = value
+    if len(cache) > MAX_ADDRESSES:
+        del cache[next(iter(cache))]

@@ -3,11 +3,17 @@
 import ssl
 from pathlib import Path
 
-from unibus.crypto.trust import trusting
-from unibus.errors import CertificateRejectedError, InvalidInputError, KeyStoreError, reason_of, reason_untrusted
+from unibus.crypto.trust import create_client_context
+from unibus.errors import (
+    CertificateRejectedError,
+    InvalidInputError,
+    KeyStoreError,
+    describe_certificate_error,
+    describe_os_error,
+)
 
 
-def make_context(ca: Path | str | None = None, certificate: Path | None = None) -> ssl.SSLContext:
+def create_tls_context(ca: Path | str | None = None, certificate: Path | None = None) -> ssl.SSLContext:
     """Create a context for TLS 1.2 or newer.
 
     Args:
@@ -18,7 +24,7 @@ def make_context(ca: Path | str | None = None, certificate: Path | None = None) 
         KeyStoreError: A file cannot be loaded.
     """
     try:
-        context = trusting(ca)
+        context = create_client_context(ca)
     except OSError as error:
         raise KeyStoreError(f"cannot load the CA certificates in {ca}: {_reason(error)}") from error
     if certificate is not None:
@@ -29,10 +35,10 @@ def make_context(ca: Path | str | None = None, certificate: Path | None = None) 
     return context
 
 
-def chosen_context(tls: ssl.SSLContext | None, ca: Path | str | None) -> ssl.SSLContext | None:
+def resolve_tls_context(tls: ssl.SSLContext | None, ca: Path | str | None) -> ssl.SSLContext | None:
     """Validate the `tls` and `ca` arguments of `unibus.connect` and return the context to use."""
     if tls is None:
-        return None if ca is None else make_context(ca)
+        return None if ca is None else create_tls_context(ca)
     if ca is not None:
         raise InvalidInputError("pass either tls or ca, not both")
     if tls.verify_mode != ssl.CERT_REQUIRED or not tls.check_hostname:
@@ -42,12 +48,14 @@ def chosen_context(tls: ssl.SSLContext | None, ca: Path | str | None) -> ssl.SSL
     return tls
 
 
-def refused(where: object, error: ssl.SSLCertVerificationError) -> CertificateRejectedError:
+def certificate_error(address: object, error: ssl.SSLCertVerificationError) -> CertificateRejectedError:
     """Return the error for a certificate that failed verification."""
-    return CertificateRejectedError(f"the certificate of {where} is not trusted: {reason_untrusted(error, '--ca')}")
+    return CertificateRejectedError(
+        f"the certificate of {address} is not trusted: {describe_certificate_error(error, '--ca')}"
+    )
 
 
 def _reason(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
         return "no valid PEM data"
-    return reason_of(error)
+    return describe_os_error(error)

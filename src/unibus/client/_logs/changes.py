@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pydantic import ValidationError
 
 from unibus.client._http.api import ControlApi
-from unibus.client._logs.conflicts import until_first
+from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.keyring import Keyring
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.replica import LogReplica
 from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
@@ -41,21 +41,21 @@ from unibus.model.bodies import (
     RoomRemove,
     RoomRole,
     RoomRotate,
-    Strict,
+    StrictModel,
     UserJoin,
     UserRevoke,
 )
 from unibus.model.directory import Directory
 from unibus.model.names import check_handle, check_room_name
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record, room_id, room_log, write_record
-from unibus.model.room import Room
-from unibus.model.room_rules import check_not_full
+from unibus.model.room import VerifiedRoom
+from unibus.model.room.rules import check_not_full
 
-Random = Callable[[int], bytes]
+RandomBytes = Callable[[int], bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class SignedChange:
     """A signed record, its sealed keys by recipient, and the number and key of the epoch it starts, if any."""
 
     log: str
@@ -65,22 +65,22 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Signer:
+class RecordSigner:
     """Builds signed records for one identity. `timestamp` is in Unix seconds."""
 
     identity: Identity
-    at: int
-    random: Random
+    timestamp: int
+    random: RandomBytes
 
-    def found(self, handle: str) -> Change:
+    def create_bus(self, handle: str) -> SignedChange:
         """Sign a genesis record, with this identity as the first admin."""
         body = BusCreate(handle=check_handle(handle), card=self.identity.card(), salt=b64u(self.random(16)))
-        return self.in_directory(Directory(), body)
+        return self.sign_directory_record(Directory(), body)
 
-    def in_directory(self, directory: Directory, body: Strict) -> Change:
+    def sign_directory_record(self, directory: Directory, body: StrictModel) -> SignedChange:
         """Sign the directory's next record."""
-        raw = write_record(self.identity.signing, directory.bus, DIRECTORY, directory.head, body, at=self.at)
-        return Change(DIRECTORY, raw, {})
+        raw = write_record(self.identity.signing, directory.bus, DIRECTORY, directory.head, body, at=self.timestamp)
+        return SignedChange(DIRECTORY, raw, {})
 
     def join(self, token: InviteToken, head: Head, handle: str) -> bytes:
         """Sign the record that redeems an invite."""
@@ -90,65 +90,71 @@ class Signer:
             card=self.identity.card(),
             proof=token.prove(self.identity.user),
         )
-        return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.at)
+        return write_record(self.identity.signing, token.bus, DIRECTORY, head, body, at=self.timestamp)
 
-    def in_room(
+    def sign_room_record(
         self,
-        room: Room,
+        room: VerifiedRoom,
         directory: Directory,
-        body: Strict,
+        body: StrictModel,
         sealed: dict[str, bytes] | None = None,
         epoch: tuple[int, bytes] | None = None,
-    ) -> Change:
+    ) -> SignedChange:
         """Sign a room's next record."""
         log = room_log(room.id)
         signing, head = self.identity.signing, directory.head
-        raw = write_record(signing, room.bus, log, room.head, body, at=self.at, directory=head)
-        return Change(log, raw, sealed or {}, epoch)
+        raw = write_record(signing, room.bus, log, room.head, body, at=self.timestamp, directory=head)
+        return SignedChange(log, raw, sealed or {}, epoch)
 
-    def create_room(self, directory: Directory, name: str, history: History) -> tuple[str, Change]:
+    def create_room(self, directory: Directory, name: str, history: History) -> tuple[str, SignedChange]:
         """Return the id and first record of a new room."""
         if directory.bus is None:
             raise ConstraintError("this bus has no users yet")
         salt = b64u(self.random(16))
-        room = Room(directory.bus, room_id(directory.bus, self.identity.user, salt))
-        epoch, key, sealed = self._epoch(room, None, {self.identity.user}, directory)
+        room = VerifiedRoom(directory.bus, room_id(directory.bus, self.identity.user, salt))
+        epoch, key, sealed = self._next_epoch(room, None, {self.identity.user}, directory)
         body = RoomCreate(
             name=check_room_name(name), salt=salt, history=history, epoch=epoch, sealed=b64u(sealed_digest(sealed))
         )
-        return room.id, self.in_room(room, directory, body, sealed, key)
+        return room.id, self.sign_room_record(room, directory, body, sealed, key)
 
-    def add(self, room: Room, directory: Directory, current: bytes, user: str, role: RoomRole) -> Change:
+    def add(
+        self, room: VerifiedRoom, directory: Directory, current_key: bytes, user: str, role: RoomRole
+    ) -> SignedChange:
         """Sign the addition of `user`, starting a new epoch if history is private or a rotation is due."""
         check_not_full(room)
         if room.history == "since-join" or room.rotation_due(directory):
-            epoch, key, sealed = self._epoch(room, current, {*room.members(directory), user}, directory)
+            epoch, key, sealed = self._next_epoch(room, current_key, {*room.members(directory), user}, directory)
         else:
             epoch, key = None, None
-            sealed = _seal(current, room.epoch_ref(room.epoch.number), [user], directory)
+            sealed = _seal(current_key, room.epoch_ref(room.epoch.number), [user], directory)
         body = RoomAdd(user=user, role=role, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
-        return self.in_room(room, directory, body, sealed, key)
+        return self.sign_room_record(room, directory, body, sealed, key)
 
-    def remove(self, room: Room, directory: Directory, current: bytes, user: str) -> Change:
+    def remove(self, room: VerifiedRoom, directory: Directory, current_key: bytes, user: str) -> SignedChange:
         """Sign the removal of `user`, with a new key for the remaining members."""
-        epoch, key, sealed = self._epoch(room, current, set(room.members(directory)) - {user}, directory)
+        epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)) - {user}, directory)
         body = RoomRemove(user=user, epoch=epoch, sealed=b64u(sealed_digest(sealed)))
-        return self.in_room(room, directory, body, sealed, key)
+        return self.sign_room_record(room, directory, body, sealed, key)
 
-    def rotate(self, room: Room, directory: Directory, current: bytes) -> Change:
+    def rotate(self, room: VerifiedRoom, directory: Directory, current_key: bytes) -> SignedChange:
         """Sign a key rotation for the active members."""
-        epoch, key, sealed = self._epoch(room, current, set(room.members(directory)), directory)
+        epoch, key, sealed = self._next_epoch(room, current_key, set(room.members(directory)), directory)
         body = RoomRotate(epoch=epoch, sealed=b64u(sealed_digest(sealed)))
-        return self.in_room(room, directory, body, sealed, key)
+        return self.sign_room_record(room, directory, body, sealed, key)
 
-    def _epoch(
-        self, room: Room, current: bytes | None, members: Iterable[str], directory: Directory
+    def _next_epoch(
+        self, room: VerifiedRoom, current_key: bytes | None, members: Iterable[str], directory: Directory
     ) -> tuple[Epoch, tuple[int, bytes], dict[str, bytes]]:
         """Return the next epoch's record field, its number and key, and that key sealed to each member."""
         key, number = self.random(KEY_BYTES), len(room.epochs) + 1
         ref = room.epoch_ref(number)
-        linked = link(key, ref, current) if current is not None and room.history == "shared" else None
-        epoch = Epoch(number=number, commitment=b64u(commitment(key, ref)), previous=b64u(linked) if linked else None)
+        previous_link = link(key, ref, current_key) if current_key is not None and room.history == "shared" else None
+        epoch = Epoch(
+            number=number,
+            commitment=b64u(commitment(key, ref)),
+            previous=b64u(previous_link) if previous_link else None,
+        )
         return epoch, (number, key), _seal(key, ref, members, directory)
 
 
@@ -159,18 +165,18 @@ def _seal(key: bytes, ref: EpochRef, users: Iterable[str], directory: Directory)
 class LogWriter:
     """Appends records as one identity, and adds the keys of the epochs it starts to `keyring`."""
 
-    def __init__(self, api: ControlApi, identity: Identity, replica: Replica, keyring: Keyring) -> None:
+    def __init__(self, api: ControlApi, identity: Identity, replica: LogReplica, keyring: Keyring) -> None:
         self._identity = identity
         self._api = api
         self._replica = replica
         self._keyring = keyring
-        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    def signer(self) -> Signer:
+    def signer(self) -> RecordSigner:
         """Return a signer for this identity and the current time."""
-        return Signer(self._identity, int(time.time()), secrets.token_bytes)
+        return RecordSigner(self._identity, int(time.time()), secrets.token_bytes)
 
-    async def append(self, build: Callable[[], Awaitable[Change | None]], log: str | None = DIRECTORY) -> None:
+    async def append(self, build: Callable[[], Awaitable[SignedChange | None]], log: str | None = DIRECTORY) -> None:
         """Sync the logs, then append the change that `build` signs.
 
         Changes to one log are serialized, because concurrent ones would force each other to be signed again.
@@ -179,10 +185,10 @@ class LogWriter:
             build: Called for each attempt. Returns None if the change is no longer needed.
             log: The log to extend, or None for a new one.
         """
-        async with contextlib.nullcontext() if log is None else self._turns[log]:
+        async with contextlib.nullcontext() if log is None else self._locks[log]:
             await self._append(build, log)
 
-    async def _append(self, build: Callable[[], Awaitable[Change | None]], log: str | None) -> None:
+    async def _append(self, build: Callable[[], Awaitable[SignedChange | None]], log: str | None) -> None:
         async def attempt() -> None:
             await self._replica.sync_directory()
             if log not in (None, DIRECTORY):
@@ -190,8 +196,8 @@ class LogWriter:
             try:
                 change = await build()
             except ValidationError as error:  # an unknown role, for example
-                amiss = error.errors(include_url=False)[0]
-                raise InvalidInputError(f"{'.'.join(map(str, amiss['loc']))}: {amiss['msg'].lower()}") from error
+                detail = error.errors(include_url=False)[0]
+                raise InvalidInputError(f"{'.'.join(map(str, detail['loc']))}: {detail['msg'].lower()}") from error
             if change is None:
                 return
             try:
@@ -199,17 +205,17 @@ class LogWriter:
             except HeadConflictError:
                 # An earlier attempt may have succeeded with its response lost. Signing again would apply the change
                 # twice.
-                if not await self._may_stand(change):
+                if not await self._was_appended(change):
                     raise
-            await self._appended(change)
+            await self._confirm(change)
 
-        await until_first(attempt)
+        await retry_on_conflict(attempt)
 
-    async def _appended(self, change: Change) -> None:
+    async def _confirm(self, change: SignedChange) -> None:
         """Read the record back. A false acknowledgement could keep a former member's key in use."""
         record = read_record(change.record)
         try:
-            stands = await self._stands(change)
+            in_log = await self._is_in_log(change)
         except NotFoundError:
             if isinstance(record.body, RoomLeave):
                 return  # we just lost access by leaving; anyone else's removal must be visible
@@ -218,17 +224,17 @@ class LogWriter:
             if record.body == UserRevoke(user=record.signer):
                 return  # we just revoked ourselves
             raise
-        if not stands:
+        if not in_log:
             raise VerificationError("the server acknowledged a record that is not in its log")
         if change.epoch is not None:
             self._keyring.add(change.log.removeprefix(ROOM_PREFIX), *change.epoch)
 
-    async def _may_stand(self, change: Change) -> bool:
+    async def _was_appended(self, change: SignedChange) -> bool:
         try:
-            return await self._stands(change)
+            return await self._is_in_log(change)
         except NotFoundError:
             return False  # the room does not exist yet, or we were removed and the next attempt will fail
 
-    async def _stands(self, change: Change) -> bool:
+    async def _is_in_log(self, change: SignedChange) -> bool:
         record = read_record(change.record)
         return (await self._replica.sync(change.log)).head_at(record.sequence) == record.head

@@ -10,22 +10,22 @@ from typing import TypeVar
 
 from unibus.errors import HeadConflictError
 
-WITHIN = 30.0
-_AT_ONCE = 4
-_PAUSE = 0.05  # seconds
+CONFLICT_TIMEOUT = 30.0
+_IMMEDIATE_ATTEMPTS = 4
+_MAX_RETRY_DELAY = 0.05  # seconds
 T = TypeVar("T")
 
 
-async def until_first(attempt: Callable[[], Awaitable[T]], within: float = WITHIN) -> T:
+async def retry_on_conflict(attempt: Callable[[], Awaitable[T]], timeout: float = CONFLICT_TIMEOUT) -> T:
     """Call `attempt` until it stops raising `HeadConflictError`, for up to `timeout` seconds."""
     loop = asyncio.get_running_loop()
-    tries, until = 0, loop.time() + within
+    attempts, deadline = 0, loop.time() + timeout
     while True:
         try:
             return await attempt()
         except HeadConflictError:
-            tries += 1
-            if loop.time() >= until:
+            attempts += 1
+            if loop.time() >= deadline:
                 raise
-        if tries >= _AT_ONCE:
-            await asyncio.sleep(random.uniform(0.0, _PAUSE))  # noqa: S311 - jitter
+        if attempts >= _IMMEDIATE_ATTEMPTS:
+            await asyncio.sleep(random.uniform(0.0, _MAX_RETRY_DELAY))  # noqa: S311 - jitter

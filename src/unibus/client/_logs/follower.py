@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from unibus.client._logs.keyring import Keyring
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.replica import LogReplica
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-MOST_WAITING = 64
+MAX_PENDING_RECORDS = 64
 """Announced records to queue per log. Beyond that, the log is fetched instead."""
 
 log = logging.getLogger("unibus.client")
@@ -32,74 +32,74 @@ class RoomListener(Protocol):
     def mark_stale(self) -> None:
         """Require a log sync before the next send."""
 
-    def end(self, error: UnibusError) -> None:
+    def fail(self, error: UnibusError) -> None:
         """Fail all current sends and reads with `error`."""
 
 
-class Following:
+class LogFollower:
     """Keeps `replica` and `keyring` up to date with announcements.
 
     `accepts_records` is set when announcements are authenticated as strongly as HTTP responses.
     """
 
-    def __init__(self, replica: Replica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
+    def __init__(self, replica: LogReplica, keyring: Keyring, rooms: Mapping[str, RoomListener]) -> None:
         self._replica = replica
         self._keyring = keyring
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
-        self.takes_records = False
-        self._news: dict[str, list[bytes] | None] = {}
+        self.accepts_records = False
+        self._pending: dict[str, list[bytes] | None] = {}
         """Announced records by log, or None if the log must be fetched."""
 
     async def close(self) -> None:
         """Stop following."""
-        await end_tasks(*self.tasks.values())
+        await cancel_tasks(*self.tasks.values())
 
-    def announced(self, told: object) -> None:
+    def on_announcement(self, announcement: object) -> None:
         """Schedule an update of the log that an untrusted announcement names."""
-        if not isinstance(told, dict):
+        if not isinstance(announcement, dict):
             return
-        name, record, sealed = told.get("log"), told.get("record"), told.get("sealed")
-        if not isinstance(name, str) or self._replica.held(name) is None:
+        name, record, sealed = announcement.get("log"), announcement.get("record"), announcement.get("sealed")
+        if not isinstance(name, str) or self._replica.get_state(name) is None:
             return
         if isinstance(sealed, str):
             self._keyring.offer(name.removeprefix(ROOM_PREFIX), sealed)
-        raw = record.encode("ascii", "replace") if self.takes_records and isinstance(record, str) else None
-        self._begin_to_follow(name, raw)
+        raw = record.encode("ascii", "replace") if self.accepts_records and isinstance(record, str) else None
+        self._schedule(name, raw)
 
     def catch_up(self) -> None:
         """Fetch all logs in use, because announcements are lost while disconnected."""
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
-            self._begin_to_follow(name)
+            self._schedule(name)
 
-    def _begin_to_follow(self, name: str, record: bytes | None = None) -> None:
-        waiting = self._news.setdefault(name, [])
-        if record is None or waiting is None or len(waiting) == MOST_WAITING:
-            self._news[name] = None
+    def _schedule(self, name: str, record: bytes | None = None) -> None:
+        pending = self._pending.setdefault(name, [])
+        if record is None or pending is None or len(pending) == MAX_PENDING_RECORDS:
+            self._pending[name] = None
         else:
-            waiting.append(record)
+            pending.append(record)
         if name not in self.tasks:
-            self.tasks[name] = asyncio.create_task(self._follow_news(name), name=f"follow {name}")
+            self.tasks[name] = asyncio.create_task(self._process_pending(name), name=f"follow {name}")
 
-    async def _follow_news(self, name: str) -> None:
+    async def _process_pending(self, name: str) -> None:
         try:
-            while name in self._news:
-                await self._follow(name, self._news.pop(name))
+            while name in self._pending:
+                await self._update(name, self._pending.pop(name))
         finally:
             del self.tasks[name]
 
-    async def _follow(self, name: str, records: list[bytes] | None) -> None:
+    async def _update(self, name: str, records: list[bytes] | None) -> None:
         try:
-            if records is None or not await self._replica.take_announced(name, records):
+            if records is None or not await self._replica.apply_announced(name, records):
                 await self._replica.sync(name)
         except (NotFoundError, UnknownUserError) as error:
             for room_id, room in self._rooms.items():
                 if isinstance(error, UnknownUserError) or room_id == name.removeprefix(ROOM_PREFIX):
-                    room.end(error)
+                    room.fail(error)
         except UnibusError as error:
             for room_id, room in self._rooms.items():
                 if name in {DIRECTORY, room_log(room_id)}:
                     if isinstance(error, VerificationError):
-                        room.end(error)  # readers and senders must learn that the server is misbehaving
+                        room.fail(error)  # readers and senders must learn that the server is misbehaving
                     room.mark_stale()
             log.warning("cannot update the %s log: %s (%s)", name, error.message, error.code)

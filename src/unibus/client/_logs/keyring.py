@@ -4,11 +4,11 @@ from contextlib import suppress
 from copy import copy
 
 from unibus.client._http.api import ControlApi
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.replica import LogReplica
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity
-from unibus.crypto.roomkey import follow_link, open_sealed, pair_key
+from unibus.crypto.roomkey import derive_pairwise_key, follow_link, open_sealed
 from unibus.errors import (
     HistoryUnreadableError,
     InvalidInputError,
@@ -17,30 +17,30 @@ from unibus.errors import (
     SealedKeyMissingError,
     UnibusError,
 )
+from unibus.model.api.schemas import KeysPage
 from unibus.model.records import room_log
-from unibus.model.room import Room
-from unibus.model.wire import KeysPage
+from unibus.model.room import VerifiedRoom
 
 
 class Keyring:
     """Keys by room and epoch, fetched when they are first needed."""
 
-    def __init__(self, api: ControlApi, identity: Identity, replica: Replica) -> None:
+    def __init__(self, api: ControlApi, identity: Identity, replica: LogReplica) -> None:
         self._api = api
         self._replica = replica
         self._identity = identity
         self._keys: dict[tuple[str, int], bytes] = {}
-        self._unfit: dict[tuple[str, int], SealedKeyInvalidError] = {}
-        self._closed: dict[tuple[str, int], tuple[int, UnibusError]] = {}
+        self._invalid_keys: dict[tuple[str, int], SealedKeyInvalidError] = {}
+        self._unreadable: dict[tuple[str, int], tuple[int, UnibusError]] = {}
         """Epochs that cannot be decrypted: the room's log sequence at that time, and the error.
 
         Errors are copied before raising, because a reused exception accumulates tracebacks and keeps their locals
         alive.
         """
-        self._fetched: dict[str, int] = {}
-        self._offered: dict[str, str] = {}
+        self._fetch_cursors: dict[str, int] = {}
+        self._announced_keys: dict[str, str] = {}
 
-    def known(self, room: str, epoch: int) -> bytes | None:
+    def get_cached(self, room: str, epoch: int) -> bytes | None:
         """Return a cached key, or None."""
         return self._keys.get((room, epoch))
 
@@ -51,18 +51,18 @@ class Keyring:
     def clear(self) -> None:
         """Forget all keys."""
         self._keys.clear()
-        self._unfit.clear()
-        self._fetched.clear()
+        self._invalid_keys.clear()
+        self._fetch_cursors.clear()
 
     def offer(self, room: str, sealed: str) -> None:
         """Store an untrusted sealed key from an announcement, to try before fetching one."""
-        self._offered[room] = sealed
+        self._announced_keys[room] = sealed
 
-    def paired(self, key: bytes, public: bytes) -> bytes:
+    def derive_pair_key(self, key: bytes, public: bytes) -> bytes:
         """Derive from a room key the pairwise key shared with the owner of the sealing key `public`."""
-        return pair_key(key, self._identity, public)
+        return derive_pairwise_key(key, self._identity, public)
 
-    async def key(self, room: Room, epoch: int) -> bytes:
+    async def get_key(self, room: VerifiedRoom, epoch: int) -> bytes:
         """Return the key of `epoch`.
 
         Raises:
@@ -71,43 +71,43 @@ class Keyring:
             SealedKeyInvalidError: The sealed key does not match the commitment in the log.
             HistoryUnreadableError: A link between a later epoch and this one is invalid.
         """
-        found = self.known(room.id, epoch)
-        if found is not None:
-            return found
+        key = self.get_cached(room.id, epoch)
+        if key is not None:
+            return key
         head = room.head.sequence
-        at, why = self._closed.get((room.id, epoch), (0, None))
-        if why is not None and at == head:
-            raise copy(why)
-        found = await self._look_up(room, epoch)
-        if found is None and self._lacks(room, self._source_epoch(room, epoch)) and self._api.nodes.several:
+        failed_at, error = self._unreadable.get((room.id, epoch), (0, None))
+        if error is not None and failed_at == head:
+            raise copy(error)
+        key = await self._load(room, epoch)
+        if key is None and self._is_withheld(room, self._source_epoch(room, epoch)) and self._api.nodes.can_fail_over:
             # This node may lag behind the one that served the log. Switch to a node that has caught up.
-            await self._api.records(room_log(room.id), room.head.sequence, room.head.sequence)
-            found = await self._look_up(room, epoch)
-        if found is not None:
-            return found
+            await self._api.get_records(room_log(room.id), room.head.sequence, room.head.sequence)
+            key = await self._load(room, epoch)
+        if key is not None:
+            return key
         source = self._source_epoch(room, epoch)
-        if self._lacks(room, source):
+        if self._is_withheld(room, source):
             raise SealedKeyMissingError(f"the server withholds the key of epoch {source} of room {room.name!r}")
         if (room.id, source) in self._keys:
-            why = self._broken_link(room, source)
+            error = self._broken_link_error(room, source)
         else:
-            why = self._unfit.get((room.id, source)) or NotFoundError(
+            error = self._invalid_keys.get((room.id, source)) or NotFoundError(
                 f"epoch {epoch} of room {room.name!r} is from before you joined"
             )
-        if not self._lacks(room, room.epoch.number):
+        if not self._is_withheld(room, room.epoch.number):
             # Keys only arrive with records, so fetching again is pointless until the log grows.
-            self._closed[room.id, epoch] = head, why
-        raise copy(why)
+            self._unreadable[room.id, epoch] = head, error
+        raise copy(error)
 
-    def _source_epoch(self, room: Room, epoch: int) -> int:
+    def _source_epoch(self, room: VerifiedRoom, epoch: int) -> int:
         """Return the epoch whose key should lead to that of `epoch`: with shared history, the nearest one we hold."""
         if room.history == "shared":
             for number in range(epoch, room.epoch.number + 1):
-                if (room.id, number) in self._keys or room.holds(self._identity.user, number):
+                if (room.id, number) in self._keys or room.has_key(self._identity.user, number):
                     return number
         return epoch
 
-    def _broken_link(self, room: Room, epoch: int) -> HistoryUnreadableError:
+    def _broken_link_error(self, room: VerifiedRoom, epoch: int) -> HistoryUnreadableError:
         signer = room.epochs[epoch].signer
         return HistoryUnreadableError(
             f"cannot decrypt the history of room {room.name!r} before key epoch {epoch}: "
@@ -117,72 +117,72 @@ class Keyring:
             signer=signer,
         )
 
-    async def _look_up(self, room: Room, epoch: int) -> bytes | None:
-        if epoch == room.epoch.number and room.id in self._offered:
+    async def _load(self, room: VerifiedRoom, epoch: int) -> bytes | None:
+        if epoch == room.epoch.number and room.id in self._announced_keys:
             with suppress(SealedKeyInvalidError):
-                self.add(room.id, epoch, self._open(room, epoch, self._offered.pop(room.id)))
-        if self.known(room.id, epoch) is None:
+                self.add(room.id, epoch, self._unseal(room, epoch, self._announced_keys.pop(room.id)))
+        if self.get_cached(room.id, epoch) is None:
             await self._fetch(room)
         self._follow_links(room)
-        return self.known(room.id, epoch)
+        return self.get_cached(room.id, epoch)
 
-    def _lacks(self, room: Room, epoch: int) -> bool:
+    def _is_withheld(self, room: VerifiedRoom, epoch: int) -> bool:
         """Return whether the log says that the key was sealed to us, but the server has not provided it."""
-        known = (room.id, epoch) in self._keys or (room.id, epoch) in self._unfit
-        return not known and room.holds(self._identity.user, epoch)
+        received = (room.id, epoch) in self._keys or (room.id, epoch) in self._invalid_keys
+        return not received and room.has_key(self._identity.user, epoch)
 
-    async def current(self, room: Room) -> bytes:
+    async def get_current_key(self, room: VerifiedRoom) -> bytes:
         """Return the key of the epoch that is current at the time of return. See `get_key` for the errors."""
         while True:
             number = room.epoch.number
-            key = await self.key(room, number)
+            key = await self.get_key(room, number)
             if room.epoch.number == number:
                 return key
 
-    async def _fetch(self, room: Room) -> None:
+    async def _fetch(self, room: VerifiedRoom) -> None:
         while True:
-            after = self._fetched.get(room.id, 0)
-            page = await self._page(room.id, after)
+            after = self._fetch_cursors.get(room.id, 0)
+            page = await self._fetch_page(room.id, after)
             for item in page.keys:
                 if not after < item.sequence <= room.head.sequence:
                     return  # beyond the verified log; fetched again after the next sync
                 epoch = room.epoch_at(item.sequence)
                 try:
-                    self._keys[room.id, epoch] = self._open(room, epoch, item.sealed)
+                    self._keys[room.id, epoch] = self._unseal(room, epoch, item.sealed)
                 except SealedKeyInvalidError as error:
                     # One invalid key must not make later epochs unreadable.
-                    self._unfit[room.id, epoch] = error
-                after = self._fetched[room.id] = item.sequence
-            if not page.keys or (after >= room.epoch.began and (room.id, room.epoch.number) in self._keys):
+                    self._invalid_keys[room.id, epoch] = error
+                after = self._fetch_cursors[room.id] = item.sequence
+            if not page.keys or (after >= room.epoch.start_sequence and (room.id, room.epoch.number) in self._keys):
                 return  # keys come in order, so none is missing before the newest
 
-    async def _page(self, room: str, after: int) -> KeysPage:
-        denied: Head | None = None
+    async def _fetch_page(self, room: str, after: int) -> KeysPage:
+        denied_at: Head | None = None
         while True:
             try:
-                return await self._api.keys(room_log(room), after)
+                return await self._api.get_keys(room_log(room), after)
             except NotFoundError:
                 # Check the log. Trusting a 404 would let the server hide all messages whose keys are not cached.
                 head = (await self._replica.sync_room(room)).head
-                if head == denied:
+                if head == denied_at:
                     return KeysPage(keys=[])
-                denied = head  # we may have been removed and added again
+                denied_at = head  # we may have been removed and added again
 
-    def _open(self, room: Room, epoch: int, text: str) -> bytes:
+    def _unseal(self, room: VerifiedRoom, epoch: int, text: str) -> bytes:
         try:
             sealed = unb64u(text)
         except InvalidInputError as error:
             raise SealedKeyInvalidError(f"the server returned a malformed sealed key for epoch {epoch}") from error
         return open_sealed(self._identity, sealed, room.epoch_ref(epoch), room.epochs[epoch].commitment)
 
-    def _follow_links(self, room: Room) -> None:
+    def _follow_links(self, room: VerifiedRoom) -> None:
         for number in range(len(room.epochs), 1, -1):
-            key, linked = self._keys.get((room.id, number)), room.epochs[number].previous
-            if key is None or linked is None or (room.id, number - 1) in self._keys:
+            key, link = self._keys.get((room.id, number)), room.epochs[number].previous
+            if key is None or link is None or (room.id, number - 1) in self._keys:
                 continue
-            committed = room.epochs[number - 1].commitment
+            commitment = room.epochs[number - 1].commitment
             try:
-                self._keys[room.id, number - 1] = follow_link(key, room.epoch_ref(number), linked, committed)
+                self._keys[room.id, number - 1] = follow_link(key, room.epoch_ref(number), link, commitment)
             except SealedKeyInvalidError:
                 # Newer epochs stay readable. `get_key` reports the broken link when an older one is needed.
                 continue

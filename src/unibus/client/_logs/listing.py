@@ -8,20 +8,20 @@ from collections.abc import Awaitable, Callable
 
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import NotFoundError, RoomMissingError, VerificationError
-from unibus.model.room import Room
-from unibus.model.wire import RoomsPage
+from unibus.model.api.schemas import RoomsPage
+from unibus.model.room import VerifiedRoom
 from unibus.tasks import for_each
 
-AT_ONCE = 8
-Missing = Callable[[RoomMissingError], None]
+MAX_CONCURRENT_FETCHES = 8
+MissingRoomHandler = Callable[[RoomMissingError], None]
 
 
 async def list_rooms(
-    page_after: Callable[[str], Awaitable[RoomsPage]],
-    memory: TrustStore,
-    fetch: Callable[[str], Awaitable[Room]],
-    on_missing: Missing,
-) -> list[Room]:
+    fetch_page: Callable[[str], Awaitable[RoomsPage]],
+    trust_store: TrustStore,
+    fetch: Callable[[str], Awaitable[VerifiedRoom]],
+    on_missing: MissingRoomHandler,
+) -> list[VerifiedRoom]:
     """Return all rooms, verified and sorted by name.
 
     Args:
@@ -33,30 +33,30 @@ async def list_rooms(
     Raises:
         VerificationError: The listing or a room's log is invalid.
     """
-    found: list[Room] = []
-    met: set[str] = set()
+    rooms: list[VerifiedRoom] = []
+    checked_ids: set[str] = set()
 
-    async def look(room: str) -> None:
+    async def load(room: str) -> None:
         try:
-            found.append(await fetch(room))
+            rooms.append(await fetch(room))
         except NotFoundError:
             return  # no longer a member
         except RoomMissingError as error:
             on_missing(error)
-        met.add(room)
+        checked_ids.add(room)
 
     after = ""
     while True:
-        page = await page_after(after)
-        before = len(met)
+        page = await fetch_page(after)
+        previous_count = len(checked_ids)
         for room in page.rooms:
             if after and room <= after:
                 raise VerificationError("invalid room listing from the server: ids are repeated or out of order")
             after = room
-        await for_each(look, page.rooms, AT_ONCE)
+        await for_each(load, page.rooms, MAX_CONCURRENT_FETCHES)
         if page.next is None:
             break
-        if page.next != after or len(met) == before:
+        if page.next != after or len(checked_ids) == previous_count:
             raise VerificationError("invalid room listing from the server: pagination does not advance")
-    await for_each(look, memory.inside() - met, AT_ONCE)
-    return sorted(found, key=lambda room: (room.name, room.id))
+    await for_each(load, trust_store.joined_rooms() - checked_ids, MAX_CONCURRENT_FETCHES)
+    return sorted(rooms, key=lambda room: (room.name, room.id))

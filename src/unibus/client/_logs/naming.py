@@ -12,15 +12,15 @@ from contextlib import suppress
 from functools import cache, partial
 
 from unibus.client._http.api import ControlApi
-from unibus.client._logs.listing import Missing, list_rooms
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.listing import MissingRoomHandler, list_rooms
+from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import InvalidInputError, NotFoundError, RoomMissingError, VerificationError
 from unibus.model.directory import Directory, User
 from unibus.model.names import ROOM_ID
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
-Fetch = Callable[[str], Awaitable[Room]]
+RoomFetcher = Callable[[str], Awaitable[VerifiedRoom]]
 
 log = logging.getLogger("unibus.client")
 
@@ -31,17 +31,17 @@ def find_user(directory: Directory, handle: str, among: Collection[str] | None =
     Raises:
         NotFoundError: There is no such user.
     """
-    known = directory.users
+    users = directory.users
     if among is None:
-        found = directory.by_handle(handle) or known.get(handle)
-        if found is not None and found.revoked is None:
-            return found
+        candidate = directory.by_handle(handle) or users.get(handle)
+        if candidate is not None and candidate.revoked is None:
+            return candidate
         raise NotFoundError(f"there is no user {handle!r}: see unibus user list")
-    meant = [known[user] for user in among if handle in {user, known[user].handle}]
-    if not meant:
+    matches = [users[user] for user in among if handle in {user, users[user].handle}]
+    if not matches:
         raise NotFoundError(f"{handle!r} is not in this room: see unibus room show ROOM")
     # Handles can be reused, so prefer the active user.
-    return min(meant, key=lambda user: user.revoked is not None)
+    return min(matches, key=lambda user: user.revoked is not None)
 
 
 def pin_user(directory: Directory, handle: str, among: Collection[str] | None = None) -> Callable[[], str]:
@@ -56,41 +56,41 @@ def pin_user(directory: Directory, handle: str, among: Collection[str] | None = 
 class RoomResolver:
     """Finds this identity's rooms by id or name, and pins names in the trust store."""
 
-    def __init__(self, api: ControlApi, replica: Replica, memory: TrustStore) -> None:
+    def __init__(self, api: ControlApi, replica: LogReplica, trust_store: TrustStore) -> None:
         self._api = api
         self._replica = replica
-        self._memory = memory
+        self._trust_store = trust_store
 
-    async def fetch(self, room_id: str) -> Room:
+    async def fetch(self, room_id: str) -> VerifiedRoom:
         """Sync a room's log and check that this identity is a member."""
         room = await self._replica.sync_room(room_id)
         if room.role(self._replica.user, self._replica.directory) is None:
             raise VerificationError(f"the server returned room {room.id}, of which you are not a member")
         return room
 
-    async def fetch_all(self, on_missing: Missing | None = None) -> list[Room]:
+    async def fetch_all(self, on_missing: MissingRoomHandler | None = None) -> list[VerifiedRoom]:
         """Return all rooms of this identity, sorted by name. Missing rooms are logged by default."""
-        return await list_rooms(self._api.rooms, self._memory, self.fetch, on_missing or _log_missing)
+        return await list_rooms(self._api.list_rooms, self._trust_store, self.fetch, on_missing or _log_missing)
 
-    async def resolve(self, name: str) -> Room:
+    async def resolve(self, name: str) -> VerifiedRoom:
         """Return the room with this id or name, or raise NotFoundError."""
         # An id must never resolve to a room that somebody has merely named after it.
         if ROOM_ID.fullmatch(name):
             room = await self.fetch(name)
-            if self._memory.called(room.name) != room.id:
+            if self._trust_store.get_pinned_room(room.name) != room.id:
                 await self.pin(room.name, room.id)
         else:
-            room = await room_named(name, self._memory.called(name), self.fetch, self.fetch_all)
-            self._memory.call(name, room.id)
+            room = await resolve_room_name(name, self._trust_store.get_pinned_room(name), self.fetch, self.fetch_all)
+            self._trust_store.pin_name(name, room.id)
         return room
 
     async def pin(self, name: str, room_id: str) -> None:
         """Pin `name` to a room, unless it is pinned to another room that is still open."""
-        pinned = self._memory.called(name)
+        pinned_id = self._trust_store.get_pinned_room(name)
         with suppress(NotFoundError, RoomMissingError):
-            if pinned is not None and is_called(await self.fetch(pinned), name):
+            if pinned_id is not None and is_active_with_name(await self.fetch(pinned_id), name):
                 return
-        self._memory.call(name, room_id)
+        self._trust_store.pin_name(name, room_id)
 
     async def check_unused(self, name: str) -> None:
         """Raise InvalidInputError if this identity is in a room called `name` that is not archived.
@@ -109,66 +109,70 @@ def _log_missing(error: RoomMissingError) -> None:
     log.warning("%s (%s)", error.message, error.code)
 
 
-async def room_named(
-    name: str, known: str | None, fetch: Fetch, all_rooms: Callable[[], Awaitable[Sequence[Room]]]
-) -> Room:
+async def resolve_room_name(
+    name: str, pinned_id: str | None, fetch: RoomFetcher, fetch_all: Callable[[], Awaitable[Sequence[VerifiedRoom]]]
+) -> VerifiedRoom:
     """Resolve a room name, honoring the id that it is pinned to.
 
     Raises:
         NotFoundError: The name is unknown, ambiguous, or now belongs to a room other than the pinned one.
     """
-    if known is None:
-        return _only(name, await all_rooms())
+    if pinned_id is None:
+        return _find_unique(name, await fetch_all())
     try:
-        before = await fetch(known)
-        if is_called(before, name):
-            return before
-        now = "archived" if before.archived else f"called {before.name!r}"
+        pinned_room = await fetch(pinned_id)
+        if is_active_with_name(pinned_room, name):
+            return pinned_room
+        status = "archived" if pinned_room.archived else f"called {pinned_room.name!r}"
     except NotFoundError:
-        now = "inaccessible"
-    meant = f"{name!r} referred to room {known}, which is now {now}"
+        status = "inaccessible"
+    explanation = f"{name!r} referred to room {pinned_id}, which is now {status}"
     try:
-        found = _only(name, await all_rooms())
+        room = _find_unique(name, await fetch_all())
     except NotFoundError as error:
-        raise NotFoundError(f"{meant}, and {error.message}") from error
-    if found.id != known:
-        raise NotFoundError(f"{meant}; room {found.id} has that name now, so use its id to select it")
-    return found
+        raise NotFoundError(f"{explanation}, and {error.message}") from error
+    if room.id != pinned_id:
+        raise NotFoundError(f"{explanation}; room {room.id} has that name now, so use its id to select it")
+    return room
 
 
-async def resolvable_by_name(rooms: Sequence[Room], called: Callable[[str], str | None], fetch: Fetch) -> set[str]:
+async def resolvable_by_name(
+    rooms: Sequence[VerifiedRoom], get_pinned_id: Callable[[str], str | None], fetch: RoomFetcher
+) -> set[str]:
     """Return the ids of the rooms whose names resolve to them. `rooms` must be the complete list."""
-    alike: defaultdict[str, list[Room]] = defaultdict(list)
+    rooms_by_name: defaultdict[str, list[VerifiedRoom]] = defaultdict(list)
     for room in rooms:
-        alike[room.name].append(room)
-    known = {room.id: room for room in rooms}
+        rooms_by_name[room.name].append(room)
+    rooms_by_id = {room.id: room for room in rooms}
 
-    async def find(room: str) -> Room:
-        return known.get(room) or await fetch(room)
+    async def find(room: str) -> VerifiedRoom:
+        return rooms_by_id.get(room) or await fetch(room)
 
-    async def all_called(name: str) -> Sequence[Room]:
-        return alike[name]
+    async def rooms_with_name(name: str) -> Sequence[VerifiedRoom]:
+        return rooms_by_name[name]
 
-    found: set[str] = set()
-    for name in alike:
+    room_ids: set[str] = set()
+    for name in rooms_by_name:
         if not ROOM_ID.fullmatch(name):  # such a name would be treated as an id
             with suppress(NotFoundError, RoomMissingError):
-                found.add((await room_named(name, called(name), find, partial(all_called, name))).id)
-    return found
+                room_ids.add(
+                    (await resolve_room_name(name, get_pinned_id(name), find, partial(rooms_with_name, name))).id
+                )
+    return room_ids
 
 
-def is_called(room: Room, name: str) -> bool:
+def is_active_with_name(room: VerifiedRoom, name: str) -> bool:
     """Return whether `room` has this name and is not archived."""
     return room.name == name and not room.archived
 
 
-def _only(name: str, rooms: Sequence[Room]) -> Room:
+def _find_unique(name: str, rooms: Sequence[VerifiedRoom]) -> VerifiedRoom:
     # Names can be reused, so an archived room matches only if no active room does.
-    called = [room for room in rooms if room.name == name]
-    found = [room for room in called if not room.archived] or called
-    if len(found) == 1:
-        return found[0]
-    if found:
-        ids = ", ".join(room.id for room in found)
+    matches = [room for room in rooms if room.name == name]
+    candidates = [room for room in matches if not room.archived] or matches
+    if len(candidates) == 1:
+        return candidates[0]
+    if candidates:
+        ids = ", ".join(room.id for room in candidates)
         raise NotFoundError(f"several rooms are called {name!r}; use one of these ids: {ids}")
     raise NotFoundError(f"you are not in a room called {name!r}: see unibus room list")

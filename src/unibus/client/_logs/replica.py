@@ -30,7 +30,7 @@ from yarl import URL
 from unibus.client._http.api import ControlApi
 from unibus.client._http.pages import read_pages
 from unibus.client._state.trust_store import TrustStore
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import (
     HeadConflictError,
     LogForkedError,
@@ -40,63 +40,63 @@ from unibus.errors import (
     UnibusError,
     VerificationError,
 )
+from unibus.model.api.schemas import RecordsPage
 from unibus.model.directory import Directory
 from unibus.model.names import check_room_id
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, room_log
-from unibus.model.room import Room
-from unibus.model.wire import RecordsPage
+from unibus.model.room import VerifiedRoom
 
-APART = 0.1
+MIN_SYNC_INTERVAL = 0.1
 """Seconds between a sync that found nothing and the next frame-triggered one. A member could cause as many requests
 by appending records.
 """
 
 
-class _Known(NamedTuple):
+class _Checkpoint(NamedTuple):
     """A log's stored head and settled revocation at the start of a sync."""
 
     head: Head
-    settled: int
+    settled_revocation: int
 
 
-class Replica:
+class LogReplica:
     """Verified state of one bus as one client sees it."""
 
-    def __init__(self, api: ControlApi, memory: TrustStore, bus: str, user: str) -> None:
+    def __init__(self, api: ControlApi, trust_store: TrustStore, bus: str, user: str) -> None:
         self._api = api
         self.user = user
-        self._memory = memory
+        self._trust_store = trust_store
         self.bus = bus
         self.directory = Directory()
-        self.rooms: dict[str, Room] = {}
+        self.rooms: dict[str, VerifiedRoom] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._looks = self._looked = 0
+        self._syncs_started = self._last_successful_sync = 0
         """The number of directory syncs started, and the number of the last successful one."""
-        self._looking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._in_vain: dict[tuple[str, URL], float] = {}
+        self._frame_sync_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._last_empty_sync: dict[tuple[str, URL], float] = {}
         """Start time of the latest sync that found nothing, by log and node."""
-        self._lies: set[str] = set()
+        self._suspect_logs: set[str] = set()
 
     @property
-    def nodes(self) -> int:
+    def node_count(self) -> int:
         """The number of known nodes."""
         return len(self._api.nodes)
 
-    def held(self, log: str) -> Directory | Room | None:
+    def get_state(self, log: str) -> Directory | VerifiedRoom | None:
         """Return a log's verified state, or None if it was never synced."""
         if log.startswith(ROOM_PREFIX):
             return self.rooms.get(log.removeprefix(ROOM_PREFIX))
         return self.directory if log == DIRECTORY else None
 
-    def contradiction(self, room: Room) -> VerificationError | None:
+    def fork_error(self, room: VerifiedRoom) -> VerificationError | None:
         """Return an error if an owner has seen a different log of `room`; see `ForkEvidence`."""
-        return self._memory.contradictions.of(room, self.directory)
+        return self._trust_store.fork_evidence.get_error(room, self.directory)
 
-    def lied(self, room: str) -> bool:
+    def is_suspect(self, room: str) -> bool:
         """Return whether the last sync of the room or the directory failed verification."""
-        return not self._lies.isdisjoint((DIRECTORY, room_log(room)))
+        return not self._suspect_logs.isdisjoint((DIRECTORY, room_log(room)))
 
-    async def sync(self, log: str) -> Directory | Room:
+    async def sync(self, log: str) -> Directory | VerifiedRoom:
         """Fetch and verify the new records of the directory or a room."""
         return await (self.sync_directory() if log == DIRECTORY else self.sync_room(log.removeprefix(ROOM_PREFIX)))
 
@@ -106,16 +106,16 @@ class Replica:
         Raises:
             VerificationError: The server violated a trust rule.
         """
-        next_look = self._looks + 1
+        next_sync = self._syncs_started + 1
         async with self._locks[DIRECTORY]:
-            if self._looked < next_look:  # waiters share any sync that started after their call
-                self._looks += 1
-                with self._noting_lies(DIRECTORY):
+            if self._last_successful_sync < next_sync:  # waiters share any sync that started after their call
+                self._syncs_started += 1
+                with self._track_verification(DIRECTORY):
                     await self._sync(DIRECTORY, self.directory)
-                self._looked = self._looks
+                self._last_successful_sync = self._syncs_started
         return self.directory
 
-    async def sync_room(self, room: str) -> Room:
+    async def sync_room(self, room: str) -> VerifiedRoom:
         """Fetch and verify a room's new records.
 
         Raises:
@@ -124,18 +124,18 @@ class Replica:
         """
         check_room_id(room)
         async with self._locks[room_log(room)]:
-            with self._noting_lies(room_log(room)):
+            with self._track_verification(room_log(room)):
                 state = await self._sync_room(room)
         if state.departure(self.user):
             raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
 
-    async def _sync_room(self, room: str) -> Room:
-        state = self.rooms.get(room) or Room(self.bus, room)
+    async def _sync_room(self, room: str) -> VerifiedRoom:
+        state = self.rooms.get(room) or VerifiedRoom(self.bus, room)
         try:
             await self._sync(room_log(room), state)
         except NotFoundError as error:
-            name = self._memory.name_of(room)
+            name = self._trust_store.get_room_name(room)
             if name is None:
                 raise
             raise RoomMissingError(
@@ -147,50 +147,52 @@ class Replica:
         self.rooms[room] = state
         return state
 
-    async def take_announced(self, log: str, raws: Sequence[bytes]) -> bool:
+    async def apply_announced(self, log: str, raw_records: Sequence[bytes]) -> bool:
         """Apply announced records. Return False if the log must still be fetched.
 
         Announcements can be lost, late or reordered, so a record that does not fit is not an error.
         """
         async with self._locks[log]:
-            state = self.held(log)
-            if state is None or log in self._lies:
+            state = self.get_state(log)
+            if state is None or log in self._suspect_logs:
                 return False
             try:
-                await self._take_announced(log, state, [read_record(raw) for raw in raws])
+                await self._apply_announced(log, state, [read_record(raw) for raw in raw_records])
             except UnibusError:
                 return False
-        return state.active(self.user) if isinstance(state, Directory) else self.user in state.roles
+        return state.is_active(self.user) if isinstance(state, Directory) else self.user in state.roles
 
-    async def _take_announced(self, log: str, state: Directory | Room, records: Sequence[Record]) -> None:
-        new = [record for record in records if state.head_at(record.sequence) != record.head]
-        if not new:
+    async def _apply_announced(self, log: str, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
+        new_records = [record for record in records if state.head_at(record.sequence) != record.head]
+        if not new_records:
             return
-        before = self._recall(log)
-        settled = self._memory.revocation.at(time.time())
+        checkpoint = self._load_checkpoint(log)
+        settled_revocation = self._trust_store.revocation.settled_at(time.time())
         # Rule 5 depends on where the log ends, which only a fetch shows. Once a record refers to the revocation, the
         # reducer enforces it.
-        if any(record.directory is not None and record.directory.sequence < settled for record in new):
+        if any(
+            record.directory is not None and record.directory.sequence < settled_revocation for record in new_records
+        ):
             raise HeadConflictError("the record refers to a directory head from before a known revocation")
-        check_way(log, state.head, new, before.head)
-        for record in new:
-            await self._take(log, state, record, before)
-        self._remember(log, state, settled)
+        check_chain(log, state.head, new_records, checkpoint.head)
+        for record in new_records:
+            await self._apply(log, state, record, checkpoint)
+        self._save_checkpoint(log, state, settled_revocation)
 
-    def _recall(self, log: str) -> _Known:
-        self._memory.recall()
-        return _Known(self._memory.heads.get(log, EMPTY), self._memory.settled(log))
+    def _load_checkpoint(self, log: str) -> _Checkpoint:
+        self._trust_store.reload()
+        return _Checkpoint(self._trust_store.heads.get(log, EMPTY_HEAD), self._trust_store.get_settled_revocation(log))
 
     @contextmanager
-    def _noting_lies(self, log: str) -> Iterator[None]:
+    def _track_verification(self, log: str) -> Iterator[None]:
         try:
             yield
         except VerificationError:
-            self._lies.add(log)
+            self._suspect_logs.add(log)
             raise
-        self._lies.discard(log)
+        self._suspect_logs.discard(log)
 
-    async def look_for(self, log: str, there: Callable[[], bool], came: float | None = None) -> None:
+    async def sync_until(self, log: str, condition: Callable[[], bool], received_at: float | None = None) -> None:
         """Sync `log` from one node after another until it has what a frame refers to.
 
         The sender may be lying, so each node is tried once and is not demoted for lacking the records.
@@ -201,78 +203,80 @@ class Replica:
             received_at: The frame's arrival (`time.monotonic`). Syncs that started later are not repeated. None forces
                 a sync.
         """
-        if there():
+        if condition():
             return
-        nodes, serves = self._api.nodes, None
-        async with self._looking[log]:
+        nodes, first_working = self._api.nodes, None
+        async with self._frame_sync_locks[log]:
             try:
                 for node in nodes:
-                    if there():
+                    if condition():
                         break
-                    nodes.turn_to(node)
-                    await self._look(log, came)
-                    serves = serves or nodes.current
+                    nodes.prefer(node)
+                    await self._sync_throttled(log, received_at)
+                    first_working = first_working or nodes.current
             finally:
-                if serves is not None and not there():
-                    nodes.turn_to(serves)
+                if first_working is not None and not condition():
+                    nodes.prefer(first_working)
 
-    async def look_again(self, log: str, came: float) -> None:
+    async def sync_since(self, log: str, received_at: float) -> None:
         """Ensure that `log` is at least as recent as it was at `received_at` (`time.monotonic`)."""
-        async with self._looking[log]:
-            await self._look(log, came)
+        async with self._frame_sync_locks[log]:
+            await self._sync_throttled(log, received_at)
 
-    async def _look(self, log: str, came: float | None) -> None:
-        asked = log, self._api.nodes.current
-        last = self._in_vain.get(asked)
-        if last is not None and came is not None:
-            if came < last:
+    async def _sync_throttled(self, log: str, received_at: float | None) -> None:
+        key = log, self._api.nodes.current
+        last_empty = self._last_empty_sync.get(key)
+        if last_empty is not None and received_at is not None:
+            if received_at < last_empty:
                 return  # that sync would have found every record known to the sender
-            await asyncio.sleep(last + APART - time.monotonic())
-        began, known = time.monotonic(), self._records(log)
+            await asyncio.sleep(last_empty + MIN_SYNC_INTERVAL - time.monotonic())
+        started_at, previous_count = time.monotonic(), self._record_count(log)
         await self.sync(log)
-        if self._records(log) == known:
-            self._in_vain[asked] = began
+        if self._record_count(log) == previous_count:
+            self._last_empty_sync[key] = started_at
 
-    def _records(self, log: str) -> int:
-        state = self.held(log)
+    def _record_count(self, log: str) -> int:
+        state = self.get_state(log)
         return 0 if state is None else state.head.sequence
 
-    async def _sync(self, log: str, state: Directory | Room) -> None:
-        used = state.head != EMPTY  # other tasks may read the state during this sync
+    async def _sync(self, log: str, state: Directory | VerifiedRoom) -> None:
+        in_use = state.head != EMPTY_HEAD  # other tasks may read the state during this sync
         # Load this before fetching: afterwards, another process may have stored a head newer than our response.
-        before = self._recall(log)
-        remembered, shown = before.head, state.head
-        known = max(state.head.sequence, remembered.sequence)
-        settled = self._memory.revocation.at(time.time())
+        checkpoint = self._load_checkpoint(log)
+        trusted_head, server_head = checkpoint.head, state.head
+        min_sequence = max(state.head.sequence, trusted_head.sequence)
+        settled_revocation = self._trust_store.revocation.settled_at(time.time())
 
         def fetch(after: int) -> Awaitable[RecordsPage]:
-            return self._api.records(log, after, known)
+            return self._api.get_records(log, after, min_sequence)
 
-        waiting: list[Record | UnibusError] = []
+        pending: list[Record | UnibusError] = []
         async with aclosing(read_pages(fetch, state.head.sequence)) as pages:
             async for page in pages:
-                waiting += page.records
-                shown = page.head
-                if used:
-                    if state.head.sequence + len(waiting) < remembered.sequence:
+                pending += page.records
+                server_head = page.head
+                if in_use:
+                    if state.head.sequence + len(pending) < trusted_head.sequence:
                         continue
-                    check_way(log, state.head, waiting, remembered)
-                for record in waiting:
-                    await self._take(log, state, record, before)
-                waiting.clear()
-        if state.head.sequence < shown.sequence:
+                    check_chain(log, state.head, pending, trusted_head)
+                for record in pending:
+                    await self._apply(log, state, record, checkpoint)
+                pending.clear()
+        if state.head.sequence < server_head.sequence:
             raise LogInvalidError(
-                f"the server reports {shown.sequence} records in the {log} log but returned {state.head.sequence}"
+                f"the server reports {server_head.sequence} records in the {log} log but returned {state.head.sequence}"
             )
-        if state.head_at(shown.sequence) not in {shown, None}:
+        if state.head_at(server_head.sequence) not in {server_head, None}:
             raise LogForkedError(f"the head that the server reports for the {log} log does not match its records")
-        if remembered != EMPTY and state.head_at(remembered.sequence) != remembered:
-            raise forked(log, remembered)
-        self._remember(log, state, settled)
+        if trusted_head != EMPTY_HEAD and state.head_at(trusted_head.sequence) != trusted_head:
+            raise _forked_error(log, trusted_head)
+        self._save_checkpoint(log, state, settled_revocation)
 
-    async def _take(self, log: str, state: Directory | Room, record: Record | UnibusError, before: _Known) -> None:
-        if isinstance(state, Room) and isinstance(record, Record):
-            await self._know_directory(record)  # outside the try: a failed fetch does not make the record invalid
+    async def _apply(
+        self, log: str, state: Directory | VerifiedRoom, record: Record | UnibusError, checkpoint: _Checkpoint
+    ) -> None:
+        if isinstance(state, VerifiedRoom) and isinstance(record, Record):
+            await self._sync_directory_for(record)  # outside the try: a failed fetch does not make the record invalid
         try:
             if isinstance(record, UnibusError):
                 raise record
@@ -285,61 +289,63 @@ class Replica:
                 state.apply(record)
             else:
                 state.check(record, self.directory)
-                self._check_signer(log, record, before)
+                self._check_signer(log, record, checkpoint)
                 state.apply(record, self.directory)
         except HeadConflictError as error:
             raise LogForkedError(f"the server's {log} log does not continue the verified log: {error}") from error
         except VerificationError:
             raise
         except UnibusError as error:
-            raise invalid(log, state.head.sequence + 1, error) from error
+            raise _invalid_record_error(log, state.head.sequence + 1, error) from error
 
-    async def _know_directory(self, record: Record) -> None:
-        named = record.directory
-        if named is not None:  # the current node may lag behind the signer's
-            await self.look_for(DIRECTORY, lambda: named.sequence <= self.directory.head.sequence)
+    async def _sync_directory_for(self, record: Record) -> None:
+        directory_head = record.directory
+        if directory_head is not None:  # the current node may lag behind the signer's
+            await self.sync_until(DIRECTORY, lambda: directory_head.sequence <= self.directory.head.sequence)
 
-    def _check_signer(self, log: str, record: Record, before: _Known) -> None:
-        if record.sequence > before.head.sequence and self.directory.revoked_at(record.signer, before.settled):
-            who = self.directory.handle_of(record.signer)
-            raise LogInvalidError(f"record {record.sequence} of {log} is signed by {who}, who was already revoked")
+    def _check_signer(self, log: str, record: Record, checkpoint: _Checkpoint) -> None:
+        if record.sequence > checkpoint.head.sequence and self.directory.revoked_at(
+            record.signer, checkpoint.settled_revocation
+        ):
+            handle = self.directory.handle_of(record.signer)
+            raise LogInvalidError(f"record {record.sequence} of {log} is signed by {handle}, who was already revoked")
 
-    def _remember(self, log: str, state: Directory | Room, settled: int) -> None:
-        self._memory.remember(log, state.head)
+    def _save_checkpoint(self, log: str, state: Directory | VerifiedRoom, settled_revocation: int) -> None:
+        self._trust_store.record_head(log, state.head)
         if isinstance(state, Directory):
-            self._memory.learn(state.last_revocation, time.time())
+            self._trust_store.record_revocation(state.last_revocation, time.time())
         else:
-            inside = self.user in state.roles
-            if inside:  # a former member cannot see later records, which appear if they are added again
-                self._memory.settle(log, settled)
-            self._memory.visit(state.id, state.head.sequence, state.name if inside else None)
-        self._memory.save()
+            is_member = self.user in state.roles
+            if is_member:  # a former member cannot see later records, which appear if they are added again
+                self._trust_store.record_settled_revocation(log, settled_revocation)
+            self._trust_store.record_room(state.id, state.head.sequence, state.name if is_member else None)
+        self._trust_store.save()
 
 
-def check_way(log: str, head: Head, records: Sequence[Record | UnibusError], known: Head) -> None:
+def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], trusted_head: Head) -> None:
     """Check that `records` lead from `head` to `trusted_head`, unless `head` is already past it.
 
     Raises:
         LogForkedError: They lead to another head.
         LogInvalidError: A record is malformed.
     """
-    if known.sequence < head.sequence:
+    if trusted_head.sequence < head.sequence:
         return
-    for record in records[: known.sequence - head.sequence]:
+    for record in records[: trusted_head.sequence - head.sequence]:
         if isinstance(record, UnibusError):
-            raise invalid(log, head.sequence + 1, record) from record
+            raise _invalid_record_error(log, head.sequence + 1, record) from record
         if record.previous != head.digest:
-            raise forked(log, known)
+            raise _forked_error(log, trusted_head)
         head = record.head
-    if head != known:
-        raise forked(log, known)
+    if head != trusted_head:
+        raise _forked_error(log, trusted_head)
 
 
-def forked(log: str, known: Head) -> LogForkedError:
+def _forked_error(log: str, trusted_head: Head) -> LogForkedError:
     """Return the error for a log that does not contain a verified head."""
-    return LogForkedError(f"the server's {log} log differs from the verified log at record {known.sequence}")
+    return LogForkedError(f"the server's {log} log differs from the verified log at record {trusted_head.sequence}")
 
 
-def invalid(log: str, sequence: int, error: UnibusError) -> LogInvalidError:
+def _invalid_record_error(log: str, sequence: int, error: UnibusError) -> LogInvalidError:
     """Return the error for a record that failed verification."""
     return LogInvalidError(f"record {sequence} of {log} is invalid: {error}")

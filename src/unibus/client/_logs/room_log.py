@@ -4,15 +4,15 @@ import secrets
 from collections.abc import Callable
 from copy import copy
 
-from unibus.client._logs.changes import Change, LogWriter
+from unibus.client._logs.changes import LogWriter, SignedChange
 from unibus.client._logs.keyring import Keyring
-from unibus.client._logs.replica import Replica
-from unibus.client.messages import RejectedFrame, log_refusal
+from unibus.client._logs.replica import LogReplica
+from unibus.client.messages import RejectedFrame, log_rejection
 from unibus.crypto.roomkey import KEY_BYTES
 from unibus.errors import SealedKeyInvalidError
-from unibus.model.bodies import RoomLeave, RoomRole, Strict
+from unibus.model.bodies import RoomLeave, RoomRole, StrictModel
 from unibus.model.records import room_log
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
 
 class RoomLog:
@@ -21,14 +21,14 @@ class RoomLog:
     Record bodies and users are passed as functions, because they must be evaluated after the logs have been synced.
     """
 
-    def __init__(self, room_id: str, replica: Replica, keyring: Keyring, writer: LogWriter) -> None:
+    def __init__(self, room_id: str, replica: LogReplica, keyring: Keyring, writer: LogWriter) -> None:
         self.id = room_id
         self._replica = replica
         self._keyring = keyring
         self._writer = writer
 
     @property
-    def state(self) -> Room:
+    def state(self) -> VerifiedRoom:
         """The verified state, as of the last sync or announcement."""
         return self._replica.rooms[self.id]
 
@@ -49,22 +49,22 @@ class RoomLog:
         records endlessly, each of which would cut later members off from the history.
         """
         state = self.state
-        if (error := self._replica.contradiction(state)) is not None:
+        if (error := self._replica.fork_error(state)) is not None:
             raise error
         try:
-            return await self._keyring.current(state)
+            return await self._keyring.get_current_key(state)
         except SealedKeyInvalidError as error:
-            sealer = state.sealer(self._replica.user)
-            who = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
+            sealer = state.sealed_by(self._replica.user)
+            handle = "whoever added you" if sealer is None else self._replica.directory.handle_of(sealer)
             raise SealedKeyInvalidError(
-                f"cannot decrypt the key of room {state.name!r}: {who} sealed an invalid key, or the server "
+                f"cannot decrypt the key of room {state.name!r}: {handle} sealed an invalid key, or the server "
                 "replaced it; run `unibus room rotate`, and remove that member if it happens again"
             ) from error
 
-    async def append(self, body: Callable[[], Strict]) -> None:
+    async def append(self, body: Callable[[], StrictModel]) -> None:
         """Append a record that carries no keys."""
 
-        async def build() -> Change:
+        async def build() -> SignedChange:
             return self._sign(body())
 
         await self._writer.append(build, room_log(self.id))
@@ -72,7 +72,7 @@ class RoomLog:
     async def add(self, user: Callable[[], str], role: RoomRole) -> None:
         """Add a member and seal the room key to them."""
 
-        async def build() -> Change:
+        async def build() -> SignedChange:
             key = await self.current_key()
             return self._writer.signer().add(self.state, self._replica.directory, key, user(), role)
 
@@ -81,7 +81,7 @@ class RoomLog:
     async def remove(self, user: Callable[[], str]) -> None:
         """Remove a member and start a new epoch, or leave if the member is this identity."""
 
-        async def build() -> Change:
+        async def build() -> SignedChange:
             if user() == self._replica.user:
                 return self._sign(RoomLeave(successor=None))
             key = await self._outgoing_key()
@@ -89,26 +89,26 @@ class RoomLog:
 
         await self._writer.append(build, room_log(self.id))
 
-    async def rotate(self, *, due: bool = False) -> None:
+    async def rotate(self, *, only_if_due: bool = False) -> None:
         """Start a new epoch. With `only_if_due`, do so only if a former member still holds the current key."""
 
-        async def build() -> Change | None:
-            if due and not self.state.rotation_due(self._replica.directory):
+        async def build() -> SignedChange | None:
+            if only_if_due and not self.state.rotation_due(self._replica.directory):
                 return None
             key = await self._outgoing_key()
             return self._writer.signer().rotate(self.state, self._replica.directory, key)
 
         await self._writer.append(build, room_log(self.id))
 
-    def _sign(self, body: Strict) -> Change:
-        return self._writer.signer().in_room(self.state, self._replica.directory, body)
+    def _sign(self, body: StrictModel) -> SignedChange:
+        return self._writer.signer().sign_room_record(self.state, self._replica.directory, body)
 
     async def _outgoing_key(self) -> bytes:
         """Return the key that the next epoch links back to."""
         try:
-            return await self._keyring.current(self.state)
+            return await self._keyring.get_current_key(self.state)
         except SealedKeyInvalidError as error:
             # Sealing an invalid key to an owner must not protect a member from removal. The price is a broken link:
             # later members cannot read the earlier history, so the error is logged.
-            log_refusal(RejectedFrame(self.id, 0, None, copy(error)))
+            log_rejection(RejectedFrame(self.id, 0, None, copy(error)))
             return secrets.token_bytes(KEY_BYTES)

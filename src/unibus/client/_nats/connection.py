@@ -17,20 +17,20 @@ from nats.aio.subscription import Subscription
 from nats.errors import ConnectionClosedError
 
 from unibus import nats_compat
-from unibus.client._http.tls import refused
+from unibus.client._http.tls import certificate_error
 from unibus.crypto.encoding import b64u, load_json
 from unibus.crypto.nats_login import NatsLogin
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.subjects import events, inbox_prefix
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-CONNECT_SECONDS = 5
-PING_SECONDS = 3  # a dead peer is detected after three intervals
-LONGEST_ANSWER = 4096
-LONGEST_ANNOUNCEMENT = 8192
+CONNECT_TIMEOUT = 5
+PING_INTERVAL = 3  # a dead peer is detected after three intervals
+MAX_REPLY_BYTES = 4096
+MAX_ANNOUNCEMENT_BYTES = 8192
 MAX_BUFFERED_BYTES = 256 * 1024
-_REFUSED = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
+_PERMISSION_VIOLATION = re.compile(r'permissions violation for [a-z]+ to "room\.([a-z2-7]{26})\.')
 
 T = TypeVar("T")
 
@@ -38,37 +38,37 @@ log = logging.getLogger("unibus.client")
 
 
 @dataclass
-class _Arrived(Msg):
-    came: float = field(default_factory=time.monotonic)
+class _TimestampedMsg(Msg):
+    received_at: float = field(default_factory=time.monotonic)
 
 
-def came(msg: Msg) -> float:
+def arrival_time(msg: Msg) -> float:
     """Return the arrival time (`time.monotonic`) of a message received by a `NatsClient`."""
-    return cast("_Arrived", msg).came
+    return cast("_TimestampedMsg", msg).received_at
 
 
-def read_answer(data: bytes, longest: int = LONGEST_ANSWER) -> object:
+def parse_reply(data: bytes, max_bytes: int = MAX_REPLY_BYTES) -> object:
     """Parse a JSON reply or announcement.
 
     Raises:
         InvalidInputError: It is malformed, or too large. Parsing a maximum-size NATS message could exhaust memory.
     """
-    if len(data) > longest:
-        raise InvalidInputError(f"server response exceeds {longest} bytes")
+    if len(data) > max_bytes:
+        raise InvalidInputError(f"server response exceeds {max_bytes} bytes")
     return load_json(data)
 
 
-class Client(nats_compat.Client):
+class NatsClient(nats_compat.HardenedClient):
     """A NATS client that signs only nonces. Given a seed, nats-py would sign anything that the server sends."""
 
-    msg_class = _Arrived
+    msg_class = _TimestampedMsg
 
     def __init__(self, key: SigningKey) -> None:
         # Signals of one session arrive on two subscriptions, and look like replays if they are reordered too far.
         super().__init__(nkey=key.public, ordered=True)
         self._key = key
 
-    def prove(self, nonce: str) -> bytes:
+    def sign_nonce(self, nonce: str) -> bytes:
         """Return the base64 signature of the server's nonce.
 
         Raises:
@@ -87,7 +87,7 @@ class Client(nats_compat.Client):
 
         return await self.subscribe(subject, cb=callback, pending_msgs_limit=-1, pending_bytes_limit=-1)
 
-    async def end(self) -> None:
+    async def shutdown(self) -> None:
         """Close the connection, and release the socket even if that fails."""
         try:
             await nats_compat.close(self)
@@ -95,7 +95,7 @@ class Client(nats_compat.Client):
             self.abort()
 
 
-class Connection:
+class BrokerConnection:
     """A NATS connection and the rooms that it has permissions for.
 
     Attributes:
@@ -110,62 +110,62 @@ class Connection:
         closed_locally: Whether the client closed it on purpose.
     """
 
-    def __init__(self, login: NatsLogin, rooms: frozenset[str], writes: frozenset[str]) -> None:
-        self.nats = Client(login.key)
+    def __init__(self, login: NatsLogin, rooms: frozenset[str], writable_rooms: frozenset[str]) -> None:
+        self.nats = NatsClient(login.key)
         self.inbox = f"{inbox_prefix(login.user)}.{b64u(secrets.token_bytes(16))}"
         self.rooms = rooms
-        self.writes = writes
-        self.gone = asyncio.Event()
-        self.going = asyncio.Event()
-        self.short = asyncio.Event()
-        self.used: set[str] = set()
-        self.given_up = False
-        self._unanswered: float | None = None
-        self._refused: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
+        self.writable_rooms = writable_rooms
+        self.closed = asyncio.Event()
+        self.lame_duck = asyncio.Event()
+        self.replacement_needed = asyncio.Event()
+        self.used_rooms: set[str] = set()
+        self.closed_locally = False
+        self._first_timeout_at: float | None = None
+        self._denied: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
 
-    def carries(self, room: str, *, write: bool) -> bool:
+    def covers(self, room: str, *, write: bool) -> bool:
         """Return whether this connection may subscribe to `room`, or publish to it if `write` is set."""
-        return room in (self.writes if write else self.rooms) and not self._refused[room].is_set()
+        return room in (self.writable_rooms if write else self.rooms) and not self._denied[room].is_set()
 
-    def refused(self, room: str) -> None:
+    def mark_denied(self, room: str) -> None:
         """Record that the broker denied an operation in `room`, so the assumed permissions are out of date."""
-        self._refused[room].set()
+        self._denied[room].set()
 
-    async def complained(self, error: Exception) -> None:
+    async def on_error(self, error: Exception) -> None:
         """Handle an asynchronous broker error. The request that caused it simply times out."""
         log.debug("NATS error: %s", error)
-        found = _REFUSED.search(str(error))
-        if found is not None:
-            self.refused(found[1])
+        violation = _PERMISSION_VIOLATION.search(str(error))
+        if violation is not None:
+            self.mark_denied(violation[1])
 
-    async def without(self, room: str) -> None:
+    async def wait_unusable(self, room: str) -> None:
         """Wait until the connection closes or the broker denies an operation in `room`."""
-        ends = [asyncio.ensure_future(event.wait()) for event in (self.gone, self._refused[room])]
+        waiters = [asyncio.ensure_future(event.wait()) for event in (self.closed, self._denied[room])]
         try:
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            await end_tasks(*ends)
+            await cancel_tasks(*waiters)
 
-    async def request(self, subject: str, body: bytes, seconds: float) -> bytes:
+    async def request(self, subject: str, body: bytes, timeout: float) -> bytes:
         """Send a request and return the reply. Fails immediately if the connection closes."""
-        return (await self.unless_gone(self.nats.request(subject, body, timeout=seconds))).data
+        return (await self.run_until_closed(self.nats.request(subject, body, timeout=timeout))).data
 
-    async def unless_gone(self, asking: Coroutine[Any, Any, T]) -> T:
+    async def run_until_closed(self, operation: Coroutine[Any, Any, T]) -> T:
         """Await `operation`, but fail as soon as the connection closes, where nats-py would keep waiting."""
-        asked, ended = asyncio.ensure_future(asking), asyncio.ensure_future(self.gone.wait())
+        task, close_waiter = asyncio.ensure_future(operation), asyncio.ensure_future(self.closed.wait())
         try:
-            await asyncio.wait({asked, ended}, return_when=asyncio.FIRST_COMPLETED)
-            if not asked.done():
+            await asyncio.wait({task, close_waiter}, return_when=asyncio.FIRST_COMPLETED)
+            if not task.done():
                 raise ConnectionClosedError
-            return await asked
+            return await task
         finally:
-            await end_tasks(asked, ended)
+            await cancel_tasks(task, close_waiter)
 
-    async def flush(self, seconds: int) -> None:
+    async def flush(self, timeout: int) -> None:
         """Wait until the broker has received everything published so far."""
-        await self.unless_gone(self.nats.flush(seconds))
+        await self.run_until_closed(self.nats.flush(timeout))
 
-    async def wait_writable(self, seconds: int) -> None:
+    async def wait_writable(self, timeout: int) -> None:
         """Apply backpressure after a publish that has no acknowledgement.
 
         Args:
@@ -176,39 +176,39 @@ class Connection:
         """
         await asyncio.sleep(0)  # nats-py writes from its own task
         while self.nats.pending_data_size > MAX_BUFFERED_BYTES:
-            await self.flush(seconds)
+            await self.flush(timeout)
 
-    async def subscribed(self) -> None:
+    async def flush_subscriptions(self) -> None:
         """Wait until the broker has registered all subscriptions."""
         # nats-py's first flush can overtake a buffered subscription; the second cannot.
-        await self.flush(CONNECT_SECONDS)
-        await self.flush(CONNECT_SECONDS)
+        await self.flush(CONNECT_TIMEOUT)
+        await self.flush(CONNECT_TIMEOUT)
 
-    def answered(self) -> None:
+    def record_reply(self) -> None:
         """Record that a request got a reply."""
-        self._unanswered = None
+        self._first_timeout_at = None
 
-    def unanswered(self, now: float) -> float:
+    def record_timeout(self, now: float) -> float:
         """Record a request timeout, and return the seconds since the first timeout after the last reply."""
-        self._unanswered = now if self._unanswered is None else self._unanswered
-        return now - self._unanswered
+        self._first_timeout_at = now if self._first_timeout_at is None else self._first_timeout_at
+        return now - self._first_timeout_at
 
     async def close(self) -> None:
         """Close the connection. Idempotent."""
-        self.given_up = self.given_up or not self.gone.is_set()
-        self.gone.set()
-        await self.nats.end()
+        self.closed_locally = self.closed_locally or not self.closed.is_set()
+        self.closed.set()
+        await self.nats.shutdown()
 
 
-async def dial(
+async def open_connection(
     login: NatsLogin,
     address: str,
     tls: ssl.SSLContext | None,
     *,
     rooms: frozenset[str],
-    writes: frozenset[str],
+    writable_rooms: frozenset[str],
     on_event: Callable[[Msg], None],
-) -> Connection:
+) -> BrokerConnection:
     """Connect with permissions for `rooms`, and subscribe `on_event` to announcements.
 
     Raises:
@@ -216,40 +216,40 @@ async def dial(
         OSError: The broker is unreachable or timed out.
         VerificationError: The broker's certificate or nonce is invalid.
     """
-    connection = Connection(login, rooms, writes)
+    connection = BrokerConnection(login, rooms, writable_rooms)
     nats = connection.nats
 
-    async def ended() -> None:
-        connection.gone.set()
+    async def on_closed() -> None:
+        connection.closed.set()
 
-    async def going() -> None:
-        connection.going.set()
+    async def on_lame_duck() -> None:
+        connection.lame_duck.set()
 
     try:
         await nats.connect(
             address,
-            signature_cb=nats.prove,
+            signature_cb=nats.sign_nonce,
             token=login.token(rooms),
             inbox_prefix=inbox_prefix(login.user).encode(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             reconnect_time_wait=0,
-            connect_timeout=CONNECT_SECONDS,
-            ping_interval=PING_SECONDS,
+            connect_timeout=CONNECT_TIMEOUT,
+            ping_interval=PING_INTERVAL,
             pending_size=0,  # publish never blocks: nats-py's wait ignores cancellation and a closed connection
-            disconnected_cb=ended,
-            closed_cb=ended,
-            error_cb=connection.complained,
-            lame_duck_mode_cb=going,
+            disconnected_cb=on_closed,
+            closed_cb=on_closed,
+            error_cb=connection.on_error,
+            lame_duck_mode_cb=on_lame_duck,
             tls=tls,
             # Otherwise a forged plaintext INFO could claim that the server has no TLS.
             tls_handshake_first=tls is not None,
         )
         await nats.listen(events(login.user), on_event)
-        await connection.subscribed()  # no announcement is missed from here on
+        await connection.flush_subscriptions()  # no announcement is missed from here on
     except BaseException as error:
-        await nats.end()
+        await nats.shutdown()
         if isinstance(error, ssl.SSLCertVerificationError):
-            raise refused(address, error) from error
+            raise certificate_error(address, error) from error
         raise
     return connection

@@ -19,9 +19,15 @@ from itertools import chain, islice
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus.client._backoff import PASSING, delays
-from unibus.client._http.exchange import ENDED
-from unibus.client._nats.connection import CONNECT_SECONDS, LONGEST_ANNOUNCEMENT, Connection, dial, read_answer
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._nats.connection import (
+    CONNECT_TIMEOUT,
+    MAX_ANNOUNCEMENT_BYTES,
+    BrokerConnection,
+    open_connection,
+    parse_reply,
+)
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     BrokerUnavailableError,
@@ -34,18 +40,18 @@ from unibus.errors import (
     UnibusError,
     VerificationError,
 )
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-ROOMS_CARRIED = 200
-ROOMS_HEARD = 100  # the remaining slots rotate among rooms that only publish
-STEADY_SECONDS = 5.0  # a connection that lasts this long resets the backoff
-EACH_SECONDS = 0.01  # minimum lifetime of a connection per room using it, in seconds
-PROBE_SECONDS = 2
-LEAVE_SECONDS = 6.0  # seconds without any reply before trying another node
-MISSED_SECONDS = 15.0  # seconds; longer than a node restart
-GOING_SECONDS = 1.0  # seconds over which clients spread their move away from a stopping server
+MAX_ROOMS_PER_CONNECTION = 200
+MAX_PINNED_ROOMS = 100  # the remaining slots rotate among rooms that only publish
+STABLE_CONNECTION_SECONDS = 5.0  # a connection that lasts this long resets the backoff
+TIME_SLICE_PER_ROOM = 0.01  # minimum lifetime of a connection per room using it, in seconds
+PROBE_TIMEOUT = 2
+FAILOVER_TIMEOUT = 6.0  # seconds without any reply before trying another node
+OFFLINE_WARNING_DELAY = 15.0  # seconds; longer than a node restart
+LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from a stopping server
 
-_TOO_LATE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
+_AUTH_TIMEOUT_MESSAGE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
 
 log = logging.getLogger("unibus.client")
 
@@ -70,29 +76,29 @@ class ConnectionManager:
         login: NatsLogin,
         *,
         locate: Callable[[], Awaitable[tuple[str, ssl.SSLContext | None]]],
-        allowed: Callable[[], Awaitable[object]],
-        may_hear: Callable[[str], bool],
+        check_access: Callable[[], Awaitable[object]],
+        may_subscribe: Callable[[str], bool],
         may_write: Callable[[str], bool],
         on_event: Callable[[object], None],
-        on_up: Callable[[], None],
-        leave: Callable[[], int] = lambda: 1,
-        missed: float = MISSED_SECONDS,
+        on_connect: Callable[[], None],
+        fail_over: Callable[[], int] = lambda: 1,
+        warn_after: float = OFFLINE_WARNING_DELAY,
     ) -> None:
         self._login = login
         self._locate = locate
-        self._allowed = allowed
-        self._may_hear = may_hear
+        self._check_access = check_access
+        self._may_subscribe = may_subscribe
         self._may_write = may_write
         self._on_event = on_event
-        self._on_up = on_up
-        self._leave = leave
-        self._missed = missed
-        self._missing: asyncio.TimerHandle | None = None
-        self._probing: asyncio.Task[None] | None = None
+        self._on_connect = on_connect
+        self._fail_over = fail_over
+        self._warn_after = warn_after
+        self._warning_timer: asyncio.TimerHandle | None = None
+        self._probe_task: asyncio.Task[None] | None = None
         self._rooms: OrderedDict[str, None] = OrderedDict()
-        self._held: set[str] = set()
-        self._waiting: dict[object, str] = {}
-        self._connection: Connection | None = None
+        self._pinned_rooms: set[str] = set()
+        self._waiters: dict[object, str] = {}
+        self._connection: BrokerConnection | None = None
         self._changed = asyncio.Condition()
         self._task: asyncio.Task[None] | None = None
         self._failure: UnibusError | None = None
@@ -104,10 +110,10 @@ class ConnectionManager:
 
     async def close(self) -> None:
         """Close the connection and stop reconnecting. Idempotent."""
-        await self._fail(BrokerUnavailableError(ENDED))
-        await end_tasks(self._task, self._probing)
+        await self._fail(BrokerUnavailableError(CLOSED_MESSAGE))
+        await cancel_tasks(self._task, self._probe_task)
 
-    async def connection(self, room: str | None = None, *, write: bool = True) -> Connection:
+    async def acquire(self, room: str | None = None, *, write: bool = True) -> BrokerConnection:
         """Wait for an open connection.
 
         Args:
@@ -120,39 +126,39 @@ class ConnectionManager:
             BrokerUnavailableError: The manager is closed.
         """
         self.start()
-        place = object()
+        waiter = object()
         async with self._changed:
             try:
-                while (found := self.up(room, write=write)) is None:
+                while (connection := self.acquire_nowait(room, write=write)) is None:
                     if self._failure is not None:
                         raise copy(self._failure)  # a reused exception would accumulate tracebacks
                     if room is not None:
-                        self._ask_for(room, write=write)
-                        self._waiting.setdefault(place, room)
+                        self._request_room(room, write=write)
+                        self._waiters.setdefault(waiter, room)
                     await self._changed.wait()
             finally:
-                self._waiting.pop(place, None)
-        return found
+                self._waiters.pop(waiter, None)
+        return connection
 
-    def up(self, room: str | None, *, write: bool = True) -> Connection | None:
+    def acquire_nowait(self, room: str | None, *, write: bool = True) -> BrokerConnection | None:
         """Return the current connection if it is open and covers `room`, otherwise None."""
         current = self._connection
-        if current is None or self._failure is not None or current.gone.is_set():
+        if current is None or self._failure is not None or current.closed.is_set():
             return None
         if room is not None:
-            if not current.carries(room, write=write):
+            if not current.covers(room, write=write):
                 return None
-            current.used.add(room)
-            self.carry(room)
+            current.used_rooms.add(room)
+            self.add_room(room)
         return current
 
-    def _ask_for(self, room: str, *, write: bool) -> None:
-        if self._connection is not None and not self._connection.gone.is_set():
-            if not (self._may_write if write else self._may_hear)(room):
+    def _request_room(self, room: str, *, write: bool) -> None:
+        if self._connection is not None and not self._connection.closed.is_set():
+            if not (self._may_write if write else self._may_subscribe)(room):
                 raise ForbiddenError(f"you may not {'send to' if write else 'subscribe to'} room {room}")
-            self._connection.short.set()
+            self._connection.replacement_needed.set()
 
-    def carry(self, room: str) -> None:
+    def add_room(self, room: str) -> None:
         """Include `room` in future connections, as long as there is a free slot."""
         self._rooms[room] = None
         self._rooms.move_to_end(room)
@@ -164,176 +170,189 @@ class ConnectionManager:
         If they do not all fit, the most and the least recently used are preferred. A program that cycles through its
         rooms needs the least recent next, so plain LRU would reconnect for every room.
         """
-        used = chain(islice(reversed(self._rooms), ROOMS_CARRIED // 2), self._rooms)
-        wanted = dict.fromkeys([*self._held, *self._waiting.values(), *used])
-        return tuple(islice(filter(self._may_hear, wanted), ROOMS_CARRIED))
+        used_rooms = chain(islice(reversed(self._rooms), MAX_ROOMS_PER_CONNECTION // 2), self._rooms)
+        candidates = dict.fromkeys([*self._pinned_rooms, *self._waiters.values(), *used_rooms])
+        return tuple(islice(filter(self._may_subscribe, candidates), MAX_ROOMS_PER_CONNECTION))
 
-    def hold(self, room: str) -> None:
+    def pin_room(self, room: str) -> None:
         """Include `room` in every future connection, until `unpin_room`.
 
         Raises:
             LimitReachedError: Too many rooms are pinned.
         """
-        if len(self._held | {room}) > ROOMS_HEARD:
+        if len(self._pinned_rooms | {room}) > MAX_PINNED_ROOMS:
             raise LimitReachedError(
-                f"a client can receive signals from at most {ROOMS_HEARD} rooms; connect a second client for more"
+                f"a client can receive signals from at most {MAX_PINNED_ROOMS} rooms; connect a second client for more"
             )
-        self._held.add(room)
+        self._pinned_rooms.add(room)
 
-    def release(self, room: str) -> None:
+    def unpin_room(self, room: str) -> None:
         """Allow other rooms to displace `room` again."""
-        self._held.discard(room)
+        self._pinned_rooms.discard(room)
 
-    def unanswered(self, connection: Connection) -> None:
+    def report_timeout(self, connection: BrokerConnection) -> None:
         """Probe `connection` after a timeout, and replace it if it is dead or requests keep timing out."""
-        if connection.gone.is_set() or (self._probing is not None and not self._probing.done()):
+        if connection.closed.is_set() or (self._probe_task is not None and not self._probe_task.done()):
             return
-        self._probing = asyncio.create_task(self._probe(connection), name="nats probe")
+        self._probe_task = asyncio.create_task(self._probe(connection), name="nats probe")
 
-    def doubt(self) -> None:
+    def mark_stale(self) -> None:
         """Probe the current connection, which may be dead."""
         if self._connection is not None:
-            self.unanswered(self._connection)
+            self.report_timeout(self._connection)
 
-    async def leave(self, connection: Connection) -> bool:
+    async def fail_over(self, connection: BrokerConnection) -> bool:
         """Close `connection` and switch nodes. Return False, and do nothing, if there is only one node."""
-        if self._leave() == 1:
+        if self._fail_over() == 1:
             return False
         await connection.close()
         return True
 
-    async def _probe(self, connection: Connection) -> None:
-        silent = connection.unanswered(asyncio.get_running_loop().time())
+    async def _probe(self, connection: BrokerConnection) -> None:
+        unresponsive_for = connection.record_timeout(asyncio.get_running_loop().time())
         try:
-            await connection.flush(PROBE_SECONDS)
+            await connection.flush(PROBE_TIMEOUT)
         except (NatsError, OSError, TimeoutError):
-            self._leave()
+            self._fail_over()
             await connection.close()
         else:
-            if silent >= LEAVE_SECONDS:
-                await self.leave(connection)
+            if unresponsive_for >= FAILOVER_TIMEOUT:
+                await self.fail_over(connection)
 
     async def _run(self) -> None:
         try:
-            await self._keep_up()
+            await self._reconnect_loop()
         except Exception as error:
             # Waiters must not hang, whatever the error is.
             log.exception("NATS connection task failed")
             await self._fail(BrokerUnavailableError(f"cannot maintain the connection to the bus: {error!r}"))
         finally:
-            self._found()
+            self._cancel_warning()
             if self._connection is not None:
                 await self._connection.close()
 
-    async def _keep_up(self) -> None:
+    async def _reconnect_loop(self) -> None:
         loop = asyncio.get_running_loop()
-        pauses, unfit = delays(), 0
+        backoff, tls_failures = backoff_delays(), 0
         while True:
-            if self._missing is None:
+            if self._warning_timer is None:
                 # Readers wait indefinitely, so tell the user why nothing arrives.
                 text = "no connection to the bus for %g s, still trying; run `unibus health` to check the node"
-                self._missing = loop.call_later(self._missed, log.warning, text, self._missed)
+                self._warning_timer = loop.call_later(self._warn_after, log.warning, text, self._warn_after)
             try:
-                async with asyncio.timeout(CONNECT_SECONDS):
+                async with asyncio.timeout(CONNECT_TIMEOUT):
                     connection = await self._connect()
             except (NatsError, OSError, TimeoutError, UnibusError) as error:
                 log.debug("cannot connect to NATS: %s", error)
                 # Skip a node that fails TLS checks, and report the error only if all nodes do.
-                unfit = unfit + 1 if isinstance(error, CertificateRejectedError | TlsDowngradedError) else 0
-                refusal = None if 0 < unfit < self._leave() else await self._refusal(error)
-                if refusal is not None:
-                    await self._fail(refusal)
+                tls_failures = (
+                    tls_failures + 1 if isinstance(error, CertificateRejectedError | TlsDowngradedError) else 0
+                )
+                fatal_error = None if 0 < tls_failures < self._fail_over() else await self._fatal_error(error)
+                if fatal_error is not None:
+                    await self._fail(fatal_error)
                     return
-                await asyncio.sleep(next(pauses))
+                await asyncio.sleep(next(backoff))
                 continue
-            self._found()
-            began, unfit = loop.time(), 0
-            lived = await self._publish(connection)
+            self._cancel_warning()
+            connected_at, tls_failures = loop.time(), 0
+            overlapped = await self._activate(connection)
             if self._failure is not None:
                 return  # closed meanwhile; `unibus.tasks` explains how the cancellation can be swallowed
-            if not lived:
-                self._on_up()
-            ended = await self._until_gone(connection, began)
-            if loop.time() - began >= STEADY_SECONDS:
-                pauses = delays()
-            if ended and not connection.given_up:
+            if not overlapped:
+                self._on_connect()
+            closed = await self._wait_for_turnover(connection, connected_at)
+            if loop.time() - connected_at >= STABLE_CONNECTION_SECONDS:
+                backoff = backoff_delays()
+            if closed and not connection.closed_locally:
                 # Avoid a reconnect storm, and a busy loop if the server accepts and then drops connections.
-                await asyncio.sleep(next(pauses))
+                await asyncio.sleep(next(backoff))
 
-    def _found(self) -> None:
-        if self._missing is not None:
-            self._missing.cancel()
-            self._missing = None
+    def _cancel_warning(self) -> None:
+        if self._warning_timer is not None:
+            self._warning_timer.cancel()
+            self._warning_timer = None
 
-    async def _until_gone(self, connection: Connection, began: float) -> bool:
+    async def _wait_for_turnover(self, connection: BrokerConnection, connected_at: float) -> bool:
         """Return True when the connection closes, or False when its time slice ends and other rooms are waiting."""
-        ends = [asyncio.ensure_future(event.wait()) for event in (connection.gone, connection.going, connection.short)]
-        gone, going, short = ends
+        waiters = [
+            asyncio.ensure_future(event.wait())
+            for event in (connection.closed, connection.lame_duck, connection.replacement_needed)
+        ]
+        closed, lame_duck, replacement_needed = waiters
         try:
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-            if short.done() and not going.done():
-                while not gone.done():
-                    left = began + EACH_SECONDS * len(connection.used) - asyncio.get_running_loop().time()
-                    if left <= 0:
+            await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
+            if replacement_needed.done() and not lame_duck.done():
+                while not closed.done():
+                    remaining = (
+                        connected_at
+                        + TIME_SLICE_PER_ROOM * len(connection.used_rooms)
+                        - asyncio.get_running_loop().time()
+                    )
+                    if remaining <= 0:
                         return False
-                    await asyncio.wait([gone], timeout=left)
-            elif not gone.done() and self._leave() > 1:
-                await asyncio.wait([gone], timeout=random.uniform(0, GOING_SECONDS))  # noqa: S311 - jitter
+                    await asyncio.wait([closed], timeout=remaining)
+            elif not closed.done() and self._fail_over() > 1:
+                await asyncio.wait([closed], timeout=random.uniform(0, LAME_DUCK_JITTER))  # noqa: S311 - jitter
             else:
-                await gone
+                await closed
         finally:
-            for waiting in ends:
-                waiting.cancel()
+            for waiter in waiters:
+                waiter.cancel()
         await connection.close()
         return True
 
-    async def _refusal(self, error: Exception) -> UnibusError | None:
+    async def _fatal_error(self, error: Exception) -> UnibusError | None:
         """Return the reason to stop reconnecting, or None if a retry may succeed."""
-        if unheard(error):
+        if is_overload_error(error):
             return None
         try:
             if isinstance(error, UnibusError):
                 raise error
-            await self._allowed()
+            await self._check_access()
         except SignatureStaleError:
             return None  # clock skew can be corrected
         except UnibusError as reason:
-            if isinstance(reason, VerificationError) or (reason.status < 500 and reason.status not in PASSING):
+            if isinstance(reason, VerificationError) or (
+                reason.status < 500 and reason.status not in TRANSIENT_STATUSES
+            ):
                 return reason
         return None
 
-    async def _connect(self) -> Connection:
+    async def _connect(self) -> BrokerConnection:
         address, tls = await self._locate()
         # Permissions that are granted later require a new connection.
         rooms = frozenset(self.rooms)
-        writes = frozenset(room for room in rooms if self._may_write(room))
-        return await dial(self._login, address, tls, rooms=rooms, writes=writes, on_event=self._event)
+        writable_rooms = frozenset(room for room in rooms if self._may_write(room))
+        return await open_connection(
+            self._login, address, tls, rooms=rooms, writable_rooms=writable_rooms, on_event=self._handle_announcement
+        )
 
-    def _event(self, msg: Msg) -> None:
+    def _handle_announcement(self, msg: Msg) -> None:
         try:
-            told = read_answer(msg.data, LONGEST_ANNOUNCEMENT)
+            announcement = parse_reply(msg.data, MAX_ANNOUNCEMENT_BYTES)
         except InvalidInputError:
             return
-        self._on_event(told)
+        self._on_event(announcement)
 
-    async def _publish(self, connection: Connection) -> bool:
+    async def _activate(self, connection: BrokerConnection) -> bool:
         """Switch to `connection`. Return whether the old one was still alive, so that no announcement was lost."""
-        before, lived = self._connection, False
+        previous, overlapped = self._connection, False
         try:
-            if before is not None and not before.gone.is_set():
+            if previous is not None and not previous.closed.is_set():
                 # The flush receives earlier announcements and delivers pending publishes.
                 with contextlib.suppress(NatsError, OSError, TimeoutError):
-                    await before.flush(PROBE_SECONDS)
-                    lived = not before.gone.is_set()
+                    await previous.flush(PROBE_TIMEOUT)
+                    overlapped = not previous.closed.is_set()
             async with self._changed:
                 self._connection = connection
                 self._changed.notify_all()
         except BaseException:
             await connection.close()
             raise
-        if before is not None:
-            await before.close()
-        return lived
+        if previous is not None:
+            await previous.close()
+        return overlapped
 
     async def _fail(self, reason: UnibusError) -> None:
         async with self._changed:
@@ -341,9 +360,9 @@ class ConnectionManager:
             self._changed.notify_all()
 
 
-def unheard(error: Exception) -> bool:
+def is_overload_error(error: Exception) -> bool:
     """Return whether a connection attempt timed out before it was authenticated.
 
     That says nothing about this identity's access, and checking it over HTTP would add load during a reconnect storm.
     """
-    return isinstance(error, TimeoutError) or _TOO_LATE in str(error).lower()
+    return isinstance(error, TimeoutError) or _AUTH_TIMEOUT_MESSAGE in str(error).lower()

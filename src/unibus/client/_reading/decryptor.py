@@ -8,8 +8,16 @@ Messages and signals use separate instances, because their replay checks are sep
 
 from unibus.client._context import ClientContext
 from unibus.client._reading.validator import FrameValidator
-from unibus.client._state.fork_evidence import Claim, shown_key
-from unibus.crypto.frames import MESSAGES, Content, Envelope, OtherKey, Purpose, open_frame, verify_frame
+from unibus.client._state.fork_evidence import ForkClaim, key_commitment
+from unibus.crypto.frames import (
+    MESSAGE_PURPOSE,
+    Envelope,
+    FrameContent,
+    FrameDecryptionError,
+    Purpose,
+    open_frame,
+    verify_frame,
+)
 from unibus.errors import (
     EpochHiddenError,
     FrameInvalidError,
@@ -21,31 +29,37 @@ from unibus.errors import (
     SealedKeyMissingError,
 )
 from unibus.model.records import DIRECTORY, room_log
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
-REFUSED = (FrameInvalidError, EpochHiddenError, SealedKeyMissingError, SealedKeyInvalidError, HistoryUnreadableError)
+FRAME_ERRORS = (
+    FrameInvalidError,
+    EpochHiddenError,
+    SealedKeyMissingError,
+    SealedKeyInvalidError,
+    HistoryUnreadableError,
+)
 """Errors that reject a single frame without stopping the reader."""
 
 
-class Opener:
+class FrameDecryptor:
     """Decrypts and validates one room's frames in delivery order."""
 
-    def __init__(self, context: ClientContext, room: str, judge: FrameValidator | None = None) -> None:
+    def __init__(self, context: ClientContext, room: str, validator: FrameValidator | None = None) -> None:
         self._replica = context.replica
         self._keyring = context.keyring
-        self._keeper = context.keeper
+        self._flusher = context.flusher
         self._room = room
-        self._judge = FrameValidator() if judge is None else judge
+        self._validator = FrameValidator() if validator is None else validator
 
-    async def unseal(
+    async def decrypt(
         self,
         frame: bytes,
         envelope: Envelope,
-        purpose: Purpose = MESSAGES,
-        came: float | None = None,
+        purpose: Purpose = MESSAGE_PURPOSE,
+        received_at: float | None = None,
         *,
-        alone: bool = False,
-    ) -> Content | None:
+        pairwise: bool = False,
+    ) -> FrameContent | None:
         """Verify a frame's signature and decrypt it. `pairwise` is for frames addressed to this identity alone.
 
         Returns:
@@ -55,43 +69,49 @@ class Opener:
             VerificationError: The frame (see `FRAME_ERRORS`) or the server's log is invalid.
             NotFoundError: This identity is no longer a member.
         """
-        room = await self.know_epoch(envelope.epoch, came)
+        room = await self.sync_to_epoch(envelope.epoch, received_at)
         if envelope.epoch not in room.epochs:
             verify_frame(frame, envelope, room.epoch_ref(envelope.epoch), purpose)
-            raise self.under_other_key(room, envelope)
+            raise self.report_unknown_key(room, envelope)
         try:
-            key = await self._keyring.key(room, envelope.epoch)
+            key = await self._keyring.get_key(room, envelope.epoch)
         except NotFoundError:
             if room.departure(self._replica.user):
                 raise  # we left the room after the frame arrived
             return None
-        if alone:
-            key = self._keyring.paired(key, await self._sealing_key(envelope.sender, came))
+        if pairwise:
+            key = self._keyring.derive_pair_key(key, await self._sealing_key(envelope.sender, received_at))
         try:
             return open_frame(frame, envelope, key, room.epoch_ref(envelope.epoch), purpose)
-        except OtherKey as error:
-            raise self.under_other_key(room, envelope) from error
+        except FrameDecryptionError as error:
+            raise self.report_unknown_key(room, envelope) from error
 
-    async def catch_up(self, content: Content, came: float | None = None) -> None:
+    async def catch_up(self, content: FrameContent, received_at: float | None = None) -> None:
         """Sync the logs up to the heads that a frame refers to."""
-        replica, room, directory = self._replica, content.room_head.sequence, content.directory_head.sequence
-        await replica.look_for(DIRECTORY, lambda: directory <= replica.directory.head.sequence, came)
-        await replica.look_for(room_log(self._room), lambda: room <= replica.rooms[self._room].head.sequence, came)
+        replica, room_sequence, directory_sequence = (
+            self._replica,
+            content.room_head.sequence,
+            content.directory_head.sequence,
+        )
+        await replica.sync_until(DIRECTORY, lambda: directory_sequence <= replica.directory.head.sequence, received_at)
+        await replica.sync_until(
+            room_log(self._room), lambda: room_sequence <= replica.rooms[self._room].head.sequence, received_at
+        )
 
-    def accept(self, envelope: Envelope, content: Content, at: int = 0) -> None:
+    def accept(self, envelope: Envelope, content: FrameContent, sequence: int = 0) -> None:
         """Validate a frame with `FrameValidator.accept`, and update the fork evidence."""
         room, directory = self._replica.rooms[self._room], self._replica.directory
-        place = envelope.epoch, content.room_head.sequence, content.directory_head.sequence
+        position = envelope.epoch, content.room_head.sequence, content.directory_head.sequence
         try:
-            self._judge.accept(envelope, content, room, directory, at)
+            self._validator.accept(envelope, content, room, directory, sequence)
         except (LogForkedError, LogRolledBackError) as error:
-            named = content.room_head.hash, content.directory_head.hash
-            self._contradicted(room, envelope.sender, Claim(place, error.code, error.message, named))
+            head_hashes = content.room_head.hash, content.directory_head.hash
+            self._record_claim(room, envelope.sender, ForkClaim(position, error.code, error.message, head_hashes))
             raise
-        if self._keeper.memory.contradictions.end(room.id, envelope.sender, place):
-            self._keeper.shown()
+        if self._flusher.trust_store.fork_evidence.resolve(room.id, envelope.sender, position):
+            self._flusher.mark_dirty()
 
-    def under_other_key(self, room: Room, envelope: Envelope) -> EpochHiddenError | FrameInvalidError:
+    def report_unknown_key(self, room: VerifiedRoom, envelope: Envelope) -> EpochHiddenError | FrameInvalidError:
         """Return the error for a validly signed frame whose key is not in the log, and record it as evidence."""
         sender, epoch, directory = envelope.sender, envelope.epoch, self._replica.directory
         if not room.may_write(sender, directory):
@@ -100,26 +120,26 @@ class Opener:
             f"{directory.handle_of(sender)} uses a room key that is not in the server's log: either the sender is"
             " misbehaving or the server is hiding a record, such as a removal"
         )
-        shown = shown_key(room, epoch)
-        self._contradicted(room, sender, Claim((epoch, 0, 0), error.code, error.message, shown=shown))
+        commitment = key_commitment(room, epoch)
+        self._record_claim(room, sender, ForkClaim((epoch, 0, 0), error.code, error.message, commitment=commitment))
         return error
 
-    def _contradicted(self, room: Room, sender: str, claim: Claim) -> None:
-        if self._keeper.memory.contradictions.add(room, self._replica.directory, sender, claim):
-            self._keeper.shown()  # persist it for processes that only send
+    def _record_claim(self, room: VerifiedRoom, sender: str, claim: ForkClaim) -> None:
+        if self._flusher.trust_store.fork_evidence.add(room, self._replica.directory, sender, claim):
+            self._flusher.mark_dirty()  # persist it for processes that only send
 
-    async def _sealing_key(self, user: str, came: float | None) -> bytes:
+    async def _sealing_key(self, user: str, received_at: float | None) -> bytes:
         users = self._replica.directory.users
-        await self._replica.look_for(DIRECTORY, lambda: user in users, came)
+        await self._replica.sync_until(DIRECTORY, lambda: user in users, received_at)
         if user not in users:
             raise FrameInvalidError("the frame's sender is not in the directory")
         return users[user].sealing
 
-    async def know_epoch(self, epoch: int, came: float | None = None) -> Room:
+    async def sync_to_epoch(self, epoch: int, received_at: float | None = None) -> VerifiedRoom:
         """Return the room's state, syncing first if `epoch` is unknown."""
         rooms = self._replica.rooms
-        await self._replica.look_for(
-            room_log(self._room), lambda: self._room in rooms and epoch in rooms[self._room].epochs, came
+        await self._replica.sync_until(
+            room_log(self._room), lambda: self._room in rooms and epoch in rooms[self._room].epochs, received_at
         )
         return rooms[self._room]
 

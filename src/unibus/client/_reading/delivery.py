@@ -11,14 +11,14 @@ from dataclasses import dataclass
 
 from unibus.model.numbering import NO_JUMPS, Numbering
 
-HEARTBEAT = 2.0  # seconds; must match the daemon's consumer configuration
-SILENCE = 2.5 * HEARTBEAT
-_ACK = re.compile(r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.[0-9]+\.([0-9]{1,20})")
+HEARTBEAT_INTERVAL = 2.0  # seconds; must match the daemon's consumer configuration
+IDLE_TIMEOUT = 2.5 * HEARTBEAT_INTERVAL
+_ACK_SUBJECT = re.compile(r"\$JS\.ACK\.[^.]+\.[^.]+\.[0-9]+\.([0-9]{1,20})\.([0-9]{1,20})\.[0-9]+\.([0-9]{1,20})")
 _NUMBER = re.compile(r"[0-9]{1,20}")
 
 
 @dataclass(frozen=True, slots=True)
-class Frame:
+class DeliveredFrame:
     """A frame to process. `pending` is the number of later frames that were stored when it was sent."""
 
     sequence: int
@@ -28,7 +28,7 @@ class Frame:
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class FlowControlReply:
     """An instruction to publish an empty message to `subject` once all earlier frames are processed."""
 
     subject: str
@@ -43,10 +43,10 @@ class Reopen:
 class Idle:
     """The serving node has delivered everything that it has, up to `sequence`."""
 
-    upto: int
+    sequence: int
 
 
-Step = Frame | Reply | Reopen | Idle | None
+DeliveryAction = DeliveredFrame | FlowControlReply | Reopen | Idle | None
 
 
 class DeliveryState:
@@ -54,34 +54,36 @@ class DeliveryState:
 
     def __init__(self, after: int, numbering: Numbering = NO_JUMPS) -> None:
         self.numbering = numbering
-        self.last = after
-        self._consumed = 0
+        self.last_sequence = after
+        self._consumer_sequence = 0
 
-    def step(self, subject: str, reply: str, headers: Mapping[str, str] | None, data: bytes) -> Step:
+    def step(self, subject: str, reply: str, headers: Mapping[str, str] | None, data: bytes) -> DeliveryAction:
         """Return the action for one NATS message, or None to ignore it."""
-        found = _ACK.fullmatch(reply)
-        if found is None:
-            return self._status(reply, headers) if headers and headers.get("Status") else None
+        metadata = _ACK_SUBJECT.fullmatch(reply)
+        if metadata is None:
+            return self._handle_status(reply, headers) if headers and headers.get("Status") else None
         # A stored message is a frame even if it has status headers, which its publisher controls.
-        sequence, consumed = self.numbering.number(int(found[1])), int(found[2])
-        if consumed != self._consumed + 1:
+        sequence, consumer_sequence = self.numbering.number(int(metadata[1])), int(metadata[2])
+        if consumer_sequence != self._consumer_sequence + 1:
             return Reopen()
-        self._consumed = consumed
-        if sequence <= self.last:
+        self._consumer_sequence = consumer_sequence
+        if sequence <= self.last_sequence:
             return None
-        self.last = sequence
-        return Frame(sequence, subject, data, int(found[3]))
+        self.last_sequence = sequence
+        return DeliveredFrame(sequence, subject, data, int(metadata[3]))
 
-    def _status(self, reply: str, headers: Mapping[str, str]) -> Step:
+    def _handle_status(self, reply: str, headers: Mapping[str, str]) -> DeliveryAction:
         if headers["Status"] != "100":
             return Reopen()
-        delivered, upto = (_number(headers.get(name, "")) for name in ("Nats-Last-Consumer", "Nats-Last-Stream"))
-        if delivered is not None and delivered > self._consumed:
+        delivered, sequence = (
+            _parse_number(headers.get(name, "")) for name in ("Nats-Last-Consumer", "Nats-Last-Stream")
+        )
+        if delivered is not None and delivered > self._consumer_sequence:
             return Reopen()
         if subject := reply or headers.get("Nats-Consumer-Stalled", ""):
-            return Reply(subject) if subject.startswith("$JS.FC.") else None
-        return Idle(self.numbering.end(upto or 0)) if delivered == self._consumed else None
+            return FlowControlReply(subject) if subject.startswith("$JS.FC.") else None
+        return Idle(self.numbering.end(sequence or 0)) if delivered == self._consumer_sequence else None
 
 
-def _number(text: str) -> int | None:
+def _parse_number(text: str) -> int | None:
     return int(text) if _NUMBER.fullmatch(text) else None

@@ -11,14 +11,14 @@ from typing import Any
 
 from nats.aio.msg import Msg
 
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-EACH = 1024
+MESSAGE_OVERHEAD = 1024
 """Estimated memory per message in addition to its payload, in bytes."""
-MOST = 256 * 2**20
+MAX_INBOX_BYTES = 256 * 2**20
 """Flow control allows 32 MiB in flight, and small frames take three times their size in memory."""
 
-TURN = 0.01
+YIELD_INTERVAL = 0.01
 """Seconds between yields to the event loop, so that reading a long history does not starve other tasks."""
 
 
@@ -28,29 +28,29 @@ class Inbox:
     `partial_bytes` returns how much of an incomplete message has arrived. While that grows, the delivery is not idle.
     """
 
-    def __init__(self, silence: float, most: int = MOST) -> None:
-        self._silence = silence
-        self._room = most
+    def __init__(self, idle_timeout: float, max_bytes: int = MAX_INBOX_BYTES) -> None:
+        self._idle_timeout = idle_timeout
+        self._free_bytes = max_bytes
         self._loop = asyncio.get_running_loop()
-        self._arrived: deque[Msg | None] = deque()
-        self._waiting: asyncio.Future[None] | None = None
-        self._since = 0.0
+        self._messages: deque[Msg | None] = deque()
+        self._waiter: asyncio.Future[None] | None = None
+        self._waiting_since = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._turn = 0.0
-        self._put = 0
-        self._seen = (0, 0)
-        self.half: Callable[[], int] = int
+        self._next_yield_at = 0.0
+        self._put_count = 0
+        self._last_activity = (0, 0)
+        self.partial_bytes: Callable[[], int] = int
 
     def put(self, msg: Msg | None) -> None:
         """Queue a message, or drop it if the inbox is full. None marks the end."""
         if msg is not None:
-            if len(msg.data) + EACH > self._room:
+            if len(msg.data) + MESSAGE_OVERHEAD > self._free_bytes:
                 return
-            self._room -= len(msg.data) + EACH
-        self._arrived.append(msg)
-        self._put += 1
-        if self._waiting is not None and not self._waiting.done():
-            self._waiting.set_result(None)
+            self._free_bytes -= len(msg.data) + MESSAGE_OVERHEAD
+        self._messages.append(msg)
+        self._put_count += 1
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
     async def get(self) -> Msg | None:
         """Return the next message.
@@ -58,26 +58,26 @@ class Inbox:
         Raises:
             TimeoutError: No data arrived for `idle_timeout` seconds after this call.
         """
-        if not self._arrived:
-            self._since = self._loop.time()
-            self._more()
-            self._waiting = self._loop.create_future()
+        if not self._messages:
+            self._waiting_since = self._loop.time()
+            self._poll_activity()
+            self._waiter = self._loop.create_future()
             if self._timer is None:
-                self._timer = self._loop.call_later(self._silence, self._look)
+                self._timer = self._loop.call_later(self._idle_timeout, self._check_idle)
             try:
-                await self._waiting
+                await self._waiter
             finally:
-                self._waiting = None
-            self._turn = self._loop.time() + TURN
-        elif self._loop.time() >= self._turn:
+                self._waiter = None
+            self._next_yield_at = self._loop.time() + YIELD_INTERVAL
+        elif self._loop.time() >= self._next_yield_at:
             await asyncio.sleep(0)
-            self._turn = self._loop.time() + TURN
-        msg = self._arrived.popleft()
+            self._next_yield_at = self._loop.time() + YIELD_INTERVAL
+        msg = self._messages.popleft()
         if msg is not None:
-            self._room += len(msg.data) + EACH
+            self._free_bytes += len(msg.data) + MESSAGE_OVERHEAD
         return msg
 
-    async def unless_silent(self, asking: Coroutine[Any, Any, bytes]) -> bytes:
+    async def wait_while_active(self, request: Coroutine[Any, Any, bytes]) -> bytes:
         """Await `request` for as long as the delivery keeps receiving data.
 
         A delivery starts before its request is replied to, so on a slow link the reply can be queued behind megabytes.
@@ -85,34 +85,34 @@ class Inbox:
         Raises:
             TimeoutError: Nothing arrived for `idle_timeout` seconds.
         """
-        asked = asyncio.ensure_future(asking)
-        self._more()
+        task = asyncio.ensure_future(request)
+        self._poll_activity()
         try:
-            while not (await asyncio.wait({asked}, timeout=self._silence))[0]:
-                if not self._more():
+            while not (await asyncio.wait({task}, timeout=self._idle_timeout))[0]:
+                if not self._poll_activity():
                     raise TimeoutError
-            return await asked
+            return await task
         finally:
-            await end_tasks(asked)
+            await cancel_tasks(task)
 
     def close(self) -> None:
         """Cancel the timer. Idempotent."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def _look(self) -> None:
+    def _check_idle(self) -> None:
         self._timer = None
-        if self._waiting is None or self._waiting.done():
+        if self._waiter is None or self._waiter.done():
             return
-        left = self._since + self._silence - self._loop.time()
-        if left > 0:
-            self._timer = self._loop.call_later(left, self._look)
-        elif self._more():
-            self._timer = self._loop.call_later(self._silence, self._look)
+        remaining = self._waiting_since + self._idle_timeout - self._loop.time()
+        if remaining > 0:
+            self._timer = self._loop.call_later(remaining, self._check_idle)
+        elif self._poll_activity():
+            self._timer = self._loop.call_later(self._idle_timeout, self._check_idle)
         else:
-            self._waiting.set_exception(TimeoutError())
+            self._waiter.set_exception(TimeoutError())
 
-    def _more(self) -> bool:
+    def _poll_activity(self) -> bool:
         """Return whether any data arrived since the previous call."""
-        before, self._seen = self._seen, (self._put, self.half())
-        return self._seen != before
+        previous, self._last_activity = self._last_activity, (self._put_count, self.partial_bytes())
+        return self._last_activity != previous

@@ -16,15 +16,15 @@ from functools import partial
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
-from unibus.client._backoff import PASSING, delays
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
-from unibus.client._nats.connection import Connection, came, read_answer
-from unibus.client._reading.decryptor import REFUSED, Opener, check_publisher
-from unibus.client._reading.delivery import SILENCE, DeliveryState, Frame, Idle, Reopen, Reply
+from unibus.client._nats.connection import BrokerConnection, arrival_time, parse_reply
+from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
+from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 from unibus.client._reading.inbox import Inbox
 from unibus.client._reading.validator import FrameValidator
-from unibus.client._state.frame_order import Gap, explained
-from unibus.client.messages import START, Message, Position, RejectedFrame, from_unix_ms, messages_of_frame
+from unibus.client._state.frame_order import Gap, is_explained_by_retention
+from unibus.client.messages import START, Message, Position, RejectedFrame, from_unix_ms, iter_frame_messages
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import Envelope, read_envelope
 from unibus.crypto.heads import Head
@@ -40,16 +40,16 @@ from unibus.errors import (
     UnknownUserError,
     VerificationError,
 )
+from unibus.model.api.problem import from_error_reply
 from unibus.model.numbering import Numbering
-from unibus.model.problem import from_refusal
 from unibus.model.records import room_log
 from unibus.model.subjects import control, delivery, room_messages
 
-OPEN_SECONDS = 60.0  # seconds to wait for the reply to a delivery request while frames are arriving
-REOPEN_CAP = 1.0  # seconds
+OPEN_TIMEOUT = 60.0  # seconds to wait for the reply to a delivery request while frames are arriving
+MAX_REOPEN_DELAY = 1.0  # seconds
 
 
-class Reader:
+class RoomReader:
     """Reads one room for one identity.
 
     Args:
@@ -65,7 +65,7 @@ class Reader:
         self,
         context: ClientContext,
         room: str,
-        report: Callable[[RejectedFrame], None],
+        on_rejected: Callable[[RejectedFrame], None],
         since: Position | None,
         *,
         follow: bool,
@@ -73,105 +73,108 @@ class Reader:
     ) -> None:
         self._clock = clock
         self._context = context
-        self._link = context.link
+        self._connections = context.connections
         self._replica = context.replica
         self._room = room
-        self._report = report
+        self._on_rejected = on_rejected
         self._since = since
         self._follow = follow
-        seen = context.keeper.memory.seen(room)
-        self._judge = FrameValidator(seen, seen.last if since is None else None, clock())
-        self._opener = Opener(context, room, self._judge)
-        self._inbox = Inbox(SILENCE)
+        replay_state = context.flusher.trust_store.get_replay_state(room)
+        self._validator = FrameValidator(replay_state, replay_state.last_sequence if since is None else None, clock())
+        self._decryptor = FrameDecryptor(context, room, self._validator)
+        self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
-        self._came = 0.0  # arrival time of the current frame
+        self._received_at = 0.0  # arrival time of the current frame
         self._last_jump = 0
         self._denials = 0  # since a delivery last opened or the room's log grew
         self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
-        self._ended: UnibusError | None = None
-        self._newest = 0 if follow else None  # the sequence to reach before stopping, when not following
+        self._failure: UnibusError | None = None
+        self._end_sequence = 0 if follow else None  # the sequence to reach before stopping, when not following
 
-    def end(self, error: UnibusError) -> None:
+    def fail(self, error: UnibusError) -> None:
         """Make `messages` raise `error` after the frames that are already buffered."""
-        self._ended = error
+        self._failure = error
         self._inbox.put(None)
 
     async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
         """Yield the messages of each frame. See `Room.messages` for the errors."""
         since = self._since
-        left: int | None = None
+        remaining: int | None = None
         after = None if since is None else max(0, since.sequence - 1)
         async with aclosing(self._frames(after)) as frames:
             async for frame in frames:
                 if isinstance(frame, Idle):
-                    left, reached = 0, frame.upto
+                    remaining, sequence = 0, frame.sequence
                 else:
-                    first = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
-                    yield await self._open(frame, first)
-                    left, reached = frame.pending if left is None else min(left - 1, frame.pending), frame.sequence
-                if not self._follow and left <= 0 and reached >= (self._newest or 0):
+                    first_offset = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
+                    yield await self._process_with_retry(frame, first_offset)
+                    remaining, sequence = (
+                        frame.pending if remaining is None else min(remaining - 1, frame.pending),
+                        frame.sequence,
+                    )
+                if not self._follow and remaining <= 0 and sequence >= (self._end_sequence or 0):
                     return
 
-    async def _frames(self, after: int | None) -> AsyncGenerator[Frame | Idle, None]:
+    async def _frames(self, after: int | None) -> AsyncGenerator[DeliveredFrame | Idle, None]:
         """Yield frames and idle notices, reopening the delivery as needed."""
-        pauses, behind, begun = delays(cap=REOPEN_CAP), 0, False
+        backoff, lagging_nodes, started = backoff_delays(cap=MAX_REOPEN_DELAY), 0, False
         while True:
-            connection = await self._link.connection()
-            self._inbox = Inbox(SILENCE)
-            if self._ended is not None:
-                raise copy(self._ended)
+            connection = await self._connections.acquire()
+            self._inbox = Inbox(IDLE_TIMEOUT)
+            if self._failure is not None:
+                raise copy(self._failure)
             try:
-                await self._find_newest(connection)
-                async with AsyncExitStack() as until:
-                    state = await self._deliver(connection, after, self._inbox, until)
-                    after, behind, self._denials = state.last, 0, 0
-                    self._report_jumps(state, resumed=begun or self._since not in (None, START))
-                    if not begun:
-                        self._judge.begin(after)
-                        begun = True
-                    pauses = delays(cap=REOPEN_CAP)
-                    connection.answered()
-                    async with aclosing(self._take(connection, state)) as frames:
+                await self._find_end_sequence(connection)
+                async with AsyncExitStack() as stack:
+                    state = await self._open_delivery(connection, after, self._inbox, stack)
+                    after, lagging_nodes, self._denials = state.last_sequence, 0, 0
+                    self._report_jumps(state, resumed=started or self._since not in (None, START))
+                    if not started:
+                        self._validator.start(after)
+                        started = True
+                    backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
+                    connection.record_reply()
+                    async with aclosing(self._receive(connection, state)) as frames:
                         async for frame in frames:
                             after = after if isinstance(frame, Idle) else frame.sequence
                             yield frame
-                if not connection.gone.is_set():
-                    await asyncio.sleep(next(pauses))  # the server must not be able to cause a busy loop
+                if not connection.closed.is_set():
+                    await asyncio.sleep(next(backoff))  # the server must not be able to cause a busy loop
             except FrameMissingError:
                 # This node may be lagging. Try each node once before failing.
-                behind += 1
-                if behind >= self._replica.nodes or not await self._link.leave(connection):
+                lagging_nodes += 1
+                if lagging_nodes >= self._replica.node_count or not await self._connections.fail_over(connection):
                     raise
             except (NotFoundError, UnknownUserError):
-                await self._denied(connection)
-                await asyncio.sleep(next(pauses))
+                await self._handle_denial(connection)
+                await asyncio.sleep(next(backoff))
             except (NatsError, OSError, TimeoutError, BrokerUnavailableError, StorageUnavailableError):
-                self._link.unanswered(connection)
-                await asyncio.sleep(next(pauses))
+                self._connections.report_timeout(connection)
+                await asyncio.sleep(next(backoff))
 
     def _report_jumps(self, state: DeliveryState, *, resumed: bool) -> None:
         """Tell a reader that continues from a position, once, about each data loss that it will read past."""
         for _, number in state.numbering.jumps:
-            if resumed and number > max(state.last, self._last_jump):
+            if resumed and number > max(state.last_sequence, self._last_jump):
                 error = FrameMissingError(
                     "the bus was restored from a backup or lost data, so some messages may be gone; "
                     "all messages sent since then are delivered"
                 )
-                self._report(RejectedFrame(self._room, number + 1, None, error))
+                self._on_rejected(RejectedFrame(self._room, number + 1, None, error))
             self._last_jump = max(self._last_jump, number)
 
-    async def _find_newest(self, connection: Connection) -> None:
+    async def _find_end_sequence(self, connection: BrokerConnection) -> None:
         """Get the end of the stream from its leader, because a lagging replica would stop the read early."""
-        if self._newest is not None:
+        if self._end_sequence is not None:
             return
-        if self._replica.nodes == 1:
-            self._newest = 0
+        if self._replica.node_count == 1:
+            self._end_sequence = 0
             return
-        async with AsyncExitStack() as until:
-            self._newest = (await self._deliver(connection, None, Inbox(SILENCE), until)).last
+        async with AsyncExitStack() as stack:
+            self._end_sequence = (await self._open_delivery(connection, None, Inbox(IDLE_TIMEOUT), stack)).last_sequence
 
-    async def _denied(self, connection: Connection) -> None:
+    async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and return if it is worth a retry.
 
         Raises:
@@ -182,33 +185,33 @@ class Reader:
         try:
             head = (await self._replica.sync_room(self._room)).head
         except UnibusError as error:
-            if error.status not in PASSING:
+            if error.status not in TRANSIENT_STATUSES:
                 raise
             return
         # The node may be lagging, or we were added again in the meantime.
         self._denials = self._denials + 1 if head == self._denied_at else 1
         self._denied_at = head
-        if self._denials > self._replica.nodes:
+        if self._denials > self._replica.node_count:
             raise RoomMissingError(
                 f"the server denies access to the messages of room {self._room}, although its log lists you as a member"
             )
-        await self._link.leave(connection)
+        await self._connections.fail_over(connection)
 
-    async def _deliver(
-        self, connection: Connection, after: int | None, inbox: Inbox, until: AsyncExitStack
+    async def _open_delivery(
+        self, connection: BrokerConnection, after: int | None, inbox: Inbox, stack: AsyncExitStack
     ) -> DeliveryState:
         """Open a delivery that closes with `stack`.
 
         This is not an `asynccontextmanager`, because a stopping event loop closes async generators in arbitrary order.
         """
-        left, token = self._token, b64u(secrets.token_bytes(16))
+        previous_token, token = self._token, b64u(secrets.token_bytes(16))
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
-        until.push_async_callback(_unsubscribe, subscription)
-        inbox.half = partial(connection.nats.partial_bytes, subscription)
-        request = dump_json({"room": self._room, "token": token, "after": after, "instead": left})
+        stack.push_async_callback(_unsubscribe, subscription)
+        inbox.partial_bytes = partial(connection.nats.partial_bytes, subscription)
+        request = dump_json({"room": self._room, "token": token, "after": after, "instead": previous_token})
         self._token = token
-        asking = connection.request(control(self._context.user, "deliver"), request, OPEN_SECONDS)
-        start, numbering = read_opened(await inbox.unless_silent(asking))
+        pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
+        start, numbering = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
         if after is not None and start != after:
             raise FrameMissingError(
                 f"the stream ends at frame {start}, before {after}: "
@@ -216,96 +219,98 @@ class Reader:
             )
         return DeliveryState(start, numbering)
 
-    async def _take(self, connection: Connection, state: DeliveryState) -> AsyncGenerator[Frame | Idle, None]:
+    async def _receive(
+        self, connection: BrokerConnection, state: DeliveryState
+    ) -> AsyncGenerator[DeliveredFrame | Idle, None]:
         inbox = self._inbox
-        gone = asyncio.create_task(_when_gone(connection, inbox), name="delivery watch")
+        watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
         try:
             while True:
-                began, found = self._clock(), None
+                started_at, action = self._clock(), None
                 try:
                     msg = await inbox.get()
                     if msg is None:
                         return
-                    self._came = came(msg)
-                    found = state.step(msg.subject, msg.reply, msg.headers, msg.data)
+                    self._received_at = arrival_time(msg)
+                    action = state.step(msg.subject, msg.reply, msg.headers, msg.data)
                 finally:
-                    if not isinstance(found, Frame):
-                        self._waited(self._clock() - began)
-                match found:
-                    case Frame() | Idle():
-                        yield found
-                    case Reply(subject):
+                    if not isinstance(action, DeliveredFrame):
+                        self._record_idle(self._clock() - started_at)
+                match action:
+                    case DeliveredFrame() | Idle():
+                        yield action
+                    case FlowControlReply(subject):
                         await connection.nats.publish(subject)
                     case Reopen():
                         return
         finally:
-            gone.cancel()
+            watcher.cancel()
             inbox.close()
 
-    def _waited(self, seconds: float) -> None:
+    def _record_idle(self, seconds: float) -> None:
         """Record idle time, clamped in case the machine was suspended or its clock changed."""
-        replica, waited = self._replica, min(max(0.0, seconds), SILENCE)
-        if self._judge.waited(waited, replica.rooms[self._room], replica.directory):
-            self._context.keeper.shown()
+        replica, idle_seconds = self._replica, min(max(0.0, seconds), IDLE_TIMEOUT)
+        if self._validator.record_idle(idle_seconds, replica.rooms[self._room], replica.directory):
+            self._context.flusher.mark_dirty()
 
-    async def _open(self, frame: Frame, first: int) -> Iterable[Message]:
-        pauses = delays()
+    async def _process_with_retry(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
+        backoff = backoff_delays()
         while True:
             try:
-                return await self._judged(frame, first)
+                return await self._process(frame, first_offset)
             except UnibusError as error:
-                if error.status not in PASSING:
+                if error.status not in TRANSIENT_STATUSES:
                     raise
-                if self._ended is not None:
-                    raise copy(self._ended) from error
+                if self._failure is not None:
+                    raise copy(self._failure) from error
             # The control plane is temporarily unavailable. Retry instead of skipping the frame.
-            await asyncio.sleep(next(pauses))
+            await asyncio.sleep(next(backoff))
 
-    async def _judged(self, frame: Frame, first: int) -> Iterable[Message]:
+    async def _process(self, frame: DeliveredFrame, first_offset: int) -> Iterable[Message]:
         sender = None
         try:
             envelope = read_envelope(frame.data)
             sender = envelope.sender
             check_publisher(frame.subject, room_messages(self._room, sender))
-            content = await self._opener.unseal(frame.data, envelope, came=self._came)
-        except REFUSED as error:
-            return self._refuse(frame, sender, error)
+            content = await self._decryptor.decrypt(frame.data, envelope, received_at=self._received_at)
+        except FRAME_ERRORS as error:
+            return self._reject(frame, sender, error)
         if content is None:
-            self._judge.passed(frame.sequence, refused=False)
+            self._validator.advance(frame.sequence, rejected=False)
             return ()
-        await self._opener.catch_up(content, self._came)
-        missing = self._judge.gap(envelope, frame.sequence)
-        if missing is not None:
+        await self._decryptor.catch_up(content, self._received_at)
+        gap = self._validator.find_gap(envelope, frame.sequence)
+        if gap is not None:
             # A new retention limit may explain the gap.
-            await self._replica.look_again(room_log(self._room), self._came)
+            await self._replica.sync_since(room_log(self._room), self._received_at)
         # No await from here on, so that a retry cannot record the frame twice.
-        if missing is not None:
-            self._report_missing(frame, envelope, missing)
+        if gap is not None:
+            self._report_missing(frame, envelope, gap)
         try:
-            self._opener.accept(envelope, content, frame.sequence)
+            self._decryptor.accept(envelope, content, frame.sequence)
         except VerificationError as error:
-            return self._refuse(frame, sender, error)
-        self._judge.passed(frame.sequence, refused=False)
-        self._context.keeper.shown()
+            return self._reject(frame, sender, error)
+        self._validator.advance(frame.sequence, rejected=False)
+        self._context.flusher.mark_dirty()
         handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
-        return messages_of_frame(self._room, sender, handle, sent_at, frame.sequence, content.messages, first)
+        return iter_frame_messages(self._room, sender, handle, sent_at, frame.sequence, content.messages, first_offset)
 
-    def _refuse(self, frame: Frame, sender: str | None, error: UnibusError) -> Iterable[Message]:
-        self._judge.passed(frame.sequence, refused=True)
+    def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
+        self._validator.advance(frame.sequence, rejected=True)
         if isinstance(error, HistoryUnreadableError):
             if error.extra["epoch"] in self._reported_links:
                 return ()
             self._reported_links.add(error.extra["epoch"])
         # The original's traceback would keep the frame in memory.
-        self._report(RejectedFrame(self._room, frame.sequence, sender, copy(error)))
+        self._on_rejected(RejectedFrame(self._room, frame.sequence, sender, copy(error)))
         return ()
 
-    def _report_missing(self, frame: Frame, envelope: Envelope, gap: Gap) -> None:
-        if explained(gap, self._replica.rooms[self._room].retentions, self._clock()):
+    def _report_missing(self, frame: DeliveredFrame, envelope: Envelope, gap: Gap) -> None:
+        if is_explained_by_retention(gap, self._replica.rooms[self._room].retentions, self._clock()):
             return
-        who = self._replica.directory.handle_of(envelope.sender)
-        error = FrameMissingError(f"{gap.frames} of {who}'s frames before this one were stored but not delivered")
-        self._report(RejectedFrame(self._room, frame.sequence, envelope.sender, error))
+        handle = self._replica.directory.handle_of(envelope.sender)
+        error = FrameMissingError(f"{gap.frames} of {handle}'s frames before this one were stored but not delivered")
+        self._on_rejected(RejectedFrame(self._room, frame.sequence, envelope.sender, error))
 
 
 async def _unsubscribe(subscription: Subscription) -> None:
@@ -314,12 +319,12 @@ async def _unsubscribe(subscription: Subscription) -> None:
         await subscription.unsubscribe()
 
 
-async def _when_gone(connection: Connection, inbox: Inbox) -> None:
-    await connection.gone.wait()
+async def _end_on_disconnect(connection: BrokerConnection, inbox: Inbox) -> None:
+    await connection.closed.wait()
     inbox.put(None)
 
 
-def read_opened(answer: bytes) -> tuple[int, Numbering]:
+def parse_delivery_reply(data: bytes) -> tuple[int, Numbering]:
     """Parse the reply to a delivery request into the sequence it starts after and the stream's numbering.
 
     Raises:
@@ -327,11 +332,11 @@ def read_opened(answer: bytes) -> tuple[int, Numbering]:
         UnibusError: The daemon rejected the request.
     """
     try:
-        found = read_answer(answer)
+        reply = parse_reply(data)
     except InvalidInputError:
-        found = None
-    match found:
+        reply = None
+    match reply:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
             with contextlib.suppress(ValueError):
                 return start, Numbering.from_json(rest.get("jumps", []))
-    raise from_refusal(found) or VerificationError("the server sent an invalid reply to a delivery request")
+    raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")

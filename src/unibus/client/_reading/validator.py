@@ -15,10 +15,10 @@ A frame is accepted only if:
 from bisect import bisect_right
 from operator import itemgetter
 
-from unibus.client._state.frame_order import CLOCKS, NOT_BEGUN, Gap, Order, Track, gap
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap, OrderTracker, SessionCursor, detect_gap
 from unibus.client._state.replay_state import ReplayState
 from unibus.client._state.sender_lru import PerSenderLRU
-from unibus.crypto.frames import Content, Envelope
+from unibus.crypto.frames import Envelope, FrameContent
 from unibus.errors import (
     FrameInvalidError,
     FrameReorderedError,
@@ -28,25 +28,25 @@ from unibus.errors import (
     OldEpochError,
 )
 from unibus.model.directory import Directory
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
-SESSIONS_KEPT = 4096
-LATELY = 600
+MAX_SESSIONS = 4096
+MAX_LIVE_FRAME_AGE = 600
 """Seconds by which a live frame may predate the start of reading: 300 for the sender's retries, plus clock skew."""
-QUIET = 300.0
+IDLE_GRACE_PERIOD = 300.0
 """Idle seconds after which known removals apply to all later frames. Until then a removed member's last frames may
 still be in flight, because a replica can lag by 180 s.
 """
-REORDER = 256  # how far a counter may be behind the highest one of its session
+REORDER_WINDOW = 256  # how far a counter may be behind the highest one of its session
 
 
-class Replays:
+class ReplayWindow:
     """Detects duplicate counters per sender and session, in bounded memory."""
 
     def __init__(self) -> None:
-        self._sessions: PerSenderLRU[tuple[int, set[int]]] = PerSenderLRU(SESSIONS_KEPT)
+        self._sessions: PerSenderLRU[tuple[int, set[int]]] = PerSenderLRU(MAX_SESSIONS)
 
-    def admit(self, envelope: Envelope) -> None:
+    def record(self, envelope: Envelope) -> None:
         """Record a frame.
 
         Raises:
@@ -54,14 +54,14 @@ class Replays:
         """
         key = (envelope.sender, envelope.session)
         newest, recent = self._sessions.get(key) or (-1, set())
-        if envelope.counter in recent or envelope.counter <= newest - REORDER:
+        if envelope.counter in recent or envelope.counter <= newest - REORDER_WINDOW:
             raise FrameReplayedError(
                 f"frame {envelope.counter} of a session of {envelope.sender[:12]}… was already delivered"
             )
         newest = max(newest, envelope.counter)
         recent.add(envelope.counter)
-        if len(recent) > 2 * REORDER:
-            recent = {counter for counter in recent if counter > newest - REORDER}
+        if len(recent) > 2 * REORDER_WINDOW:
+            recent = {counter for counter in recent if counter > newest - REORDER_WINDOW}
         self._sessions.put(key, (newest, recent))
 
 
@@ -76,72 +76,81 @@ class FrameValidator:
         now: When a live reader started, in Unix seconds.
     """
 
-    def __init__(self, seen: ReplayState | None = None, begun: int | None = None, now: float = 0.0) -> None:
-        self._seen = ReplayState() if seen is None else seen
-        self._begun = begun
-        self._sent_after = 0.0 if begun is None else now - LATELY
-        self._order: Order | None = None
+    def __init__(
+        self, replay_state: ReplayState | None = None, live_after: int | None = None, now: float = 0.0
+    ) -> None:
+        self._replay_state = ReplayState() if replay_state is None else replay_state
+        self._live_after = live_after
+        self._min_sent_at = 0.0 if live_after is None else now - MAX_LIVE_FRAME_AGE
+        self._order: OrderTracker | None = None
         self._from_start = False
-        self._whole_after = 0
-        self._replays = Replays()
+        self._contiguous_after = 0
+        self._replay_window = ReplayWindow()
         # Sequences are untrusted: a live frame follows all earlier ones, whatever its sequence.
-        self._room_seen, self._directory_seen = (0, 0) if begun is None else self._seen.heads()
-        self._last = 0
+        self._room_floor, self._directory_floor = (0, 0) if live_after is None else self._replay_state.heads()
+        self._last_sequence = 0
         # Remaining idle seconds, and the room and directory heads to enforce after them; see `record_idle`.
-        self._aging: tuple[float, tuple[int, int]] | None = None
-        self._revoked: list[tuple[int, int | None]] = []  # see `Room.revocations`
-        self._revoked_by = (0, 0)  # room head and last revocation for which that list was computed
+        self._pending_heads: tuple[float, tuple[int, int]] | None = None
+        self._revocations: list[tuple[int, int | None]] = []  # see `Room.revocations`
+        self._revocations_key = (0, 0)  # room head and last revocation for which that list was computed
 
-    def begin(self, after: int) -> None:
+    def start(self, after: int) -> None:
         """Expect all stored frames after sequence `after`, in order."""
-        self._order = Order()
+        self._order = OrderTracker()
         self._from_start = after == 0
-        self._whole_after = self._last = after
-        self._seen.cover(after, after)
+        self._contiguous_after = self._last_sequence = after
+        self._replay_state.mark_contiguous(after, after)
 
-    def passed(self, at: int, *, refused: bool) -> None:
+    def advance(self, sequence: int, *, rejected: bool) -> None:
         """Record that all frames from `start` up to `sequence` were delivered."""
-        self._last = at
-        if refused:
+        self._last_sequence = sequence
+        if rejected:
             # Rejected frames are not persisted, so restart the range or a later run would report them as missing.
-            self._whole_after = at
-            self._seen.uncover(at)
+            self._contiguous_after = sequence
+            self._replay_state.mark_rejected(sequence)
         else:
-            self._seen.cover(self._whole_after, at)
+            self._replay_state.mark_contiguous(self._contiguous_after, sequence)
 
-    def waited(self, seconds: float, room: Room, directory: Directory) -> bool:
+    def record_idle(self, seconds: float, room: VerifiedRoom, directory: Directory) -> bool:
         """Record idle time, and return whether newer heads are enforced from now on.
 
         Otherwise a removed member, helped by the server, could send forever in a room where nobody else does. The
         server's pending count is ignored, because it could always claim that more frames are coming.
         """
-        if self._aging is None:
-            found, known = (room.head.sequence, directory.last_revocation), self._known(self._last + 1)
-            if found[0] > known[0] or found[1] > known[1]:
-                self._aging = QUIET, found
+        if self._pending_heads is None:
+            current, enforced = (
+                (room.head.sequence, directory.last_revocation),
+                self._enforced_heads(self._last_sequence + 1),
+            )
+            if current[0] > enforced[0] or current[1] > enforced[1]:
+                self._pending_heads = IDLE_GRACE_PERIOD, current
             return False
-        left, heads = self._aging
-        if left > seconds:
-            self._aging = left - seconds, heads
+        remaining, heads = self._pending_heads
+        if remaining > seconds:
+            self._pending_heads = remaining - seconds, heads
             return False
-        self._aging = None
-        self._learn(*heads)
-        self._seen.learn(self._last, *heads)
+        self._pending_heads = None
+        self._raise_floors(*heads)
+        self._replay_state.record_heads(self._last_sequence, *heads)
         return True
 
-    def gap(self, envelope: Envelope, at: int) -> Gap | None:
+    def find_gap(self, envelope: Envelope, sequence: int) -> Gap | None:
         """Return the gap before a frame whose signature has been verified, if there is one."""
-        return None if self._order is None else gap(envelope, self._track(self._order, envelope, at))
+        return (
+            None if self._order is None else detect_gap(envelope, self._session_cursor(self._order, envelope, sequence))
+        )
 
-    def _track(self, order: Order, envelope: Envelope, at: int) -> Track | None:
-        shown = order.track(envelope)
-        if shown is not None:
-            return shown
-        if self._from_start and envelope.sender not in order.forgot:
-            return NOT_BEGUN
-        return self._seen.track(envelope, at)
+    def _session_cursor(self, order: OrderTracker, envelope: Envelope, sequence: int) -> SessionCursor | None:
+        cursor = order.get_cursor(envelope)
+        if cursor is not None:
+            return cursor
+        if self._from_start and envelope.sender not in order.evicted_senders:
+            return SESSION_START
+        return self._replay_state.get_cursor(envelope, sequence)
 
-    def accept(self, envelope: Envelope, content: Content, room: Room, directory: Directory, at: int = 0) -> None:
+    def accept(
+        self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int = 0
+    ) -> None:
         """Validate and record a frame, given up-to-date logs. `sequence` is 0 for a frame that is not stored.
 
         Raises:
@@ -152,79 +161,90 @@ class FrameValidator:
             FrameInvalidError: The sender had no write access.
             OldEpochError: It uses an outdated key.
         """
-        late = self._order is not None and self._order.meet(
-            envelope, content.sent_at, self._track(self._order, envelope, at)
+        out_of_order = self._order is not None and self._order.record(
+            envelope, content.sent_at, self._session_cursor(self._order, envelope, sequence)
         )
-        self._check_heads(envelope, content, room, directory, at)
-        if content.sent_at / 1000 < self._sent_after:
-            who = directory.handle_of(envelope.sender)
+        self._check_heads(envelope, content, room, directory, sequence)
+        if content.sent_at / 1000 < self._min_sent_at:
+            handle = directory.handle_of(envelope.sender)
             raise FrameReplayedError(
-                f"a frame from {who} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
+                f"a frame from {handle} was delivered as new but sent long ago: it is a replay, or a clock is wrong"
             )
-        if at:
-            self._seen.check(envelope, content.sent_at, at, self._begun)
-        self._replays.admit(envelope)
-        if late:
-            who = directory.handle_of(envelope.sender)
-            raise FrameReorderedError(f"a frame from {who} arrived out of order, after frames that were sent later")
-        self._note(envelope, content, at)
+        if sequence:
+            self._replay_state.check(envelope, content.sent_at, sequence, self._live_after)
+        self._replay_window.record(envelope)
+        if out_of_order:
+            handle = directory.handle_of(envelope.sender)
+            raise FrameReorderedError(f"a frame from {handle} arrived out of order, after frames that were sent later")
+        self._record(envelope, content, sequence)
 
-    def _check_heads(self, envelope: Envelope, content: Content, room: Room, directory: Directory, at: int) -> None:
-        who = directory.handle_of(envelope.sender)
+    def _check_heads(
+        self, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory, sequence: int
+    ) -> None:
+        handle = directory.handle_of(envelope.sender)
         if content.room_head.sequence > room.head.sequence or (
             content.directory_head.sequence > directory.head.sequence
         ):
             raise LogRolledBackError(
-                f"{who} refers to records that the server does not have: the server or {who} is misbehaving"
+                f"{handle} refers to records that the server does not have: the server or {handle} is misbehaving"
             )
         if room.head_at(content.room_head.sequence) != content.room_head:
-            raise LogForkedError(f"{who} has a different log of this room: the server or {who} is misbehaving")
+            raise LogForkedError(f"{handle} has a different log of this room: the server or {handle} is misbehaving")
         if directory.head_at(content.directory_head.sequence) != content.directory_head:
-            raise LogForkedError(f"{who} has a different directory: the server or {who} is misbehaving")
-        room_seen, directory_seen = self._known(at)
-        for head in {content.room_head.sequence, max(content.room_head.sequence, room_seen)}:
+            raise LogForkedError(f"{handle} has a different directory: the server or {handle} is misbehaving")
+        room_floor, directory_floor = self._enforced_heads(sequence)
+        for head in {content.room_head.sequence, max(content.room_head.sequence, room_floor)}:
             if not room.could_write(envelope.sender, head):
-                raise FrameInvalidError(f"{who} could not write in this room when this was sent")
-        for head in {content.directory_head.sequence, max(content.directory_head.sequence, directory_seen)}:
+                raise FrameInvalidError(f"{handle} could not write in this room when this was sent")
+        for head in {content.directory_head.sequence, max(content.directory_head.sequence, directory_floor)}:
             if not directory.active_at(envelope.sender, head):
-                raise FrameInvalidError(f"{who} was not an active user when this was sent")
-        _check_time(who, envelope, content, room, directory)
+                raise FrameInvalidError(f"{handle} was not an active user when this was sent")
+        _check_time(handle, envelope, content, room, directory)
         if room.epoch_at(content.room_head.sequence) != envelope.epoch:
             raise OldEpochError(
-                f"{who} used the key of epoch {envelope.epoch}, which was not current when this was sent"
+                f"{handle} used the key of epoch {envelope.epoch}, which was not current when this was sent"
             )
-        if self._spent(room, directory, content):
-            raise OldEpochError(f"{who} knowingly used a key that a former member holds")
+        if self._key_is_exposed(room, directory, content):
+            raise OldEpochError(f"{handle} knowingly used a key that a former member holds")
 
-    def _known(self, at: int) -> tuple[int, int]:
+    def _enforced_heads(self, sequence: int) -> tuple[int, int]:
         """Return the newest room and directory heads named before `sequence`, in any run."""
-        room, directory = self._seen.heads(at)
-        return max(self._room_seen, room), max(self._directory_seen, directory)
+        room, directory = self._replay_state.heads(sequence)
+        return max(self._room_floor, room), max(self._directory_floor, directory)
 
-    def _note(self, envelope: Envelope, content: Content, at: int) -> None:
-        self._learn(content.room_head.sequence, content.directory_head.sequence)
-        if at:
-            self._seen.note(envelope, content, at)
-            self._aging = None
+    def _record(self, envelope: Envelope, content: FrameContent, sequence: int) -> None:
+        self._raise_floors(content.room_head.sequence, content.directory_head.sequence)
+        if sequence:
+            self._replay_state.record(envelope, content, sequence)
+            self._pending_heads = None
 
-    def _learn(self, room: int, directory: int) -> None:
-        self._room_seen, self._directory_seen = max(self._room_seen, room), max(self._directory_seen, directory)
+    def _raise_floors(self, room: int, directory: int) -> None:
+        self._room_floor, self._directory_floor = max(self._room_floor, room), max(self._directory_floor, directory)
 
-    def _spent(self, room: Room, directory: Directory, content: Content) -> bool:
+    def _key_is_exposed(self, room: VerifiedRoom, directory: Directory, content: FrameContent) -> bool:
         """Return whether a former member holds the room key, as of the heads that the frame names."""
-        newest = (room.head.sequence, directory.last_revocation)
-        if self._revoked_by != newest:  # not keyed on the frame's heads, which would let senders defeat the cache
-            self._revoked_by, self._revoked = newest, room.revocations(directory)
-        known = content.room_head.sequence
-        before = bisect_right(self._revoked, known, key=itemgetter(0))
-        revoked = self._revoked[before - 1][1] if before else None
-        return room.left_with_key(known) or (revoked is not None and revoked <= content.directory_head.sequence)
+        cache_key = (room.head.sequence, directory.last_revocation)
+        if (
+            self._revocations_key != cache_key
+        ):  # not keyed on the frame's heads, which would let senders defeat the cache
+            self._revocations_key, self._revocations = cache_key, room.revocations(directory)
+        room_sequence = content.room_head.sequence
+        index = bisect_right(self._revocations, room_sequence, key=itemgetter(0))
+        revocation = self._revocations[index - 1][1] if index else None
+        return room.left_with_key(room_sequence) or (
+            revocation is not None and revocation <= content.directory_head.sequence
+        )
 
 
-def _check_time(who: str, envelope: Envelope, content: Content, room: Room, directory: Directory) -> None:
-    since = room.silent_since(envelope.sender), directory.gone_since(envelope.sender)
+def _check_time(
+    handle: str, envelope: Envelope, content: FrameContent, room: VerifiedRoom, directory: Directory
+) -> None:
+    removal_times = room.write_access_ended_at(envelope.sender), directory.revocation_time(envelope.sender)
     # The sender's clock and the remover's clock may each be skewed.
-    if any(at is not None and content.sent_at / 1000 > at + 2 * CLOCKS for at in since):
+    if any(
+        removed_at is not None and content.sent_at / 1000 > removed_at + 2 * MAX_CLOCK_SKEW
+        for removed_at in removal_times
+    ):
         raise FrameInvalidError(
-            f"the frame's timestamp is after {who} lost write access: it names outdated heads, or a clock is wrong"
+            f"the frame's timestamp is after {handle} lost write access: it names outdated heads, or a clock is wrong"
         )

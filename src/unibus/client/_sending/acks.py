@@ -1,7 +1,7 @@
 """Parses the server's reply to a published frame (a JetStream PubAck)."""
 
-from unibus.client._backoff import PASSING
-from unibus.client._nats.connection import read_answer
+from unibus.client._backoff import TRANSIENT_STATUSES
+from unibus.client._nats.connection import parse_reply
 from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -12,7 +12,7 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
 )
-from unibus.model.problem import printable
+from unibus.model.api.problem import printable
 
 # JetStream's `err_code` values and descriptions.
 INSUFFICIENT_RESOURCES = 10023
@@ -40,7 +40,7 @@ def read_ack(data: bytes, headers: dict[str, str] | None) -> int | UnibusError |
     if headers and headers.get("Status"):
         return None  # no responders, as during a restart
     try:
-        reply = read_answer(data)
+        reply = parse_reply(data)
     except InvalidInputError:
         return None
     match reply:
@@ -68,6 +68,6 @@ def _read_error(code: int, description: str, details: dict[object, object]) -> U
         return _FINAL_ERRORS[code](message)
     if details.get("err_code") == INSUFFICIENT_RESOURCES or description in STREAM_FULL:
         return StorageUnavailableError("the bus is out of storage for messages; ask an admin to run `unibus health`")
-    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in PASSING:
+    if details.get("err_code") == DUPLICATE_IN_PROGRESS or code >= 500 or code in TRANSIENT_STATUSES:
         return None
     return LimitReachedError(message)

@@ -11,16 +11,16 @@ from math import inf
 from typing import Any
 
 from unibus.client.messages import Position
-from unibus.crypto.frames import MAX_FRAME, OVERHEAD, PER_MESSAGE
+from unibus.crypto.frames import FRAME_OVERHEAD, MAX_FRAME_BYTES, MESSAGE_OVERHEAD
 from unibus.errors import TooLargeError, UnibusError
-from unibus.tasks import look_at, settle
+from unibus.tasks import resolve_future, retrieve_exception
 
-MAX_MESSAGE = MAX_FRAME - OVERHEAD - PER_MESSAGE - 64
-PIECE = 16 * 1024  # a larger message forms a group of its own
-MAX_MESSAGES = 4096
+MAX_MESSAGE_BYTES = MAX_FRAME_BYTES - FRAME_OVERHEAD - MESSAGE_OVERHEAD - 64
+MAX_GROUP_BYTES = 16 * 1024  # a larger message forms a group of its own
+MAX_MESSAGES_PER_FRAME = 4096
 
 
-class Piece:
+class MessageGroup:
     """Messages that always go into the same frame, and share one future.
 
     Attributes:
@@ -32,34 +32,34 @@ class Piece:
         unawaited: How many of the messages nobody is awaiting.
     """
 
-    def __init__(self, done: "asyncio.Future[int]") -> None:
+    def __init__(self, future: "asyncio.Future[int]") -> None:
         self.messages: list[bytes] = []
-        self.done = done
-        self.seen = inf
-        self.first = self.size = self.unheard = 0
+        self.future = future
+        self.queued_at = inf
+        self.offset = self.size = self.unawaited = 0
 
 
 class Batch:
     """The message groups of one frame. Never empty."""
 
-    def __init__(self, pieces: Sequence[Piece]) -> None:
-        self.pieces = pieces
+    def __init__(self, groups: Sequence[MessageGroup]) -> None:
+        self.groups = groups
         self.messages: list[bytes] = []
-        for piece in pieces:
-            piece.first = len(self.messages)
-            self.messages += piece.messages
-            piece.messages = []
+        for group in groups:
+            group.offset = len(self.messages)
+            self.messages += group.messages
+            group.messages = []
 
     @property
-    def unheard(self) -> bool:
+    def has_unawaited(self) -> bool:
         """Whether any message's result is not being awaited."""
-        return any(piece.unheard > 0 for piece in self.pieces)
+        return any(group.unawaited > 0 for group in self.groups)
 
     def settle(self, outcome: int | UnibusError) -> None:
         """Resolve the messages' futures with the frame's sequence or an error."""
-        for piece in self.pieces:
-            settle(piece.done, outcome)
-            look_at(piece.done)  # `flush` reports errors that nobody awaits
+        for group in self.groups:
+            resolve_future(group.future, outcome)
+            retrieve_exception(group.future)  # `flush` reports errors that nobody awaits
 
 
 class PublishFuture:
@@ -71,21 +71,21 @@ class PublishFuture:
 
     __slots__ = ("_group", "_index")
 
-    def __init__(self, piece: Piece, index: int) -> None:
-        self._group = piece
+    def __init__(self, group: MessageGroup, index: int) -> None:
+        self._group = group
         self._index = index
 
     def __await__(self) -> Generator[Any, None, Position]:
-        piece = self._group
-        if not piece.done.done():
-            piece.unheard -= 1
+        group = self._group
+        if not group.future.done():
+            group.unawaited -= 1
             try:
                 # The future is shared, so one cancelled waiter must not cancel it.
-                yield from asyncio.shield(piece.done).__await__()
+                yield from asyncio.shield(group.future).__await__()
             except asyncio.CancelledError:
-                piece.unheard += 1
+                group.unawaited += 1
                 raise
-        return Position(piece.done.result(), piece.first + self._index)
+        return Position(group.future.result(), group.offset + self._index)
 
 
 class Batcher:
@@ -93,8 +93,8 @@ class Batcher:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._pieces: deque[Piece] = deque()
-        self._filling: Piece | None = None  # the last group, while it accepts more messages
+        self._groups: deque[MessageGroup] = deque()
+        self._open_group: MessageGroup | None = None  # the last group, while it accepts more messages
         self.size = 0
 
     def add(self, data: bytes) -> PublishFuture:
@@ -103,58 +103,60 @@ class Batcher:
         Raises:
             TooLargeError: It does not fit in a frame.
         """
-        size = len(data) + PER_MESSAGE
-        if size > MAX_MESSAGE + PER_MESSAGE:
-            raise TooLargeError(f"a message is at most {MAX_MESSAGE} bytes, got {len(data)}; split it or upload a blob")
-        piece = self._filling
-        if piece is None or piece.size + size > PIECE or len(piece.messages) >= MAX_MESSAGES:
-            piece = self._filling = Piece(self._loop.create_future())
-            self._pieces.append(piece)
-        piece.messages.append(data)
-        piece.size += size
-        piece.unheard += 1
+        size = len(data) + MESSAGE_OVERHEAD
+        if size > MAX_MESSAGE_BYTES + MESSAGE_OVERHEAD:
+            raise TooLargeError(
+                f"a message is at most {MAX_MESSAGE_BYTES} bytes, got {len(data)}; split it or upload a blob"
+            )
+        group = self._open_group
+        if group is None or group.size + size > MAX_GROUP_BYTES or len(group.messages) >= MAX_MESSAGES_PER_FRAME:
+            group = self._open_group = MessageGroup(self._loop.create_future())
+            self._groups.append(group)
+        group.messages.append(data)
+        group.size += size
+        group.unawaited += 1
         self.size += size
-        return PublishFuture(piece, len(piece.messages) - 1)
+        return PublishFuture(group, len(group.messages) - 1)
 
-    def take(self, most: int) -> Batch | None:
+    def take(self, max_bytes: int) -> Batch | None:
         """Dequeue up to `max_bytes` for the next frame, but at least one group. Return None if the queue is empty."""
-        if not self._pieces:
+        if not self._groups:
             return None
-        taken = [self._pieces.popleft()]
-        size, messages = taken[0].size, len(taken[0].messages)
-        while self._pieces:
-            piece = self._pieces[0]
-            size, messages = size + piece.size, messages + len(piece.messages)
-            if size > most or messages > MAX_MESSAGES:
+        groups = [self._groups.popleft()]
+        size, count = groups[0].size, len(groups[0].messages)
+        while self._groups:
+            group = self._groups[0]
+            size, count = size + group.size, count + len(group.messages)
+            if size > max_bytes or count > MAX_MESSAGES_PER_FRAME:
                 break
-            taken.append(self._pieces.popleft())
-        return self._taken(taken)
+            groups.append(self._groups.popleft())
+        return self._build_batch(groups)
 
-    def look(self, now: float, before: float) -> Batch | None:
+    def take_expired(self, now: float, cutoff: float) -> Batch | None:
         """Stamp new groups with `now`, and dequeue those stamped at or before `cutoff`.
 
         Later messages start a new group. This avoids reading the clock for every message.
         """
-        self._filling = None
-        for piece in reversed(self._pieces):
-            if piece.seen < inf:
+        self._open_group = None
+        for group in reversed(self._groups):
+            if group.queued_at < inf:
                 break
-            piece.seen = now
-        old = []
-        while self._pieces and self._pieces[0].seen <= before:
-            old.append(self._pieces.popleft())
-        return self._taken(old) if old else None
+            group.queued_at = now
+        expired = []
+        while self._groups and self._groups[0].queued_at <= cutoff:
+            expired.append(self._groups.popleft())
+        return self._build_batch(expired) if expired else None
 
     def take_all(self) -> list[Batch]:
         """Dequeue everything."""
-        batches = [Batch([piece]) for piece in self._pieces]
-        self._pieces.clear()
-        self._filling = None
+        batches = [Batch([group]) for group in self._groups]
+        self._groups.clear()
+        self._open_group = None
         self.size = 0
         return batches
 
-    def _taken(self, pieces: list[Piece]) -> Batch:
-        if not self._pieces:
-            self._filling = None
-        self.size -= sum(piece.size for piece in pieces)
-        return Batch(pieces)
+    def _build_batch(self, groups: list[MessageGroup]) -> Batch:
+        if not self._groups:
+            self._open_group = None
+        self.size -= sum(group.size for group in groups)
+        return Batch(groups)

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
-LATE = 1.0
+PAUSE_THRESHOLD = 1.0
 """Seconds by which a timer may be late, as under load, before the delay counts as a pause."""
 
 
@@ -17,35 +17,35 @@ class PauseAwareClock:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
-        self._lost = 0.0
-        self._asked = -inf
+        self._paused_seconds = 0.0
+        self._last_read_at = -inf
 
     def time(self) -> float:
         """Return monotonic seconds."""
         now = self._loop.time()
-        if now - self._asked > LATE:  # a recent call proves that the process was running
+        if now - self._last_read_at > PAUSE_THRESHOLD:  # a recent call proves that the process was running
             due = min((timer.when() for timer in self._timers.values()), default=now)
-            late = now - max(due, self._asked)
-            if late > LATE:
-                self._lost += late
-        self._asked = now
-        return now - self._lost
+            overdue = now - max(due, self._last_read_at)
+            if overdue > PAUSE_THRESHOLD:
+                self._paused_seconds += overdue
+        self._last_read_at = now
+        return now - self._paused_seconds
 
-    def later(self, seconds: float, call: Callable[[], None]) -> None:
+    def call_later(self, delay: float, callback: Callable[[], None]) -> None:
         """Schedule `callback`, unless it is already scheduled."""
-        if call in self._timers:
+        if callback in self._timers:
             return
 
-        def over() -> None:
+        def fire() -> None:
             self.time()  # measure any pause while this timer is still registered
-            del self._timers[call]
-            call()
+            del self._timers[callback]
+            callback()
 
-        self._timers[call] = self._loop.call_later(seconds, over)
+        self._timers[callback] = self._loop.call_later(delay, fire)
 
-    def pending(self, call: Callable[[], None]) -> bool:
+    def is_scheduled(self, callback: Callable[[], None]) -> bool:
         """Return whether `callback` is scheduled."""
-        return call in self._timers
+        return callback in self._timers
 
     def stop(self) -> None:
         """Cancel all timers."""

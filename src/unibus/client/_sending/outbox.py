@@ -14,27 +14,27 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import MaxPayloadError
 
-from unibus.client._backoff import PASSING, delays
-from unibus.client._http.exchange import ENDED
-from unibus.client._nats.connection import Connection
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._http.session import CLOSED_MESSAGE
+from unibus.client._nats.connection import BrokerConnection
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._sending.acks import read_ack, retry_delay
 from unibus.client._sending.batching import Batch, Batcher, PublishFuture
 from unibus.client._sending.clock import PauseAwareClock
 from unibus.client._sending.congestion import CongestionWindow
-from unibus.client._sending.sealer import Seal, unix_ms
+from unibus.client._sending.sealer import SealFunction, unix_ms
 from unibus.crypto.encoding import b64u
 from unibus.errors import BrokerUnavailableError, ForbiddenError, RateLimitedError, TooLargeError, UnibusError
 from unibus.model.subjects import room_messages
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-ACK_SECONDS = 3.0  # seconds before a frame is sent again
-UNREADY_CAP = 1.0  # seconds between retries while the broker cannot store
-DEADLINE = 60.0  # seconds before a frame fails
-REMEMBERED = 300_000
+ACK_TIMEOUT = 3.0  # seconds before a frame is sent again
+MAX_RETRY_DELAY = 1.0  # seconds between retries while the broker cannot store
+SEND_TIMEOUT = 60.0  # seconds before a frame fails
+RETRY_WINDOW_MS = 300_000
 """Half of the broker's deduplication window, to allow for clock skew."""
 TIMEOUT_CHECK_INTERVAL = 0.1  # seconds
-HIGH_WATER = 8 * 2**20  # queue size above which `wait_writable` blocks
+HIGH_WATER_BYTES = 8 * 2**20  # queue size above which `wait_writable` blocks
 
 log = logging.getLogger("unibus.client")
 
@@ -51,7 +51,7 @@ class _InFlight:
     sent_at: float | None = None  # None while no reply is expected
     open_attempts: int = 0  # publishes that were not rejected, and so may have been stored
     rejection: UnibusError | None = None  # of the latest attempt
-    backoff: Iterator[float] = field(default_factory=lambda: delays(first=0.005, cap=UNREADY_CAP))
+    backoff: Iterator[float] = field(default_factory=lambda: backoff_delays(initial=0.005, cap=MAX_RETRY_DELAY))
 
     @property
     def id(self) -> str:
@@ -75,71 +75,71 @@ class Outbox:
 
     def __init__(
         self,
-        link: ConnectionManager,
+        connections: ConnectionManager,
         room: str,
         user: str,
-        prepare: Callable[[bool], Awaitable[Seal]],
-        abandon: Callable[[], None],
+        prepare: Callable[[bool], Awaitable[SealFunction]],
+        reset_session: Callable[[], None],
         *,
-        deadline: float = DEADLINE,
+        timeout: float = SEND_TIMEOUT,
         clock: Callable[[], int] = unix_ms,
     ) -> None:
         self._clock = clock
-        self._link = link
-        self._deadline = deadline
+        self._connections = connections
+        self._timeout = timeout
         self._room = room
         self._subject = room_messages(room, user)
         self._prepare = prepare
-        self._abandon = abandon
+        self._reset_session = reset_session
         self._loop = asyncio.get_running_loop()
-        self._awake = PauseAwareClock(self._loop)
-        self._waiting = Batcher(self._loop)
+        self._timers = PauseAwareClock(self._loop)
+        self._queue = Batcher(self._loop)
         self._in_flight: _InFlight | None = None
-        self._pace = CongestionWindow()
-        self._answered = -inf
-        self._hindrance: UnibusError | None = None
+        self._congestion = CongestionWindow()
+        self._last_ack_at = -inf
+        self._transient_error: UnibusError | None = None
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
-        self._connection: Connection | None = None
+        self._connection: BrokerConnection | None = None
         self._task: asyncio.Task[None] | None = None
-        self._watch: asyncio.Task[None] | None = None
-        self._unready = delays(cap=UNREADY_CAP)
-        self._doubt = False
+        self._watcher: asyncio.Task[None] | None = None
+        self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
+        self._needs_sync = False
         self._failure: UnibusError | None = None
         self._closed = False
 
     @property
     def busy(self) -> bool:
         """Whether any message is queued or in flight."""
-        return bool(self._waiting.size or self._in_flight)
+        return bool(self._queue.size or self._in_flight)
 
-    def post(self, data: bytes) -> PublishFuture:
+    def enqueue(self, data: bytes) -> PublishFuture:
         """Queue one message; see `Room.send_nowait`."""
         if self._closed:
-            raise BrokerUnavailableError(ENDED)
-        if not self._waiting.size:  # otherwise the timer is running already
-            self._awake.later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
-        sent = self._waiting.add(data)
+            raise BrokerUnavailableError(CLOSED_MESSAGE)
+        if not self._queue.size:  # otherwise the timer is running already
+            self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
+        future = self._queue.add(data)
         self._wake.set()
         if self._task is None:
             self._task = self._loop.create_task(self._run(), name=f"outbox {self._room}")
-            self._task.add_done_callback(self._ended)
-        return sent
+            self._task.add_done_callback(self._on_task_done)
+        return future
 
-    async def room_to_post(self) -> None:
+    async def wait_writable(self) -> None:
         """Wait until the queue is below its high-water mark."""
-        while self._waiting.size > HIGH_WATER:
+        while self._queue.size > HIGH_WATER_BYTES:
             self._progress.clear()
             await self._progress.wait()
 
-    async def drain(self) -> None:
+    async def flush(self) -> None:
         """Wait until all queued messages are stored or have failed; see `Room.flush`."""
         while self.busy:
             self._progress.clear()
             await self._progress.wait()
-        self.check()
+        self.raise_pending_error()
 
-    def check(self) -> None:
+    def raise_pending_error(self) -> None:
         """Raise the first failure of an unawaited message since the last call."""
         failure, self._failure = self._failure, None
         if failure is not None:
@@ -147,138 +147,140 @@ class Outbox:
 
     async def close(self) -> None:
         """Stop sending and fail all pending messages. Idempotent."""
-        first, self._closed = not self._closed, True
-        await end_tasks(self._task, self._watch)
-        self._awake.stop()
-        self.fail(BrokerUnavailableError(ENDED))
-        if first and self._failure is not None:  # otherwise a missing flush would lose messages silently
+        was_open, self._closed = not self._closed, True
+        await cancel_tasks(self._task, self._watcher)
+        self._timers.stop()
+        self.fail(BrokerUnavailableError(CLOSED_MESSAGE))
+        if was_open and self._failure is not None:  # otherwise a missing flush would lose messages silently
             log.warning("messages to room %s may not have been stored: %s", self._room, self._failure.message)
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             # A bug in this library must not leave senders waiting forever.
             self.fail(UnibusError(f"unexpected error while sending: {error!r}"))
             self._task = None
 
     async def _run(self) -> None:
-        pauses = delays()
+        backoff = backoff_delays()
         while True:
             await self._wake.wait()
             self._wake.clear()
             try:
-                await self._send_waiting()
-                self._hindrance, pauses = None, delays()
+                await self._send_queued()
+                self._transient_error, backoff = None, backoff_delays()
             except UnibusError as error:
-                self._hindrance = error if may_pass(error) else None
-                if self._hindrance is None:
+                self._transient_error = error if is_retryable(error) else None
+                if self._transient_error is None:
                     self.fail(error)
                     continue
-                await asyncio.sleep(next(pauses))
+                await asyncio.sleep(next(backoff))
                 self._wake.set()
             except (NatsError, OSError):
                 # The connection broke. The frame in flight is sent again on the next one.
                 self._wake.set()
                 await asyncio.sleep(0)
 
-    async def _send_waiting(self) -> None:
+    async def _send_queued(self) -> None:
         while self.busy:
-            if self._connection is None or self._connection.gone.is_set():
+            if self._connection is None or self._connection.closed.is_set():
                 await self._prepare(False)  # check write access before connecting
-            connection = await self._link.connection(self._room)
-            doubt = self._doubt or connection is not self._connection
+            connection = await self._connections.acquire(self._room)
+            needs_sync = self._needs_sync or connection is not self._connection
             # Removals and key changes may have been announced while disconnected. This is the last await before
             # sealing, so the key cannot become outdated in between.
-            seal = await self._prepare(doubt)
-            if doubt:
-                await self._begin(connection)
+            seal = await self._prepare(needs_sync)
+            if needs_sync:
+                await self._attach(connection)
                 continue
-            flight = self._in_flight = self._in_flight or self._seal_next(seal)
-            if flight is None or not flight.due:
+            in_flight = self._in_flight = self._in_flight or self._seal_next(seal)
+            if in_flight is None or not in_flight.due:
                 return
-            if isinstance(flight.rejection, ForbiddenError):  # and the refreshed logs gave no better reason
-                raise self._error_for(flight)
-            if self._clock() - flight.sealed_at_ms > REMEMBERED:
-                self._finish(flight, self._error_for(flight))
+            if isinstance(in_flight.rejection, ForbiddenError):  # and the refreshed logs gave no better reason
+                raise self._error_for(in_flight)
+            if self._clock() - in_flight.sealed_at_ms > RETRY_WINDOW_MS:
+                self._finish(in_flight, self._error_for(in_flight))
                 continue
-            await self._publish(flight, connection)
+            await self._publish(in_flight, connection)
             return
 
-    def _seal_next(self, seal: Seal) -> _InFlight | None:
-        batch = self._waiting.take(self._pace.window)
+    def _seal_next(self, seal: SealFunction) -> _InFlight | None:
+        batch = self._queue.take(self._congestion.window)
         if batch is None:
             return None
         now_ms = self._clock()
-        return _InFlight(seal(batch.messages, sent_at=now_ms), batch, now_ms, self._awake.time() + self._deadline)
+        return _InFlight(seal(batch.messages, sent_at=now_ms), batch, now_ms, self._timers.time() + self._timeout)
 
-    def _not_stored(self) -> BrokerUnavailableError:
+    def _timeout_error(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(
-            f"the message could not be sent within {self._deadline:g} s; run `unibus health` to check the node"
+            f"the message could not be sent within {self._timeout:g} s; run `unibus health` to check the node"
         )
 
     @staticmethod
-    def _error_for(flight: _InFlight) -> UnibusError:
+    def _error_for(in_flight: _InFlight) -> UnibusError:
         """Return the error for a frame that is not retried. It must not hide that the frame may be stored."""
-        error = flight.rejection
+        error = in_flight.rejection
         if error is None:
             return BrokerUnavailableError(
                 "the message was not acknowledged but may be stored; run `unibus health`, "
                 "and check the room before sending it again"
             )
-        if flight.open_attempts > 0:
+        if in_flight.open_attempts > 0:
             return type(error)(f"{error.message} (an earlier attempt may have been stored)", **error.extra)
         return error
 
-    async def _begin(self, connection: Connection) -> None:
+    async def _attach(self, connection: BrokerConnection) -> None:
         if connection is not self._connection:  # otherwise this is a retry after a timeout
             await connection.nats.listen(f"{connection.inbox}.{self._room}.*", self._on_reply)
             self._connection = connection
-            if self._watch is not None:
-                self._watch.cancel()
-            self._watch = self._loop.create_task(self._wake_when_gone(connection), name=f"outbox watch {self._room}")
-        self._doubt = False
+            if self._watcher is not None:
+                self._watcher.cancel()
+            self._watcher = self._loop.create_task(
+                self._wake_on_disconnect(connection), name=f"outbox watch {self._room}"
+            )
+        self._needs_sync = False
         if self._in_flight is not None:
             self._in_flight.due = True
 
-    async def _wake_when_gone(self, connection: Connection) -> None:
-        await connection.gone.wait()
+    async def _wake_on_disconnect(self, connection: BrokerConnection) -> None:
+        await connection.closed.wait()
         self._wake.set()
 
-    async def _publish(self, flight: _InFlight, connection: Connection) -> None:
-        flight.due, flight.sent_at, flight.rejection = False, self._awake.time(), None
-        flight.open_attempts += 1
-        reply = f"{connection.inbox}.{self._room}.{flight.id}"
+    async def _publish(self, in_flight: _InFlight, connection: BrokerConnection) -> None:
+        in_flight.due, in_flight.sent_at, in_flight.rejection = False, self._timers.time(), None
+        in_flight.open_attempts += 1
+        reply = f"{connection.inbox}.{self._room}.{in_flight.id}"
         try:
-            await connection.nats.publish(self._subject, flight.frame, reply)
+            await connection.nats.publish(self._subject, in_flight.frame, reply)
         except MaxPayloadError:
-            size, limit = len(flight.frame), connection.nats.max_payload
+            size, limit = len(in_flight.frame), connection.nats.max_payload
             self._finish(
-                flight, TooLargeError(f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes")
+                in_flight, TooLargeError(f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes")
             )
 
     def _check_timeouts(self) -> None:
-        now, flight = self._awake.time(), self._in_flight
+        now, in_flight = self._timers.time(), self._in_flight
         # Queued messages do not expire while the server makes progress, however slowly.
-        cutoff = now - self._deadline
-        expired = self._waiting.look(now, cutoff if self._answered <= cutoff else -inf)
+        cutoff = now - self._timeout
+        expired = self._queue.take_expired(now, cutoff if self._last_ack_at <= cutoff else -inf)
         if expired is not None:
-            rejection = flight.rejection if flight else None
-            self._settle(expired, self._hindrance or rejection or self._not_stored())
+            rejection = in_flight.rejection if in_flight else None
+            self._settle(expired, self._transient_error or rejection or self._timeout_error())
             self._progress.set()
-        if flight is not None:
-            if now >= flight.expires_at:
-                self._finish(flight, self._error_for(flight))
-            elif flight.sent_at is not None and now >= flight.sent_at + ACK_SECONDS:
-                flight.sent_at = None
-                self._pace.timed_out()
+        if in_flight is not None:
+            if now >= in_flight.expires_at:
+                self._finish(in_flight, self._error_for(in_flight))
+            elif in_flight.sent_at is not None and now >= in_flight.sent_at + ACK_TIMEOUT:
+                in_flight.sent_at = None
+                self._congestion.record_timeout()
                 self._recover()
         if self.busy:
-            self._awake.later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
+            self._timers.call_later(TIMEOUT_CHECK_INTERVAL, self._check_timeouts)
 
     def _recover(self) -> None:
         """Probe the connection, refresh the logs, and retry."""
         if self._connection is not None:
-            self._link.unanswered(self._connection)
-        self._doubt = True
+            self._connections.report_timeout(self._connection)
+        self._needs_sync = True
         self._wake.set()
 
     def _retry(self) -> None:
@@ -287,64 +289,64 @@ class Outbox:
             self._wake.set()
 
     def _on_reply(self, msg: Msg) -> None:
-        flight = self._in_flight
-        if flight is None or msg.subject.rpartition(".")[2] != flight.id:
+        in_flight = self._in_flight
+        if in_flight is None or msg.subject.rpartition(".")[2] != in_flight.id:
             return
-        sent_at, flight.sent_at = flight.sent_at, None
+        sent_at, in_flight.sent_at = in_flight.sent_at, None
         outcome = read_ack(msg.data, msg.headers)
         if outcome is None:
             # Usually a leader election, which ends sooner than the acknowledgement timeout.
-            if not self._awake.pending(self._recover):
-                self._awake.later(next(self._unready), self._recover)
+            if not self._timers.is_scheduled(self._recover):
+                self._timers.call_later(next(self._unavailable_backoff), self._recover)
             return
-        self._unready = delays(cap=UNREADY_CAP)
+        self._unavailable_backoff = backoff_delays(cap=MAX_RETRY_DELAY)
         if self._connection is not None:
-            self._connection.answered()
+            self._connection.record_reply()
         if isinstance(outcome, UnibusError):
-            self._on_rejection(flight, outcome)
+            self._on_rejection(in_flight, outcome)
             return
-        self._answered = self._awake.time()
-        if sent_at is not None and flight.open_attempts == 1:  # after a retry, the round trip time is ambiguous
-            self._pace.acknowledged(len(flight.frame), self._answered - sent_at)
-        self._finish(flight, outcome)
+        self._last_ack_at = self._timers.time()
+        if sent_at is not None and in_flight.open_attempts == 1:  # after a retry, the round trip time is ambiguous
+            self._congestion.record_ack(len(in_flight.frame), self._last_ack_at - sent_at)
+        self._finish(in_flight, outcome)
 
-    def _on_rejection(self, flight: _InFlight, error: UnibusError) -> None:
-        flight.open_attempts -= 1
-        flight.rejection = error
+    def _on_rejection(self, in_flight: _InFlight, error: UnibusError) -> None:
+        in_flight.open_attempts -= 1
+        in_flight.rejection = error
         if isinstance(error, RateLimitedError):
             # All of a user's rooms and processes share the limit; the backoff keeps them from retrying in step.
-            self._awake.later(retry_delay(error) + next(flight.backoff), self._retry)
+            self._timers.call_later(retry_delay(error) + next(in_flight.backoff), self._retry)
         elif isinstance(error, ForbiddenError):
-            self._doubt = True  # the logs can say why: removed, revoked, demoted, or the room was archived
+            self._needs_sync = True  # the logs can say why: removed, revoked, demoted, or the room was archived
             self._wake.set()
         else:
-            self._finish(flight, self._error_for(flight))
+            self._finish(in_flight, self._error_for(in_flight))
             if not isinstance(error, TooLargeError):
                 self.fail(error)  # the cause applies to the queued messages too
 
-    def _finish(self, flight: _InFlight, outcome: int | UnibusError) -> None:
+    def _finish(self, in_flight: _InFlight, outcome: int | UnibusError) -> None:
         self._in_flight = None
         if isinstance(outcome, UnibusError):
-            self._abandon()  # readers would report the skipped counter as a missing frame
-        self._settle(flight.batch, outcome)
+            self._reset_session()  # readers would report the skipped counter as a missing frame
+        self._settle(in_flight.batch, outcome)
         self._progress.set()
-        if self._waiting.size:
+        if self._queue.size:
             self._wake.set()
 
     def fail(self, error: UnibusError) -> None:
         """Fail all queued and in-flight messages."""
         if self._in_flight is not None:
             self._finish(self._in_flight, error)
-        for batch in self._waiting.take_all():
+        for batch in self._queue.take_all():
             self._settle(batch, error)
         self._progress.set()
 
     def _settle(self, batch: Batch, outcome: int | UnibusError) -> None:
-        if isinstance(outcome, UnibusError) and batch.unheard:
+        if isinstance(outcome, UnibusError) and batch.has_unawaited:
             self._failure = self._failure or outcome
         batch.settle(outcome)
 
 
-def may_pass(error: UnibusError) -> bool:
+def is_retryable(error: UnibusError) -> bool:
     """Return whether `error` is a transient control plane failure."""
-    return error.status in PASSING and not isinstance(error, BrokerUnavailableError)
+    return error.status in TRANSIENT_STATUSES and not isinstance(error, BrokerUnavailableError)

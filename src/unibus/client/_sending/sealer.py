@@ -12,9 +12,17 @@ from typing import Protocol
 
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
-from unibus.crypto.frames import MAX_COUNTER, MAX_FRAME, MESSAGES, SESSION_BYTES, Content, Purpose, seal_frame
+from unibus.crypto.frames import (
+    MAX_COUNTER,
+    MAX_FRAME_BYTES,
+    MAX_SESSION_BYTES,
+    MESSAGE_PURPOSE,
+    FrameContent,
+    Purpose,
+    seal_frame,
+)
 from unibus.crypto.heads import Head
-from unibus.crypto.roomkey import pair_key
+from unibus.crypto.roomkey import derive_pairwise_key
 from unibus.errors import ForbiddenError, InvalidInputError
 
 
@@ -23,15 +31,15 @@ def unix_ms() -> int:
     return int(time.time() * 1000)
 
 
-class Seal(Protocol):
+class SealFunction(Protocol):
     """Seals frames with the key and heads that were current when it was created."""
 
     def __call__(
         self,
         messages: Sequence[bytes],
-        purpose: Purpose = MESSAGES,
+        purpose: Purpose = MESSAGE_PURPOSE,
         *,
-        reader: bytes | None = None,
+        recipient_key: bytes | None = None,
         sent_at: int | None = None,
     ) -> bytes:
         """Encrypt and sign one frame.
@@ -44,35 +52,35 @@ class Seal(Protocol):
         """
 
 
-class Session:
+class SenderSession:
     """Counts the frames and bytes encrypted with one session key; see `crypto.frames`.
 
     Sessions are never resumed, so the counts need not be persisted.
     """
 
-    def __init__(self, epoch: int, most_bytes: int) -> None:
+    def __init__(self, epoch: int, max_bytes: int) -> None:
         self.epoch = epoch
         self.id = secrets.token_bytes(16)
         self.counter = self.bytes = 0
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
 
     @property
-    def spent(self) -> bool:
+    def exhausted(self) -> bool:
         """Whether another frame could exceed the key's safe usage limits."""
-        return self.counter >= MAX_COUNTER or self.bytes + MAX_FRAME > self._most_bytes
+        return self.counter >= MAX_COUNTER or self.bytes + MAX_FRAME_BYTES > self._max_bytes
 
 
-class Sealer:
+class FrameSealer:
     """Provides an up-to-date `SealFunction` for one room."""
 
-    def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = SESSION_BYTES) -> None:
+    def __init__(self, context: ClientContext, room: RoomLog, *, session_bytes: int = MAX_SESSION_BYTES) -> None:
         self._session_bytes = session_bytes
         self._loop = asyncio.get_running_loop()
         self._context = context
         self._room = room
-        self._session: Session | None = None
+        self._session: SenderSession | None = None
         self._heads: tuple[Head, Head] | None = None
-        self._seal: Seal | None = None
+        self._seal: SealFunction | None = None
         self._stale_generation = 0
         self._synced_generation = 0
 
@@ -80,7 +88,7 @@ class Sealer:
         """Require a refresh of the logs, started after this call, before anything more is sealed."""
         self._stale_generation += 1
 
-    async def ready(self, doubt: bool) -> Seal:
+    async def prepare(self, force_sync: bool) -> SealFunction:
         """Return a function that seals frames, after syncing the logs and rotating the key if necessary.
 
         Raises:
@@ -89,10 +97,10 @@ class Sealer:
             UnknownUserError: This identity was revoked.
         """
         context, room = self._context, self._room
-        directory, contradiction = context.directory, context.replica.contradiction
-        doubt = doubt or context.replica.lied(room.id)
+        directory, fork_error = context.directory, context.replica.fork_error
+        force_sync = force_sync or context.replica.is_suspect(room.id)
         # The local logs may be outdated, so sync before rejecting the send.
-        refresh = doubt or bool(contradiction(room.state)) or not room.state.may_write(context.user, directory)
+        refresh = force_sync or bool(fork_error(room.state)) or not room.state.may_write(context.user, directory)
         while True:
             generation = self._stale_generation
             if refresh or generation > self._synced_generation:
@@ -101,45 +109,45 @@ class Sealer:
                 self._synced_generation = max(self._synced_generation, generation)
                 continue
             if not room.state.may_write(context.user, directory):
-                why = "it is archived" if room.state.archived else "you are a reader"
-                raise ForbiddenError(f"cannot send to room {room.name!r}: {why}")
+                reason = "it is archived" if room.state.archived else "you are a reader"
+                raise ForbiddenError(f"cannot send to room {room.name!r}: {reason}")
             heads = (room.state.head, directory.head)
-            going = self._session is not None and not self._session.spent
-            if self._seal is not None and self._heads == heads and going and not contradiction(room.state):
+            session_usable = self._session is not None and not self._session.exhausted
+            if self._seal is not None and self._heads == heads and session_usable and not fork_error(room.state):
                 return self._seal
             if room.state.rotation_due(directory):
-                await room.rotate(due=True)
+                await room.rotate(only_if_due=True)
                 continue
             key = await room.current_key()
             # Membership may have changed while the key was being fetched.
             if (room.state.head, directory.head) == heads and generation == self._stale_generation:
-                return self._renew(key, heads)
+                return self._build_seal(key, heads)
 
-    def abandon(self) -> None:
+    def reset_session(self) -> None:
         """Start a new session with the next frame, because a frame of this one may not have been stored."""
         self._session = self._seal = None
 
-    def _renew(self, key: bytes, heads: tuple[Head, Head]) -> Seal:
+    def _build_seal(self, key: bytes, heads: tuple[Head, Head]) -> SealFunction:
         state, identity = self._room.state, self._context.identity
         session = self._session
-        if session is None or session.epoch != state.epoch.number or session.spent:
-            session = self._session = Session(state.epoch.number, self._session_bytes)
+        if session is None or session.epoch != state.epoch.number or session.exhausted:
+            session = self._session = SenderSession(state.epoch.number, self._session_bytes)
         ref = state.epoch_ref(session.epoch)
 
         def seal(
             messages: Sequence[bytes],
-            purpose: Purpose = MESSAGES,
+            purpose: Purpose = MESSAGE_PURPOSE,
             *,
-            reader: bytes | None = None,
+            recipient_key: bytes | None = None,
             sent_at: int | None = None,
         ) -> bytes:
-            if not _runs(self._loop):
+            if not _is_current_loop(self._loop):
                 raise InvalidInputError(
                     "a client cannot be shared between threads or processes; call connect() in each one"
                 )
-            content = Content(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
-            under = key if reader is None else pair_key(key, identity, reader)
-            frame = seal_frame(identity.signing, under, ref, session.id, session.counter, content, purpose)
+            content = FrameContent(unix_ms() if sent_at is None else sent_at, *heads, tuple(messages))
+            frame_key = key if recipient_key is None else derive_pairwise_key(key, identity, recipient_key)
+            frame = seal_frame(identity.signing, frame_key, ref, session.id, session.counter, content, purpose)
             session.counter += 1
             session.bytes += len(frame)
             return frame
@@ -148,7 +156,7 @@ class Sealer:
         return seal
 
 
-def _runs(loop: asyncio.AbstractEventLoop) -> bool:
+def _is_current_loop(loop: asyncio.AbstractEventLoop) -> bool:
     try:
         return asyncio.get_running_loop() is loop
     except RuntimeError:  # also raised in a forked child

@@ -10,13 +10,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from unibus.client._signals.rules import ANSWER, DECLINED, ID_BYTES, Directed, check_size
+from unibus.client._signals.rules import DECLINED, ID_BYTES, REPLY, DirectSignal, check_size
 from unibus.client.messages import to_bytes
 from unibus.crypto.encoding import b64u
 from unibus.errors import FrameInvalidError, NoRespondersError, RequestDeclinedError, UnibusError
-from unibus.tasks import settle
+from unibus.tasks import resolve_future
 
-Send = Callable[[str, Directed], Awaitable[None]]
+ReplySender = Callable[[str, DirectSignal], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Request:
     data: bytes
     sent_at: datetime
     _id: bytes = field(repr=False)
-    _send: Send = field(repr=False)
+    _send: ReplySender = field(repr=False)
 
     @property
     def text(self) -> str:
@@ -55,7 +55,7 @@ class Request:
             TooLargeError: `data` is too large.
             ForbiddenError: This identity no longer has write access.
         """
-        await self._send(self.sender, Directed(ANSWER, self._id, check_size(to_bytes(data))))
+        await self._send(self.sender, DirectSignal(REPLY, self._id, check_size(to_bytes(data))))
 
     async def decline(self, reason: str = "") -> None:
         """Decline the request, so that the requester gets a `RequestDeclinedError`.
@@ -67,64 +67,65 @@ class Request:
             TooLargeError: `reason` is too large.
             ForbiddenError: This identity no longer has write access.
         """
-        await self._send(self.sender, Directed(DECLINED, self._id, check_size(to_bytes(reason))))
+        await self._send(self.sender, DirectSignal(DECLINED, self._id, check_size(to_bytes(reason))))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Asked:
+class PendingRequest:
     """An outgoing request. The broker sees its `token` in the reply subject, but never its `id`."""
 
     target: str
     handle: str
-    answer: "asyncio.Future[bytes]"
+    reply: "asyncio.Future[bytes]"
     id: bytes = field(default_factory=lambda: secrets.token_bytes(ID_BYTES))
     token: str = field(default_factory=lambda: b64u(secrets.token_bytes(16)))
 
 
-class Book:
+class RequestTracker:
     """Matches replies to pending requests."""
 
     def __init__(self) -> None:
-        self._waiting: dict[bytes, Asked] = {}
+        self._pending: dict[bytes, PendingRequest] = {}
 
     @contextmanager
-    def asking(self, target: str, handle: str) -> Generator[Asked, None, None]:
+    def track(self, target: str, handle: str) -> Generator[PendingRequest, None, None]:
         """Register a request for the duration of the block."""
-        asked = Asked(target, handle, asyncio.get_running_loop().create_future())
-        self._waiting[asked.id] = asked
+        request = PendingRequest(target, handle, asyncio.get_running_loop().create_future())
+        self._pending[request.id] = request
         try:
-            yield asked
+            yield request
         finally:
-            del self._waiting[asked.id]
-            if not asked.answer.cancel() and not asked.answer.cancelled():
-                asked.answer.exception()  # mark a late error as retrieved
+            del self._pending[request.id]
+            if not request.reply.cancel() and not request.reply.cancelled():
+                request.reply.exception()  # mark a late error as retrieved
 
-    def answered(self, sender: str, said: Directed) -> None:
+    def on_reply(self, sender: str, signal: DirectSignal) -> None:
         """Resolve the request that a reply belongs to. Unknown and late replies are ignored.
 
         Raises:
             FrameInvalidError: The reply is not from the request's recipient.
         """
-        asked = self._waiting.get(said.id)
-        if asked is None:
+        request = self._pending.get(signal.id)
+        if request is None:
             return
-        if asked.target != sender:
-            raise FrameInvalidError(f"another member replied to a request that was sent to {asked.handle}")
-        if said.kind == ANSWER:
-            settle(asked.answer, said.data)
+        if request.target != sender:
+            raise FrameInvalidError(f"another member replied to a request that was sent to {request.handle}")
+        if signal.kind == REPLY:
+            resolve_future(request.reply, signal.data)
         else:
-            reason = said.data.decode(errors="replace")
-            settle(
-                asked.answer, RequestDeclinedError(f"{asked.handle} declined the request: {reason}" if reason else "")
+            reason = signal.data.decode(errors="replace")
+            resolve_future(
+                request.reply,
+                RequestDeclinedError(f"{request.handle} declined the request: {reason}" if reason else ""),
             )
 
-    def absent(self, token: str) -> None:
+    def on_no_responders(self, token: str) -> None:
         """Fail the request for which the broker reported no responders."""
-        for asked in self._waiting.values():
-            if asked.token == token:
-                settle(asked.answer, NoRespondersError(f"{asked.handle} is not listening in this room now"))
+        for request in self._pending.values():
+            if request.token == token:
+                resolve_future(request.reply, NoRespondersError(f"{request.handle} is not listening in this room now"))
 
     def fail(self, error: UnibusError) -> None:
         """Fail all pending requests."""
-        for asked in self._waiting.values():
-            settle(asked.answer, error)
+        for request in self._pending.values():
+            resolve_future(request.reply, error)

@@ -7,18 +7,18 @@ the wire `question`, `answer` or `declined`), the request's random id, and the p
 from datetime import datetime
 from typing import NamedTuple
 
-from unibus.crypto.frames import OVERHEAD, PER_MESSAGE, Content
+from unibus.crypto.frames import FRAME_OVERHEAD, MESSAGE_OVERHEAD, FrameContent
 from unibus.errors import FrameInvalidError, SignalStaleError, TooLargeError
 from unibus.model.subjects import ALL
 
-MAX_SIGNAL = 65_536
+MAX_SIGNAL_BYTES = 65_536
 """Maximum payload of a signal, request or reply."""
-FRESH_SECONDS = 30
+MAX_SIGNAL_AGE = 30
 """Seconds by which a signal's timestamp may differ from the receiver's clock, in either direction."""
 ID_BYTES = 16
-QUESTION, ANSWER, DECLINED = b"question", b"answer", b"declined"
+REQUEST, REPLY, DECLINED = b"question", b"answer", b"declined"
 # Larger frames are dropped without being queued or decrypted.
-MAX_FRAME = OVERHEAD + 3 * PER_MESSAGE + len(QUESTION) + ID_BYTES + MAX_SIGNAL
+MAX_SIGNAL_FRAME_BYTES = FRAME_OVERHEAD + 3 * MESSAGE_OVERHEAD + len(REQUEST) + ID_BYTES + MAX_SIGNAL_BYTES
 
 
 class EphemeralMessage(NamedTuple):
@@ -44,7 +44,7 @@ class EphemeralMessage(NamedTuple):
         return self.data.decode(errors="replace")
 
 
-class Directed(NamedTuple):
+class DirectSignal(NamedTuple):
     """A signal to one member. `kind` is `REQUEST`, `REPLY` or `DECLINED`."""
 
     kind: bytes
@@ -54,49 +54,49 @@ class Directed(NamedTuple):
 
 def check_size(data: bytes) -> bytes:
     """Check that `data` fits in a signal, and return it."""
-    if len(data) > MAX_SIGNAL:
+    if len(data) > MAX_SIGNAL_BYTES:
         raise TooLargeError(
-            f"a signal is at most {MAX_SIGNAL} bytes, got {len(data)}; send a message or a blob instead"
+            f"a signal is at most {MAX_SIGNAL_BYTES} bytes, got {len(data)}; send a message or a blob instead"
         )
     return data
 
 
-def check_fresh(content: Content, now: float, who: str) -> None:
+def check_fresh(content: FrameContent, now: float, handle: str) -> None:
     """Check that a signal's timestamp is within `MAX_SIGNAL_AGE` of `now` (Unix seconds)."""
     age = now - content.sent_at / 1000
-    if abs(age) > FRESH_SECONDS:
+    if abs(age) > MAX_SIGNAL_AGE:
         if age < 0:
-            raise SignalStaleError(f"a signal from {who} is dated {-age:.0f} s in the future: a clock is wrong")
-        why = "it was delayed, a clock is wrong, or this process was too busy to read it"
-        raise SignalStaleError(f"a signal from {who} was sent {age:.0f} s ago: {why}")
+            raise SignalStaleError(f"a signal from {handle} is dated {-age:.0f} s in the future: a clock is wrong")
+        causes = "it was delayed, a clock is wrong, or this process was too busy to read it"
+        raise SignalStaleError(f"a signal from {handle} was sent {age:.0f} s ago: {causes}")
 
 
-def read_signal(content: Content) -> bytes:
+def read_signal(content: FrameContent) -> bytes:
     """Validate a broadcast signal and return its payload."""
     match content.messages:
-        case (data,) if len(data) <= MAX_SIGNAL:
+        case (data,) if len(data) <= MAX_SIGNAL_BYTES:
             return data
         case _:
-            raise FrameInvalidError(f"invalid signal: expected one part of at most {MAX_SIGNAL} bytes")
+            raise FrameInvalidError(f"invalid signal: expected one part of at most {MAX_SIGNAL_BYTES} bytes")
 
 
-def read_directed(content: Content) -> Directed:
+def read_direct_signal(content: FrameContent) -> DirectSignal:
     """Validate and parse a direct signal."""
     match content.messages:
-        case (b"question" | b"answer" | b"declined" as kind, id_, data) if (
-            len(id_) == ID_BYTES and len(data) <= MAX_SIGNAL
+        case (b"question" | b"answer" | b"declined" as kind, request_id, data) if (
+            len(request_id) == ID_BYTES and len(data) <= MAX_SIGNAL_BYTES
         ):
-            return Directed(kind, id_, data)
+            return DirectSignal(kind, request_id, data)
         case _:
             raise FrameInvalidError("invalid direct signal: expected a request or a reply")
 
 
-def addressee(subject: str) -> str:
+def parse_recipient(subject: str) -> str:
     """Return the recipient in `subject`: `all` or a user. The caller must validate the rest of the subject."""
     return subject.rpartition(".")[2]
 
 
-def check_addressee(to: str, user: str) -> None:
+def check_recipient(recipient: str, user: str) -> None:
     """Check that a signal is addressed to `user` or to all members."""
-    if to not in {ALL, user}:
+    if recipient not in {ALL, user}:
         raise FrameInvalidError("the signal is addressed to another member")

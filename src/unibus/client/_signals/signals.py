@@ -16,30 +16,30 @@ from typing import TypeVar
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus.client._backoff import PASSING
+from unibus.client._backoff import TRANSIENT_STATUSES
 from unibus.client._context import ClientContext
-from unibus.client._http.exchange import ENDED
+from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._logs.room_log import RoomLog
-from unibus.client._nats.connection import Connection, came
-from unibus.client._reading.decryptor import REFUSED, Opener, check_publisher
-from unibus.client._sending.sealer import Seal, Sealer
-from unibus.client._signals.dropping_queue import Newest
-from unibus.client._signals.requests import Book, Request
+from unibus.client._nats.connection import BrokerConnection, arrival_time
+from unibus.client._reading.decryptor import FRAME_ERRORS, FrameDecryptor, check_publisher
+from unibus.client._sending.sealer import FrameSealer, SealFunction
+from unibus.client._signals.dropping_queue import DroppingQueue
+from unibus.client._signals.requests import Request, RequestTracker
 from unibus.client._signals.rules import (
     DECLINED,
-    QUESTION,
-    Directed,
+    REQUEST,
+    DirectSignal,
     EphemeralMessage,
-    addressee,
-    check_addressee,
     check_fresh,
+    check_recipient,
     check_size,
-    read_directed,
+    parse_recipient,
+    read_direct_signal,
     read_signal,
 )
 from unibus.client._signals.subscriptions import SignalSubscriptions
-from unibus.client.messages import RejectedFrame, from_unix_ms, log_refusal
-from unibus.crypto.frames import Content, Envelope, read_envelope, signal_purpose
+from unibus.client.messages import RejectedFrame, from_unix_ms, log_rejection
+from unibus.crypto.frames import Envelope, FrameContent, read_envelope, signal_purpose
 from unibus.errors import (
     BrokerUnavailableError,
     ForbiddenError,
@@ -51,166 +51,174 @@ from unibus.errors import (
     VerificationError,
 )
 from unibus.model.subjects import ALL, room_signals
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-SEND_SECONDS = 5
-WAITING = 256  # per listener
-Report = Callable[[RejectedFrame], None]
+SEND_TIMEOUT = 5
+MAX_QUEUED_SIGNALS = 256  # per listener
+RejectionHandler = Callable[[RejectedFrame], None]
 T = TypeVar("T", EphemeralMessage, Request)
 
 log = logging.getLogger("unibus.client")
 
 
-class Signals:
+class RoomSignals:
     """The signals of one room for one identity."""
 
     def __init__(self, context: ClientContext, room: RoomLog) -> None:
         self._context = context
         self._room = room
-        self.sealer = Sealer(context, room)
-        self._opener = Opener(context, room.id)
-        self._book = Book()
-        self._hearing = SignalSubscriptions(context, room, self._book.absent, self.end)
-        self._signals: dict[Newest[EphemeralMessage], Report] = {}
-        self._questions: dict[Newest[Request], Report] = {}
-        self._sent_on: Connection | None = None
+        self.sealer = FrameSealer(context, room)
+        self._decryptor = FrameDecryptor(context, room.id)
+        self._requests = RequestTracker()
+        self._subscriptions = SignalSubscriptions(context, room, self._requests.on_no_responders, self.fail)
+        self._signal_queues: dict[DroppingQueue[EphemeralMessage], RejectionHandler] = {}
+        self._request_queues: dict[DroppingQueue[Request], RejectionHandler] = {}
+        self._last_connection: BrokerConnection | None = None
         self._dropped = 0
         self._task: asyncio.Task[None] | None = None
 
     @property
     def in_use(self) -> bool:
         """Whether there is a listener for signals or requests."""
-        return bool(self._signals or self._questions)
+        return bool(self._signal_queues or self._request_queues)
 
     @property
-    def answers(self) -> bool:
+    def handles_requests(self) -> bool:
         """Whether there is a listener for requests."""
-        return bool(self._questions)
+        return bool(self._request_queues)
 
     @property
     def dropped(self) -> int:
         """The number of signals and requests dropped because a queue was full."""
-        return self._dropped + self._hearing.inbox.dropped + sum(queue.dropped for queue in self._listeners)
+        return self._dropped + self._subscriptions.inbox.dropped + sum(queue.dropped for queue in self._listeners)
 
     async def signal(self, data: bytes) -> None:
         """Implement `Room.signal`."""
         await self._send(ALL, (check_size(data),))
 
-    async def ask(self, find: Callable[[], Awaitable[str]], handle: str, data: bytes, timeout: float) -> bytes:
+    async def request(
+        self, resolve_target: Callable[[], Awaitable[str]], handle: str, data: bytes, timeout: float
+    ) -> bytes:
         """Implement `Room.request`. `resolve_target` returns the recipient's public nkey."""
         check_size(data)
         try:
             async with asyncio.timeout(timeout):
-                target = await find()
+                target = await resolve_target()
                 if target == self._context.user:
                     raise InvalidInputError("cannot send a request to yourself")
                 if not self._room.state.may_write(target, self._context.directory):
                     raise ForbiddenError(f"{handle} cannot reply without write access to this room")
-                with self._hearing.needed(), self._book.asking(target, handle) as asked:
+                with self._subscriptions.keep_subscribed(), self._requests.track(target, handle) as pending:
                     await self.listen(write=True)
-                    reply = f"{self._hearing.replies}.{asked.token}"
-                    await self._send(target, Directed(QUESTION, asked.id, data), reply)
-                    return await asked.answer
+                    reply = f"{self._subscriptions.reply_prefix}.{pending.token}"
+                    await self._send(target, DirectSignal(REQUEST, pending.id, data), reply)
+                    return await pending.reply
         except TimeoutError as error:
             raise ReplyTimeoutError(f"{handle} did not reply within {timeout:g} s") from error
 
     async def listen(self, *, write: bool) -> None:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
         if write:
-            await self.sealer.ready(False)
-        elif not self._context.may_hear(self._room.id):
+            await self.sealer.prepare(False)
+        elif not self._context.may_subscribe(self._room.id):
             await self._room.catch_up()  # we may just have been added again, so sync before failing
-        with self._hearing.needed():
-            while not await self._hearing.on(await self._context.link.connection(self._room.id, write=write)):
+        with self._subscriptions.keep_subscribed():
+            while not await self._subscriptions.wait_subscribed(
+                await self._context.connections.acquire(self._room.id, write=write)
+            ):
                 continue
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._handle_all(), name=f"signal dispatch {self._room.id}")
-            self._task.add_done_callback(self._stopped)
+            self._task = asyncio.create_task(self._receive_loop(), name=f"signal dispatch {self._room.id}")
+            self._task.add_done_callback(self._on_task_done)
 
-    def hearing(self, report: Report) -> AbstractContextManager[Newest[EphemeralMessage]]:
+    def signal_queue(self, on_rejected: RejectionHandler) -> AbstractContextManager[DroppingQueue[EphemeralMessage]]:
         """Register a queue for broadcast signals for the duration of the block."""
-        return self._listening(self._signals, report)
+        return self._register_queue(self._signal_queues, on_rejected)
 
-    def answering(self, report: Report) -> AbstractContextManager[Newest[Request]]:
+    def request_queue(self, on_rejected: RejectionHandler) -> AbstractContextManager[DroppingQueue[Request]]:
         """Register a queue for incoming requests for the duration of the block."""
-        return self._listening(self._questions, report)
+        return self._register_queue(self._request_queues, on_rejected)
 
-    def end(self, error: UnibusError) -> None:
+    def fail(self, error: UnibusError) -> None:
         """Fail all listeners and pending requests with `error`."""
         self.sealer.mark_stale()
         for queue in self._listeners:
-            queue.end(error)
-        self._book.fail(error)
+            queue.fail(error)
+        self._requests.fail(error)
 
     async def close(self) -> None:
         """Unsubscribe and fail all listeners. Idempotent."""
-        await self._hearing.close()
-        await end_tasks(self._task)
-        self.end(BrokerUnavailableError(ENDED))
+        await self._subscriptions.close()
+        await cancel_tasks(self._task)
+        self.fail(BrokerUnavailableError(CLOSED_MESSAGE))
 
-    def _stopped(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             # A bug here or in an `on_rejected` callback must not leave listeners waiting forever.
-            self.end(UnibusError(f"unexpected error while receiving signals: {error!r}"))
+            self.fail(UnibusError(f"unexpected error while receiving signals: {error!r}"))
 
     @property
-    def _listeners(self) -> list[Newest[EphemeralMessage] | Newest[Request]]:
-        return [*self._signals, *self._questions]
+    def _listeners(self) -> list[DroppingQueue[EphemeralMessage] | DroppingQueue[Request]]:
+        return [*self._signal_queues, *self._request_queues]
 
     @contextmanager
-    def _listening(self, listeners: dict[Newest[T], Report], report: Report) -> Generator[Newest[T], None, None]:
-        queue: Newest[T] = Newest(WAITING)
-        listeners[queue] = report
+    def _register_queue(
+        self, listeners: dict[DroppingQueue[T], RejectionHandler], on_rejected: RejectionHandler
+    ) -> Generator[DroppingQueue[T], None, None]:
+        queue: DroppingQueue[T] = DroppingQueue(MAX_QUEUED_SIGNALS)
+        listeners[queue] = on_rejected
         try:
-            with self._hearing.needed():
+            with self._subscriptions.needed():
                 yield queue
         finally:
             del listeners[queue]
             self._dropped += queue.dropped
 
-    async def _send(self, to: str, parts: tuple[bytes, ...], reply: str = "") -> None:
+    async def _send(self, recipient: str, parts: tuple[bytes, ...], reply: str = "") -> None:
         try:
-            async with asyncio.timeout(SEND_SECONDS):
-                connection, seal = await self._ready()
-                subject = room_signals(self._room.id, self._context.user, to)
-                reader = None if to == ALL else self._context.directory.users[to].sealing
-                await connection.nats.publish(subject, seal(parts, signal_purpose(to), reader=reader), reply)
-                await connection.wait_writable(SEND_SECONDS)
+            async with asyncio.timeout(SEND_TIMEOUT):
+                connection, seal = await self._prepare()
+                subject = room_signals(self._room.id, self._context.user, recipient)
+                recipient_key = None if recipient == ALL else self._context.directory.users[recipient].sealing
+                await connection.nats.publish(
+                    subject, seal(parts, signal_purpose(recipient), recipient_key=recipient_key), reply
+                )
+                await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:
-            raise BrokerUnavailableError(f"the signal could not be sent within {SEND_SECONDS:g} s") from error
+            raise BrokerUnavailableError(f"the signal could not be sent within {SEND_TIMEOUT:g} s") from error
 
-    async def _ready(self) -> tuple[Connection, Seal]:
-        connection = self._context.link.up(self._room.id)
+    async def _prepare(self) -> tuple[BrokerConnection, SealFunction]:
+        connection = self._context.connections.acquire_nowait(self._room.id)
         if connection is None:
-            await self.sealer.ready(False)  # check write access before connecting
-            connection = await self._context.link.connection(self._room.id)
+            await self.sealer.prepare(False)  # check write access before connecting
+            connection = await self._context.connections.acquire(self._room.id)
         # Removals and key changes may have been announced while disconnected.
-        seal = await self.sealer.ready(connection is not self._sent_on)
-        self._sent_on = connection
+        seal = await self.sealer.prepare(connection is not self._last_connection)
+        self._last_connection = connection
         return connection, seal
 
-    async def _answer(self, to: str, said: Directed) -> None:
+    async def _reply(self, recipient: str, direct_signal: DirectSignal) -> None:
         """Send a reply, or drop it on a transient error: the requester times out, and the responder keeps serving."""
         try:
-            await self._send(to, said)
+            await self._send(recipient, direct_signal)
         except UnibusError as error:
-            if error.status not in PASSING:
+            if error.status not in TRANSIENT_STATUSES:
                 raise
             log.warning("a reply in room %s was not sent: %s", self._room.id, error.message)
 
-    async def _handle_all(self) -> None:
+    async def _receive_loop(self) -> None:
         while True:
-            msg = await self._hearing.inbox.get()
+            msg = await self._subscriptions.inbox.get()
             try:
                 await self._handle(msg)
             except (VerificationError, NotFoundError) as error:
-                self.end(error)  # the server's logs are invalid, or we are no longer a member
+                self.fail(error)  # the server's logs are invalid, or we are no longer a member
             except UnibusError as error:
                 self._report(None, error)  # the key or logs are unavailable, so the signal is dropped
 
     async def _handle(self, msg: Msg) -> None:
-        to = addressee(msg.subject)
-        if to == ALL and not self._signals:
+        recipient = parse_recipient(msg.subject)
+        if recipient == ALL and not self._signal_queues:
             return
         sender = None
         try:
@@ -218,48 +226,52 @@ class Signals:
             sender = envelope.sender
             if sender == self._context.user:
                 return
-            check_publisher(msg.subject, room_signals(self._room.id, sender, to))
-            check_addressee(to, self._context.user)
-            content = await self._opener.unseal(msg.data, envelope, signal_purpose(to), came(msg), alone=to != ALL)
-        except REFUSED as error:
+            check_publisher(msg.subject, room_signals(self._room.id, sender, recipient))
+            check_recipient(recipient, self._context.user)
+            content = await self._decryptor.decrypt(
+                msg.data, envelope, signal_purpose(recipient), arrival_time(msg), pairwise=recipient != ALL
+            )
+        except FRAME_ERRORS as error:
             self._report(sender, error)
             return
         if content is None:
             return
-        await self._opener.catch_up(content, came(msg))
+        await self._decryptor.catch_up(content, arrival_time(msg))
         try:
-            declined = self._take(envelope, content, to)
+            decline = self._dispatch(envelope, content, recipient)
         except VerificationError as error:
             self._report(sender, error)
             return
-        if declined is not None:
+        if decline is not None:
             with contextlib.suppress(ForbiddenError):  # the requester will time out
-                await self._answer(sender, declined)
+                await self._reply(sender, decline)
 
-    def _take(self, envelope: Envelope, content: Content, to: str) -> Directed | None:
+    def _dispatch(self, envelope: Envelope, content: FrameContent, recipient: str) -> DirectSignal | None:
         """Validate and dispatch a signal. For a request without a listener, return the reply that declines it."""
         room, sender = self._room, envelope.sender
         handle = self._context.directory.handle_of(sender)
         check_fresh(content, time.time(), handle)
         if not room.state.may_write(sender, self._context.directory):
             raise FrameInvalidError(f"{handle} may not write in this room now")
-        self._opener.accept(envelope, content)
+        self._decryptor.accept(envelope, content)
         sent_at = from_unix_ms(content.sent_at)
-        if to == ALL:
+        if recipient == ALL:
             signal = EphemeralMessage(room.id, sender, handle, read_signal(content), sent_at)
-            for heard in self._signals:
-                heard.put(signal)
+            for signal_queue in self._signal_queues:
+                signal_queue.put(signal)
             return None
-        said = read_directed(content)
-        if said.kind != QUESTION:
-            self._book.answered(sender, said)
+        direct_signal = read_direct_signal(content)
+        if direct_signal.kind != REQUEST:
+            self._requests.on_reply(sender, direct_signal)
             return None
-        question = Request(room.id, sender, handle, said.data, sent_at, said.id, self._answer)
-        for asked in self._questions:
-            asked.put(question)
-        return None if self._questions else Directed(DECLINED, said.id, b"no request handler is running")
+        request = Request(room.id, sender, handle, direct_signal.data, sent_at, direct_signal.id, self._reply)
+        for request_queue in self._request_queues:
+            request_queue.put(request)
+        return (
+            None if self._request_queues else DirectSignal(DECLINED, direct_signal.id, b"no request handler is running")
+        )
 
     def _report(self, sender: str | None, error: UnibusError) -> None:
-        refusal = RejectedFrame(self._room.id, 0, sender, error)
-        for report in {*self._signals.values(), *self._questions.values()} or {log_refusal}:
-            report(refusal)
+        rejection = RejectedFrame(self._room.id, 0, sender, error)
+        for on_rejected in {*self._signal_queues.values(), *self._request_queues.values()} or {log_rejection}:
+            on_rejected(rejection)

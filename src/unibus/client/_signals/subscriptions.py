@@ -13,18 +13,18 @@ from copy import copy
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from unibus.client._backoff import PASSING, delays
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
 from unibus.client._context import ClientContext
 from unibus.client._logs.room_log import RoomLog
-from unibus.client._nats.connection import Connection
-from unibus.client._signals.dropping_queue import Newest
-from unibus.client._signals.rules import MAX_FRAME
+from unibus.client._nats.connection import BrokerConnection
+from unibus.client._signals.dropping_queue import DroppingQueue
+from unibus.client._signals.rules import MAX_SIGNAL_FRAME_BYTES
 from unibus.crypto.encoding import b64u
 from unibus.errors import UnibusError
 from unibus.model.subjects import inbox_prefix, room_signals
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-WAITING = 256
+MAX_QUEUED_FRAMES = 256
 
 
 class SignalSubscriptions:
@@ -34,40 +34,44 @@ class SignalSubscriptions:
     """
 
     def __init__(
-        self, context: ClientContext, room: RoomLog, absent: Callable[[str], None], ended: Callable[[UnibusError], None]
+        self,
+        context: ClientContext,
+        room: RoomLog,
+        on_no_responders: Callable[[str], None],
+        on_failure: Callable[[UnibusError], None],
     ) -> None:
         self._context = context
         self._room = room
-        self._absent = absent
-        self._ended = ended
-        self._connection: Connection | None = None
+        self._on_no_responders = on_no_responders
+        self._on_failure = on_failure
+        self._connection: BrokerConnection | None = None
         self._changed = asyncio.Condition()
         self._failure: UnibusError | None = None
         self._task: asyncio.Task[None] | None = None
-        self._users = 0
+        self._ref_count = 0
         self._needed = asyncio.Event()
-        self.inbox: Newest[Msg] = Newest(WAITING)
-        self.replies = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
+        self.inbox: DroppingQueue[Msg] = DroppingQueue(MAX_QUEUED_FRAMES)
+        self.reply_prefix = f"{inbox_prefix(context.user)}.{b64u(secrets.token_bytes(16))}"
         """Subject prefix for no-responders notices. Recipients of requests see it, so it has no other use."""
 
     @contextmanager
-    def needed(self) -> Generator[None, None, None]:
+    def keep_subscribed(self) -> Generator[None, None, None]:
         """Stay subscribed for the duration of the block, and afterwards until the connection closes.
 
         Raises:
             LimitReachedError: The client is subscribed to too many rooms.
         """
         # Without pinning, subscribed rooms would endlessly displace each other from the connection.
-        self._context.link.hold(self._room.id)
-        self._users += 1
+        self._context.connections.pin_room(self._room.id)
+        self._ref_count += 1
         self._needed.set()
         try:
             yield
         finally:
-            self._users -= 1
-            if not self._users:
+            self._ref_count -= 1
+            if not self._ref_count:
                 self._needed.clear()
-                self._context.link.release(self._room.id)
+                self._context.connections.unpin_room(self._room.id)
 
     def start(self) -> None:
         """Start the subscription task, unless it is running."""
@@ -77,9 +81,9 @@ class SignalSubscriptions:
 
     async def close(self) -> None:
         """Unsubscribe. Idempotent."""
-        await end_tasks(self._task)
+        await cancel_tasks(self._task)
 
-    async def on(self, connection: Connection) -> bool:
+    async def wait_subscribed(self, connection: BrokerConnection) -> bool:
         """Wait until the subscriptions are active on `connection`. Return False if it closes first.
 
         Raises:
@@ -88,7 +92,7 @@ class SignalSubscriptions:
         self.start()
         async with self._changed:
             await self._changed.wait_for(
-                lambda: self._failure is not None or self._connection is connection or connection.gone.is_set()
+                lambda: self._failure is not None or self._connection is connection or connection.closed.is_set()
             )
         if self._failure is not None:
             raise copy(self._failure)
@@ -96,30 +100,30 @@ class SignalSubscriptions:
 
     async def _run(self) -> None:
         try:
-            await self._keep_up()
+            await self._resubscribe_loop()
         except UnibusError as error:
             self._failure = error
-            self._ended(error)
+            self._on_failure(error)
         finally:
-            await self._now_on(None)
+            await self._set_connection(None)
 
-    async def _keep_up(self) -> None:
-        pauses = delays()
+    async def _resubscribe_loop(self) -> None:
+        backoff = backoff_delays()
         while True:
             await self._needed.wait()
-            connection = await self._context.link.connection(self._room.id, write=self._may_write())
+            connection = await self._context.connections.acquire(self._room.id, write=self._may_write())
             try:
-                async with self._subscribed(connection):
-                    await self._now_on(connection)
-                    await connection.without(self._room.id)
+                async with self._subscribe(connection):
+                    await self._set_connection(connection)
+                    await connection.wait_unusable(self._room.id)
             except (NatsError, OSError, TimeoutError):
-                connection.refused(self._room.id)
-            await self._now_on(None)
-            if connection.gone.is_set():
-                pauses = delays()
+                connection.mark_denied(self._room.id)
+            await self._set_connection(None)
+            if connection.closed.is_set():
+                backoff = backoff_delays()
                 continue
             # The broker denied a subscription, so the local logs are outdated. Sync before retrying.
-            await asyncio.sleep(next(pauses))
+            await asyncio.sleep(next(backoff))
             await self._catch_up()
 
     def _may_write(self) -> bool:
@@ -129,33 +133,35 @@ class SignalSubscriptions:
         try:
             await self._room.catch_up()
         except UnibusError as error:
-            if error.status not in PASSING:
+            if error.status not in TRANSIENT_STATUSES:
                 raise
 
     @asynccontextmanager
-    async def _subscribed(self, connection: Connection) -> AsyncGenerator[None, None]:
+    async def _subscribe(self, connection: BrokerConnection) -> AsyncGenerator[None, None]:
         nats, room, user = connection.nats, self._room.id, self._context.user
         # The broker allows direct signals only for members with write access.
-        directed = [room_signals(room, "*", user)] if self._may_write() else []
-        made = [await nats.listen(subject, self._arrived) for subject in (room_signals(room), *directed)]
-        made.append(await nats.listen(f"{self.replies}.*", self._replied))
+        direct_subjects = [room_signals(room, "*", user)] if self._may_write() else []
+        subscriptions = [
+            await nats.listen(subject, self._on_signal) for subject in (room_signals(room), *direct_subjects)
+        ]
+        subscriptions.append(await nats.listen(f"{self.reply_prefix}.*", self._on_status))
         try:
-            await connection.subscribed()
+            await connection.flush_subscriptions()
             yield
         finally:
-            for subscription in made:
+            for subscription in subscriptions:
                 with contextlib.suppress(NatsError, OSError):
                     await subscription.unsubscribe()
 
-    async def _now_on(self, connection: Connection | None) -> None:
+    async def _set_connection(self, connection: BrokerConnection | None) -> None:
         async with self._changed:
             self._connection = connection
             self._changed.notify_all()
 
-    def _arrived(self, msg: Msg) -> None:
-        if len(msg.data) <= MAX_FRAME:
+    def _on_signal(self, msg: Msg) -> None:
+        if len(msg.data) <= MAX_SIGNAL_FRAME_BYTES:
             self.inbox.put(msg)
 
-    def _replied(self, msg: Msg) -> None:
+    def _on_status(self, msg: Msg) -> None:
         if (msg.headers or {}).get("Status") == "503":
-            self._absent(msg.subject.rpartition(".")[2])
+            self._on_no_responders(msg.subject.rpartition(".")[2])

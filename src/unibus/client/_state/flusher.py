@@ -9,7 +9,7 @@ import logging
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import UnibusError
 
-PAUSE = 1.0  # seconds
+FLUSH_INTERVAL = 1.0  # seconds
 
 log = logging.getLogger("unibus.client")
 
@@ -17,39 +17,39 @@ log = logging.getLogger("unibus.client")
 class StateFlusher:
     """Saves a trust store. Requires a running event loop."""
 
-    def __init__(self, memory: TrustStore, pause: float = PAUSE) -> None:
-        self.memory = memory
-        self._pause = pause
+    def __init__(self, trust_store: TrustStore, interval: float = FLUSH_INTERVAL) -> None:
+        self.trust_store = trust_store
+        self._interval = interval
         self._loop = asyncio.get_running_loop()
-        self._written = self._loop.time() - pause
-        self._later: asyncio.TimerHandle | None = None
+        self._saved_at = self._loop.time() - interval
+        self._timer: asyncio.TimerHandle | None = None
 
-    def shown(self) -> None:
+    def mark_dirty(self) -> None:
         """Save now, or schedule a save if the last one was recent.
 
         Raises:
             KeyStoreError: The state file cannot be written.
         """
-        self.memory.shown()
-        if self._later is not None:
+        self.trust_store.mark_dirty()
+        if self._timer is not None:
             return
-        rest = self._written + self._pause - self._loop.time()
-        if rest > 0:
-            self._later = self._loop.call_later(rest, self._write)
+        delay = self._saved_at + self._interval - self._loop.time()
+        if delay > 0:
+            self._timer = self._loop.call_later(delay, self._flush)
             return
-        self.memory.save()
-        self._written = self._loop.time()
+        self.trust_store.save()
+        self._saved_at = self._loop.time()
 
     def close(self) -> None:
         """Save any pending changes. Idempotent."""
-        if self._later is not None:
-            self._later.cancel()
-            self._write()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._flush()
 
-    def _write(self) -> None:
-        self._later = None
-        self._written = self._loop.time()
+    def _flush(self) -> None:
+        self._timer = None
+        self._saved_at = self._loop.time()
         try:
-            self.memory.save()
+            self.trust_store.save()
         except UnibusError as error:  # readers get the error with a later frame
             log.warning("cannot save the client state: %s", error.message)

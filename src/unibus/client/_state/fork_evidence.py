@@ -13,14 +13,14 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.heads import Head
 from unibus.errors import EpochHiddenError, InvalidInputError, LogForkedError, LogRolledBackError, VerificationError
 from unibus.model.directory import Directory
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 
-Place = tuple[int, int, int]
+LogPosition = tuple[int, int, int]
 """A sender's epoch, room sequence and directory sequence. These never decrease."""
-_MEANINGS = {error.code: error for error in (EpochHiddenError, LogForkedError, LogRolledBackError)}
+_ERRORS_BY_CODE = {error.code: error for error in (EpochHiddenError, LogForkedError, LogRolledBackError)}
 
 
-class Claim(NamedTuple):
+class ForkClaim(NamedTuple):
     """A frame's contradiction of the local logs.
 
     Attributes:
@@ -31,24 +31,24 @@ class Claim(NamedTuple):
         commitment: For an unknown key, the local log's commitment for that epoch, if it has one.
     """
 
-    place: Place
+    position: LogPosition
     code: str
     message: str
     heads: tuple[str, str] | None = None
-    shown: str | None = None
+    commitment: str | None = None
 
-    def stands(self, room: Room, directory: Directory) -> bool:
+    def is_unresolved(self, room: VerifiedRoom, directory: Directory) -> bool:
         """Return whether the local logs still contradict the frame."""
-        epoch, records, entries = self.place
+        epoch, room_sequence, directory_sequence = self.position
         if self.heads is None:
-            return self.shown == shown_key(room, epoch)
-        return self.heads != (_hash(room.head_at(records)), _hash(directory.head_at(entries)))
+            return self.commitment == key_commitment(room, epoch)
+        return self.heads != (_hash(room.head_at(room_sequence)), _hash(directory.head_at(directory_sequence)))
 
 
-def shown_key(room: Room, epoch: int) -> str | None:
+def key_commitment(room: VerifiedRoom, epoch: int) -> str | None:
     """Return the key commitment of `epoch`, or None if the log has no such epoch."""
-    found = room.epochs.get(epoch)
-    return None if found is None else b64u(found.commitment)
+    entry = room.epochs.get(epoch)
+    return None if entry is None else b64u(entry.commitment)
 
 
 def _hash(head: Head | None) -> str | None:
@@ -59,76 +59,76 @@ class ForkEvidence:
     """The most advanced claim per room and owner. The server could satisfy an earlier one and hide the rest."""
 
     def __init__(self) -> None:
-        self._found: dict[tuple[str, str], Claim | Place] = {}
+        self._entries: dict[tuple[str, str], ForkClaim | LogPosition] = {}
         """A bare position marks a resolved claim, so that merging another process's state does not revive it."""
 
-    def add(self, room: Room, directory: Directory, sender: str, claim: Claim) -> bool:
+    def add(self, room: VerifiedRoom, directory: Directory, sender: str, claim: ForkClaim) -> bool:
         """Record a claim if `sender` is an owner. Return whether anything changed."""
-        known = self._found.get((room.id, sender))
-        news = known is None or claim.place > _place(known)
-        if isinstance(known, Claim) and not known.stands(room, directory):
-            news = True
-        if news and _owns(room, directory, sender):
-            self._found[room.id, sender] = claim
+        existing = self._entries.get((room.id, sender))
+        is_new = existing is None or claim.position > _position(existing)
+        if isinstance(existing, ForkClaim) and not existing.is_unresolved(room, directory):
+            is_new = True
+        if is_new and _is_owner(room, directory, sender):
+            self._entries[room.id, sender] = claim
             return True
         return False
 
-    def end(self, room: str, sender: str, place: Place) -> bool:
+    def resolve(self, room: str, sender: str, position: LogPosition) -> bool:
         """Resolve a claim after a later frame from `sender` matched the logs. Return whether anything changed."""
-        known = self._found.get((room, sender))
-        if isinstance(known, Claim) and place > known.place:
-            self._found[room, sender] = place
+        existing = self._entries.get((room, sender))
+        if isinstance(existing, ForkClaim) and position > existing.position:
+            self._entries[room, sender] = position
             return True
         return False
 
-    def of(self, room: Room, directory: Directory) -> VerificationError | None:
+    def get_error(self, room: VerifiedRoom, directory: Directory) -> VerificationError | None:
         """Return the error that blocks sending to `room`, if any."""
-        for (where, sender), found in self._found.items():
-            if where != room.id or not isinstance(found, Claim):
+        for (room_id, sender), entry in self._entries.items():
+            if room_id != room.id or not isinstance(entry, ForkClaim):
                 continue
-            if _owns(room, directory, sender) and found.stands(room, directory):
-                todo = "sending is blocked until the logs agree, so contact the other members outside unibus"
-                return _MEANINGS[found.code](f"{found.message}; {todo}")
+            if _is_owner(room, directory, sender) and entry.is_unresolved(room, directory):
+                advice = "sending is blocked until the logs agree, so contact the other members outside unibus"
+                return _ERRORS_BY_CODE[entry.code](f"{entry.message}; {advice}")
         return None
 
     def merge(self, other: "ForkEvidence") -> None:
         """Merge the evidence of another process with the same identity."""
-        for key, found in other._found.items():  # noqa: SLF001 - same class
-            known = self._found.get(key)
-            if known is None or _place(found) > _place(known):
-                self._found[key] = found
+        for key, entry in other._entries.items():  # noqa: SLF001 - same class
+            existing = self._entries.get(key)
+            if existing is None or _position(entry) > _position(existing):
+                self._entries[key] = entry
 
     def dump(self) -> list[list[object]]:
         """Serialize for `load_fork_evidence`."""
-        return [[*key, *(found if isinstance(found, Claim) else [found])] for key, found in self._found.items()]
+        return [[*key, *(entry if isinstance(entry, ForkClaim) else [entry])] for key, entry in self._entries.items()]
 
 
-def load_contradictions(found: object) -> ForkEvidence:
+def load_fork_evidence(data: object) -> ForkEvidence:
     """Validate and deserialize the output of `ForkEvidence.dump`."""
-    made = ForkEvidence()
-    for each in found if isinstance(found, list) else [None]:
-        match each:
-            case [str(room), str(sender), [int(epoch), int(records), int(entries)], *claim]:
-                place = epoch, records, entries
-                made._found[room, sender] = _claim(place, claim) if claim else place  # noqa: SLF001 - same module
+    evidence = ForkEvidence()
+    for item in data if isinstance(data, list) else [None]:
+        match item:
+            case [str(room), str(sender), [int(epoch), int(room_sequence), int(directory_sequence)], *claim]:
+                position = epoch, room_sequence, directory_sequence
+                evidence._entries[room, sender] = _parse_claim(position, claim) if claim else position  # noqa: SLF001 - same module
             case _:
                 raise InvalidInputError("malformed fork evidence")
-    return made
+    return evidence
 
 
-def _claim(place: Place, found: list[object]) -> Claim:
-    match found:
-        case [str(code), str(message), [str(room), str(directory)], None] if code in _MEANINGS:
-            return Claim(place, code, message, (room, directory))
-        case [str(code), str(message), None, str() | None as shown] if code in _MEANINGS:
-            return Claim(place, code, message, shown=shown)
+def _parse_claim(position: LogPosition, fields: list[object]) -> ForkClaim:
+    match fields:
+        case [str(code), str(message), [str(room), str(directory)], None] if code in _ERRORS_BY_CODE:
+            return ForkClaim(position, code, message, (room, directory))
+        case [str(code), str(message), None, str() | None as commitment] if code in _ERRORS_BY_CODE:
+            return ForkClaim(position, code, message, commitment=commitment)
         case _:
             raise InvalidInputError("malformed fork claim")
 
 
-def _place(found: Claim | Place) -> Place:
-    return found.place if isinstance(found, Claim) else found
+def _position(entry: ForkClaim | LogPosition) -> LogPosition:
+    return entry.position if isinstance(entry, ForkClaim) else entry
 
 
-def _owns(room: Room, directory: Directory, user: str) -> bool:
+def _is_owner(room: VerifiedRoom, directory: Directory, user: str) -> bool:
     return room.role(user, directory) == "owner"

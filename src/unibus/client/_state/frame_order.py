@@ -11,20 +11,20 @@ from unibus.client._state.sender_lru import PerSenderLRU
 from unibus.crypto.frames import Envelope
 from unibus.model.bodies import RoomRetention
 
-SESSIONS_KEPT = 4096
-CLOCKS = 300
+MAX_SESSIONS = 4096
+MAX_CLOCK_SKEW = 300
 """Seconds by which a sender's clock may differ from the server's."""
 
 
 @dataclass(frozen=True, slots=True)
-class Track:
+class SessionCursor:
     """A session's highest delivered counter (-1 for none), and that frame's timestamp in Unix milliseconds."""
 
-    newest: int
+    counter: int
     sent_at: int | None = None
 
 
-NOT_BEGUN = Track(-1)
+SESSION_START = SessionCursor(-1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,37 +35,37 @@ class Gap:
     sent_at: int | None
 
 
-class Order:
+class OrderTracker:
     """One reader's session cursors, in bounded memory. `evicted_senders` have lost at least one cursor."""
 
     def __init__(self) -> None:
-        self._sessions: PerSenderLRU[Track] = PerSenderLRU(SESSIONS_KEPT)
-        self.forgot: set[str] = set()
+        self._sessions: PerSenderLRU[SessionCursor] = PerSenderLRU(MAX_SESSIONS)
+        self.evicted_senders: set[str] = set()
 
-    def track(self, envelope: Envelope) -> Track | None:
+    def get_cursor(self, envelope: Envelope) -> SessionCursor | None:
         """Return the cursor of the frame's session, if this reader has one."""
         return self._sessions.get((envelope.sender, envelope.session))
 
-    def meet(self, envelope: Envelope, sent_at: int, track: Track | None) -> bool:
+    def record(self, envelope: Envelope, sent_at: int, cursor: SessionCursor | None) -> bool:
         """Advance `cursor` past a validly signed frame, even a rejected one. Return whether it is out of order."""
         key, counter = (envelope.sender, envelope.session), envelope.counter
-        if track is None or counter >= track.newest:
-            track = Track(counter, sent_at)
-        dropped = self._sessions.put(key, track)
-        if dropped is not None:
-            self.forgot.add(dropped)
-        return counter < track.newest
+        if cursor is None or counter >= cursor.counter:
+            cursor = SessionCursor(counter, sent_at)
+        evicted_sender = self._sessions.put(key, cursor)
+        if evicted_sender is not None:
+            self.evicted_senders.add(evicted_sender)
+        return counter < cursor.counter
 
 
-def gap(envelope: Envelope, track: Track | None) -> Gap | None:
+def detect_gap(envelope: Envelope, cursor: SessionCursor | None) -> Gap | None:
     """Return the gap between `cursor` and a frame, or None if no gap can be proven."""
-    if track is None:
+    if cursor is None:
         return None
-    skipped = max(0, envelope.counter - track.newest - 1)
-    return Gap(skipped, track.sent_at) if skipped else None
+    skipped = max(0, envelope.counter - cursor.counter - 1)
+    return Gap(skipped, cursor.sent_at) if skipped else None
 
 
-def explained(found: Gap, retentions: Iterable[RoomRetention], now: float) -> bool:
+def is_explained_by_retention(gap: Gap, retentions: Iterable[RoomRetention], now: float) -> bool:
     """Return whether retention may have deleted the missing frames by `now` (Unix seconds).
 
     `retentions` are all limits that the room ever had. A size limit explains any gap, because only the server knows the
@@ -77,4 +77,4 @@ def explained(found: Gap, retentions: Iterable[RoomRetention], now: float) -> bo
     seconds = [limit.seconds for limit in limits if limit.seconds is not None]
     if not seconds:
         return False
-    return found.sent_at is None or now - found.sent_at / 1000 > min(seconds) - CLOCKS
+    return gap.sent_at is None or now - gap.sent_at / 1000 > min(seconds) - MAX_CLOCK_SKEW

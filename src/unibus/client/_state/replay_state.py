@@ -22,20 +22,20 @@ from itertools import accumulate
 from math import inf
 from operator import itemgetter
 
-from unibus.client._state.frame_order import NOT_BEGUN, Track
+from unibus.client._state.frame_order import SESSION_START, SessionCursor
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import Content, Envelope
+from unibus.crypto.frames import Envelope, FrameContent
 from unibus.errors import FrameReplayedError, InvalidInputError
 
-SESSIONS_KEPT = 256
-WINDOW = 64  # counters tracked individually per session
-PLACES_KEPT = 64  # per sender
-HEADS_KEPT = 64
-_MASK = (1 << WINDOW) - 1
+MAX_SESSIONS = 256
+COUNTER_WINDOW = 64  # counters tracked individually per session
+MAX_SAVED_SEQUENCES = 64  # per sender
+MAX_HEAD_ENTRIES = 64
+_MASK = (1 << COUNTER_WINDOW) - 1
 
 
 @dataclass(slots=True)
-class Session:
+class SessionWindow:
     """The delivered frames of one sender session.
 
     Attributes:
@@ -46,127 +46,134 @@ class Session:
         sequences: The stream sequences of the latest frames, by counter.
     """
 
-    newest: int
-    at: int
+    max_counter: int
+    sequence: int
     sent_at: int
-    recent: int
-    places: dict[int, int]
+    bitmap: int
+    sequences: dict[int, int]
 
     def has(self, counter: int) -> bool:
         """Return whether `counter` was delivered or is older than the window."""
-        behind = self.newest - counter
-        return behind >= WINDOW or (behind >= 0 and bool(self.recent >> behind & 1))
+        distance = self.max_counter - counter
+        return distance >= COUNTER_WINDOW or (distance >= 0 and bool(self.bitmap >> distance & 1))
 
-    def stands(self, counter: int, at: float) -> bool:
+    def may_appear_at(self, counter: int, sequence: float) -> bool:
         """Return whether an already delivered frame may appear at `sequence`."""
-        if counter in self.places:
-            return at == self.places[counter]
-        return all(at < place for later, place in self.places.items() if later > counter)
+        if counter in self.sequences:
+            return sequence == self.sequences[counter]
+        return all(
+            sequence < later_sequence
+            for later_counter, later_sequence in self.sequences.items()
+            if later_counter > counter
+        )
 
     @property
     def counters(self) -> Iterator[int]:
         """The delivered counters within the window, newest first."""
-        return (self.newest - behind for behind in range(WINDOW) if self.recent >> behind & 1)
+        return (self.max_counter - distance for distance in range(COUNTER_WINDOW) if self.bitmap >> distance & 1)
 
-    def behind(self, since: int) -> Iterator[int]:
+    def sequence_deltas(self, since: int) -> Iterator[int]:
         """Yield each frame's distance below `sequence`, newest first, through the first frame before `since`."""
         for counter in self.counters:
-            if counter not in self.places:
+            if counter not in self.sequences:
                 return
-            yield self.at - self.places[counter]
-            if self.places[counter] < since:
+            yield self.sequence - self.sequences[counter]
+            if self.sequences[counter] < since:
                 return
 
-    def add(self, found: "Session") -> None:
+    def merge(self, other: "SessionWindow") -> None:
         """Merge further frames of the same session."""
-        ahead = found.newest - self.newest
-        if ahead >= 0:
-            self.recent = (self.recent << ahead | found.recent) & _MASK if ahead < WINDOW else found.recent
-            self.newest = found.newest
+        shift = other.max_counter - self.max_counter
+        if shift >= 0:
+            self.bitmap = (self.bitmap << shift | other.bitmap) & _MASK if shift < COUNTER_WINDOW else other.bitmap
+            self.max_counter = other.max_counter
         else:
-            self.recent = (self.recent | found.recent << -ahead) & _MASK
-        self.at, self.sent_at = max(self.at, found.at), max(self.sent_at, found.sent_at)
-        for counter, place in found.places.items():
-            self.places.setdefault(counter, place)
-        while len(self.places) > WINDOW:
-            del self.places[min(self.places)]
+            self.bitmap = (self.bitmap | other.bitmap << -shift) & _MASK
+        self.sequence, self.sent_at = max(self.sequence, other.sequence), max(self.sent_at, other.sent_at)
+        for counter, sequence in other.sequences.items():
+            self.sequences.setdefault(counter, sequence)
+        while len(self.sequences) > COUNTER_WINDOW:
+            del self.sequences[min(self.sequences)]
 
 
 class ReplayState:
     """The frames that an identity has received in one room."""
 
     def __init__(self) -> None:
-        self.last = 0
-        self._whole = (0, 0)  # (start, end] of the sequences delivered without gaps
+        self.last_sequence = 0
+        self._contiguous = (0, 0)  # (start, end] of the sequences delivered without gaps
         self._heads: list[tuple[int, int, int]] = []  # a sequence, and the newest heads named up to it
-        self._sessions: dict[tuple[str, bytes], Session] = {}
+        self._sessions: dict[tuple[str, bytes], SessionWindow] = {}
         self._floors: dict[str, tuple[int, int]] = {}  # latest timestamp and sequence of evicted sessions
 
-    def check(self, envelope: Envelope, sent_at: int, at: int, begun: int | None) -> None:
+    def check(self, envelope: Envelope, sent_at: int, sequence: int, live_after: int | None) -> None:
         """Check a frame against those delivered earlier. `live_after` is None when reading history.
 
         Raises:
             FrameReplayedError: The frame is a replay.
         """
         sender, session, counter = envelope.sender, envelope.session, envelope.counter
-        known = self._sessions.get((sender, session))
+        window = self._sessions.get((sender, session))
         # A live frame follows all earlier ones, whatever sequence the server gives it.
-        place = inf if begun is not None and at <= begun else at
-        if known is not None:
-            if known.has(counter) and not known.stands(counter, place):
+        effective_sequence = inf if live_after is not None and sequence <= live_after else sequence
+        if window is not None:
+            if window.has(counter) and not window.may_appear_at(counter, effective_sequence):
                 raise FrameReplayedError(
                     f"frame {counter} from {sender[:12]}… was already delivered at another position"
                 )
             return
-        floor, upto = self._floors.get(sender, (-1, 0))
-        if sent_at <= floor and place > upto:
+        floor, max_sequence = self._floors.get(sender, (-1, 0))
+        if sent_at <= floor and effective_sequence > max_sequence:
             raise FrameReplayedError(
                 f"a frame from {sender[:12]}… predates frames that were already delivered: it is a replay, or the"
                 " sender's clock went back"
             )
 
-    def note(self, envelope: Envelope, content: Content, at: int) -> None:
+    def record(self, envelope: Envelope, content: FrameContent, sequence: int) -> None:
         """Record an accepted frame."""
         counter = envelope.counter
-        self._add((envelope.sender, envelope.session), Session(counter, at, content.sent_at, 1, {counter: at}))
-        self.learn(at, content.room_head.sequence, content.directory_head.sequence)
-        self.last = max(self.last, at)
+        self._add(
+            (envelope.sender, envelope.session),
+            SessionWindow(counter, sequence, content.sent_at, 1, {counter: sequence}),
+        )
+        self.record_heads(sequence, content.room_head.sequence, content.directory_head.sequence)
+        self.last_sequence = max(self.last_sequence, sequence)
 
     def heads(self, before: float = inf) -> tuple[int, int]:
         """Return the newest room and directory heads that were known before a sequence."""
         index = bisect_left(self._heads, before, key=itemgetter(0))
         return self._heads[index - 1][1:] if index else (0, 0)
 
-    def learn(self, at: int, room: int, directory: int) -> None:
+    def record_heads(self, sequence: int, room: int, directory: int) -> None:
         """Record heads to enforce on all frames after `sequence`."""
-        known = self.heads(at + 1)
-        if room <= known[0] and directory <= known[1]:
+        current = self.heads(sequence + 1)
+        if room <= current[0] and directory <= current[1]:
             return
-        numbers, rooms, directories = zip(*sorted([*self._heads, (at, room, directory)]), strict=True)
-        found = zip(numbers, accumulate(rooms, max), accumulate(directories, max), strict=True)
-        self._heads = list({step[0]: step for step in found}.values())[-HEADS_KEPT:]
+        sequences, rooms, directories = zip(*sorted([*self._heads, (sequence, room, directory)]), strict=True)
+        entries = zip(sequences, accumulate(rooms, max), accumulate(directories, max), strict=True)
+        self._heads = list({entry[0]: entry for entry in entries}.values())[-MAX_HEAD_ENTRIES:]
 
-    def cover(self, after: int, upto: int) -> None:
+    def mark_contiguous(self, after: int, through: int) -> None:
         """Record that all frames in the range (`after`, `through`] were delivered."""
-        begin, end = self._whole
-        if after <= end and upto >= begin:
-            self._whole = (min(begin, after), max(end, upto))
-        elif upto > end:
-            self._whole = (after, upto)
+        start, end = self._contiguous
+        if after <= end and through >= start:
+            self._contiguous = (min(start, after), max(end, through))
+        elif through > end:
+            self._contiguous = (after, through)
 
-    def uncover(self, at: int) -> None:
+    def mark_rejected(self, sequence: int) -> None:
         """Exclude a rejected frame, and everything before it, from the contiguous range."""
-        self._whole = (max(self._whole[0], at), max(self._whole[1], at))
+        self._contiguous = (max(self._contiguous[0], sequence), max(self._contiguous[1], sequence))
 
-    def track(self, envelope: Envelope, at: int) -> Track | None:
+    def get_cursor(self, envelope: Envelope, sequence: int) -> SessionCursor | None:
         """Return the cursor of the frame's session just before `sequence`, if any run has established it."""
-        begin, end = self._whole
-        if at <= end:
+        start, end = self._contiguous
+        if sequence <= end:
             return None
-        known = self._sessions.get((envelope.sender, envelope.session))
-        if known is not None:
-            return Track(known.newest, known.sent_at) if known.at > begin else None
-        return NOT_BEGUN if begin == 0 and envelope.sender not in self._floors else None
+        window = self._sessions.get((envelope.sender, envelope.session))
+        if window is not None:
+            return SessionCursor(window.max_counter, window.sent_at) if window.sequence > start else None
+        return SESSION_START if start == 0 and envelope.sender not in self._floors else None
 
     def merge(self, other: "ReplayState") -> None:
         """Merge the state of another process with the same identity. Do not use `other` afterwards."""
@@ -175,91 +182,107 @@ class ReplayState:
         for key, session in other._sessions.items():  # noqa: SLF001 - same class
             self._add(key, session)
         for heads in other._heads:  # noqa: SLF001 - same class
-            self.learn(*heads)
-        self.last = max(self.last, other.last)
-        self.cover(*other._whole)  # noqa: SLF001 - same class
+            self.record_heads(*heads)
+        self.last_sequence = max(self.last_sequence, other.last_sequence)
+        self.mark_contiguous(*other._contiguous)  # noqa: SLF001 - same class
 
     def dump(self) -> dict[str, object]:
         """Serialize for `load_replay_state`."""
-        places: dict[str, list[int]] = {}
-        for (sender, _), found in self._sessions.items():
-            places.setdefault(sender, []).extend(found.places.values())
-        since = {sender: min(sorted(numbers)[-PLACES_KEPT:]) for sender, numbers in places.items()}
+        sequences: dict[str, list[int]] = {}
+        for (sender, _), window in self._sessions.items():
+            sequences.setdefault(sender, []).extend(window.sequences.values())
+        since = {sender: min(sorted(numbers)[-MAX_SAVED_SEQUENCES:]) for sender, numbers in sequences.items()}
         sessions: dict[str, list[list[object]]] = {}
-        for (sender, session), found in self._sessions.items():
-            facts = [b64u(session), found.newest, found.at, found.sent_at, found.recent, *found.behind(since[sender])]
-            sessions.setdefault(sender, []).append(facts)
+        for (sender, session), window in self._sessions.items():
+            fields = [
+                b64u(session),
+                window.max_counter,
+                window.sequence,
+                window.sent_at,
+                window.bitmap,
+                *window.sequence_deltas(since[sender]),
+            ]
+            sessions.setdefault(sender, []).append(fields)
         return {
-            "last": [self.last, *self.heads()],
-            "whole": self._whole,
+            "last": [self.last_sequence, *self.heads()],
+            "whole": self._contiguous,
             "heads": self._heads,
             "floors": self._floors,
             "sessions": sessions,
         }
 
-    def _add(self, key: tuple[str, bytes], found: Session) -> None:
-        known = self._sessions.get(key)
-        if known is not None:
-            if known != found:  # most merged sessions were written by this process
-                known.add(found)
+    def _add(self, key: tuple[str, bytes], update: SessionWindow) -> None:
+        window = self._sessions.get(key)
+        if window is not None:
+            if window != update:  # most merged sessions were written by this process
+                window.merge(update)
             return
-        self._sessions[key] = found
-        if len(self._sessions) > SESSIONS_KEPT:
+        self._sessions[key] = update
+        if len(self._sessions) > MAX_SESSIONS:
             # Evict like `PerSenderLRU`, but by timestamp: rereading and merging make the access order meaningless.
-            held = Counter(sender for sender, _ in self._sessions)
-            lost = min(self._sessions, key=lambda each: (-held[each[0]], self._sessions[each].sent_at))
-            session = self._sessions.pop(lost)
-            self._raise_floor(lost[0], session.sent_at, session.at)
+            session_counts = Counter(sender for sender, _ in self._sessions)
+            evicted_key = min(self._sessions, key=lambda item: (-session_counts[item[0]], self._sessions[item].sent_at))
+            session = self._sessions.pop(evicted_key)
+            self._raise_floor(evicted_key[0], session.sent_at, session.sequence)
 
-    def _raise_floor(self, sender: str, sent_at: int, at: int) -> None:
-        floor, upto = self._floors.get(sender, (-1, 0))
-        self._floors[sender] = (max(floor, sent_at), max(upto, at))
+    def _raise_floor(self, sender: str, sent_at: int, sequence: int) -> None:
+        floor, max_sequence = self._floors.get(sender, (-1, 0))
+        self._floors[sender] = (max(floor, sent_at), max(max_sequence, sequence))
 
 
-def load_seen(found: object) -> ReplayState:
+def load_replay_state(data: object) -> ReplayState:
     """Validate and deserialize the output of `ReplayState.dump`."""
-    seen = ReplayState()
-    match found:
-        case {"last": [last, room_head, directory_head], "floors": dict(floors), "sessions": dict(sessions), **more}:
-            seen.last = _number(last)
-            begin, end = _numbers(more.get("whole", [last, last]), 2)
-            seen._whole = (begin, end)  # noqa: SLF001 - same module
-            for step in _list(more.get("heads", [[last, room_head, directory_head]])):
-                seen.learn(*_numbers(step, 3))
+    state = ReplayState()
+    match data:
+        case {
+            "last": [last_sequence, room_head, directory_head],
+            "floors": dict(floors),
+            "sessions": dict(sessions),
+            **more,
+        }:
+            state.last_sequence = _parse_number(last_sequence)
+            start, end = _parse_numbers(more.get("whole", [last_sequence, last_sequence]), 2)
+            state._contiguous = (start, end)  # noqa: SLF001 - same module
+            for entry in _parse_list(more.get("heads", [[last_sequence, room_head, directory_head]])):
+                state.record_heads(*_parse_numbers(entry, 3))
             for sender, floor in floors.items():
-                seen._raise_floor(sender, *_numbers(floor if isinstance(floor, list) else [floor, last], 2))  # noqa: SLF001 - same module
-            for sender, facts in sessions.items():
-                for session, known in map(_session, _list(facts)):
-                    seen._add((sender, session), known)  # noqa: SLF001 - same module
-            return seen
+                state._raise_floor(
+                    sender, *_parse_numbers(floor if isinstance(floor, list) else [floor, last_sequence], 2)
+                )
+            for sender, fields in sessions.items():
+                for session, window in map(_parse_session, _parse_list(fields)):
+                    state._add((sender, session), window)  # noqa: SLF001 - same module
+            return state
         case _:
             raise InvalidInputError("malformed replay state")
 
 
-def _session(found: object) -> tuple[bytes, Session]:
-    match found:
+def _parse_session(data: object) -> tuple[bytes, SessionWindow]:
+    match data:
         case [str(session), *numbers] if len(numbers) >= 4:
-            newest, at, sent_at, recent, *behind = map(_number, numbers)
-            known = Session(newest, at, sent_at, recent & _MASK, {newest: at})
-            known.places.update((counter, at - each) for each, counter in zip(behind, known.counters, strict=False))
-            return unb64u(session, size=16), known
+            max_counter, sequence, sent_at, bitmap, *deltas = map(_parse_number, numbers)
+            window = SessionWindow(max_counter, sequence, sent_at, bitmap & _MASK, {max_counter: sequence})
+            window.sequences.update(
+                (counter, sequence - item) for item, counter in zip(deltas, window.counters, strict=False)
+            )
+            return unb64u(session, size=16), window
         case _:
             raise InvalidInputError("malformed session in the replay state")
 
 
-def _numbers(found: object, size: int) -> list[int]:
-    if len(_list(found)) != size:
+def _parse_numbers(data: object, size: int) -> list[int]:
+    if len(_parse_list(data)) != size:
         raise InvalidInputError(f"malformed replay state: expected {size} numbers")
-    return [_number(each) for each in _list(found)]
+    return [_parse_number(item) for item in _parse_list(data)]
 
 
-def _list(found: object) -> list[object]:
-    if not isinstance(found, list):
+def _parse_list(data: object) -> list[object]:
+    if not isinstance(data, list):
         raise InvalidInputError("malformed replay state: expected a list")
-    return found
+    return data
 
 
-def _number(found: object) -> int:
-    if not isinstance(found, int) or isinstance(found, bool) or found < 0:
+def _parse_number(data: object) -> int:
+    if not isinstance(data, int) or isinstance(data, bool) or data < 0:
         raise InvalidInputError("malformed replay state: expected a non-negative integer")
-    return found
+    return data

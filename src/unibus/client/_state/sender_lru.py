@@ -4,36 +4,38 @@ from collections import Counter, OrderedDict
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
-Key = tuple[str, bytes]
+SessionKey = tuple[str, bytes]
 """Sender and session."""
 
 
 class PerSenderLRU(Generic[T]):
     """When full, evicts the least recently updated session of the sender who has the most."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._sessions: OrderedDict[Key, T] = OrderedDict()
-        self._by: Counter[str] = Counter()
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._sessions: OrderedDict[SessionKey, T] = OrderedDict()
+        self._session_counts: Counter[str] = Counter()
 
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def get(self, key: Key) -> T | None:
+    def get(self, key: SessionKey) -> T | None:
         """Return a session's value, or None."""
         return self._sessions.get(key)
 
-    def put(self, key: Key, known: T) -> str | None:
+    def put(self, key: SessionKey, value: T) -> str | None:
         """Store a value. Return the sender whose session was evicted for it, if any."""
         if key not in self._sessions:
-            self._by[key[0]] += 1
-        self._sessions[key] = known
+            self._session_counts[key[0]] += 1
+        self._sessions[key] = value
         self._sessions.move_to_end(key)
-        if len(self._sessions) <= self._most:
+        if len(self._sessions) <= self._capacity:
             return None
         # Ties go to the least recently updated session, so the new entry is never evicted.
-        most = max(self._by.values())
-        sender, session = next(each for each in self._sessions if self._by[each[0]] == most)
+        max_count = max(self._session_counts.values())
+        sender, session = next(
+            candidate for candidate in self._sessions if self._session_counts[candidate[0]] == max_count
+        )
         del self._sessions[sender, session]
-        self._by[sender] -= 1
+        self._session_counts[sender] -= 1
         return sender

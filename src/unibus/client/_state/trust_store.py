@@ -14,44 +14,44 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from unibus.client._state.fork_evidence import ForkEvidence, load_contradictions
-from unibus.client._state.replay_state import ReplayState, load_seen
+from unibus.client._state.fork_evidence import ForkEvidence, load_fork_evidence
+from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.heads import Head
-from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, reason_of
+from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error
 from unibus.files import replace
 from unibus.model.names import check_room_id
 
-LOCK_SECONDS = 5.0
-SETTLED = 10.0
+LOCK_TIMEOUT = 5.0
+REVOCATION_GRACE_PERIOD = 10.0
 """Seconds until a revocation is settled. Until then, the user's last messages may still arrive."""
 
 
-class Revocation(NamedTuple):
+class KnownRevocation(NamedTuple):
     """The latest revocation's sequence, when it became known (Unix seconds), and the settled one before it."""
 
-    number: int
-    since: float
-    before: int
+    sequence: int
+    seen_at: float
+    previous: int
 
-    def at(self, now: float) -> int:
+    def settled_at(self, now: float) -> int:
         """Return the sequence of the latest revocation whose grace period has ended."""
-        return self.number if now - self.since >= SETTLED else self.before
+        return self.sequence if now - self.seen_at >= REVOCATION_GRACE_PERIOD else self.previous
 
 
-NONE = Revocation(0, 0.0, 0)
+NO_REVOCATION = KnownRevocation(0, 0.0, 0)
 
 
 @dataclass(slots=True)
 class _State:
     bus: str | None = None
     heads: dict[str, Head] = field(default_factory=dict)
-    seen: dict[str, ReplayState] = field(default_factory=dict)
+    replay_states: dict[str, ReplayState] = field(default_factory=dict)
     names: dict[str, str] = field(default_factory=dict)
-    revocation: Revocation = NONE
-    settled: dict[str, int] = field(default_factory=dict)
+    revocation: KnownRevocation = NO_REVOCATION
+    settled_revocations: dict[str, int] = field(default_factory=dict)
     rooms: dict[str, tuple[int, str | None]] = field(default_factory=dict)
-    contradictions: ForkEvidence = field(default_factory=ForkEvidence)
+    fork_evidence: ForkEvidence = field(default_factory=ForkEvidence)
 
 
 class TrustStore:
@@ -62,21 +62,21 @@ class TrustStore:
         lock_timeout: Seconds to wait while another process is writing.
     """
 
-    def __init__(self, path: Path | str | None = None, patience: float = LOCK_SECONDS) -> None:
+    def __init__(self, path: Path | str | None = None, lock_timeout: float = LOCK_TIMEOUT) -> None:
         self._path = None if path is None else Path(path)
-        self._patience = patience
-        self._changed = False
+        self._lock_timeout = lock_timeout
+        self._dirty = False
         self._content = None if self._path is None else _read(self._path)  # as last read or written
         state = _State() if self._path is None else _parse(self._path, self._content)
         self.bus = state.bus
         self.heads = state.heads
-        self._seen = state.seen
+        self._replay_states = state.replay_states
         self._names = state.names
-        self._named: dict[str, str] = {}
+        self._unsaved_names: dict[str, str] = {}
         self.revocation = state.revocation
-        self._settled = state.settled
+        self._settled_revocations = state.settled_revocations
         self._rooms = state.rooms
-        self.contradictions = state.contradictions
+        self.fork_evidence = state.fork_evidence
 
     def pin_bus(self, bus: str) -> bool:
         """Pin the bus id, and return whether this is the first contact.
@@ -92,63 +92,63 @@ class TrustStore:
                 "check the address; for a second bus use another identity or state file"
             )
         self.bus = bus
-        self._changed = True
+        self._dirty = True
         return True
 
-    def remember(self, log: str, head: Head) -> None:
+    def record_head(self, log: str, head: Head) -> None:
         """Record a verified head, if it is newer than the stored one."""
-        known = self.heads.get(log)
-        if head.sequence > (known.sequence if known else 0):
+        stored_head = self.heads.get(log)
+        if head.sequence > (stored_head.sequence if stored_head else 0):
             self.heads[log] = head
-            self._changed = True
+            self._dirty = True
 
-    def learn(self, revocation: int, now: float) -> None:
+    def record_revocation(self, revocation: int, now: float) -> None:
         """Record the directory's latest revocation, first seen at `now` (Unix seconds)."""
-        if revocation > self.revocation.number:
-            self.revocation = Revocation(revocation, now, self.revocation.at(now))
-            self._changed = True
+        if revocation > self.revocation.sequence:
+            self.revocation = KnownRevocation(revocation, now, self.revocation.settled_at(now))
+            self._dirty = True
 
-    def settled(self, log: str) -> int:
+    def get_settled_revocation(self, log: str) -> int:
         """Return the latest revocation that was settled when a room's log was last synced."""
-        return self._settled.get(log, 0)
+        return self._settled_revocations.get(log, 0)
 
-    def settle(self, log: str, revocation: int) -> None:
+    def record_settled_revocation(self, log: str, revocation: int) -> None:
         """Record the latest revocation that was settled before a successful sync of `log`."""
-        if revocation > self.settled(log):
-            self._settled[log] = revocation
-            self._changed = True
+        if revocation > self.get_settled_revocation(log):
+            self._settled_revocations[log] = revocation
+            self._dirty = True
 
-    def inside(self) -> set[str]:
+    def joined_rooms(self) -> set[str]:
         """Return the ids of the rooms that this identity was in at their last sync."""
         return {room for room, (_, name) in self._rooms.items() if name is not None}
 
-    def name_of(self, room: str) -> str | None:
+    def get_room_name(self, room: str) -> str | None:
         """Return the room's name at its last sync, or None if this identity was not a member."""
         return self._rooms.get(room, (0, None))[1]
 
-    def visit(self, room: str, sequence: int, name: str | None) -> None:
+    def record_room(self, room: str, sequence: int, name: str | None) -> None:
         """Record the room's name as of record `sequence`. None means that this identity is not a member."""
         if sequence > self._rooms.get(room, (0, None))[0]:
             self._rooms[room] = (sequence, name)
-            self._changed = True
+            self._dirty = True
 
-    def seen(self, room: str) -> ReplayState:
+    def get_replay_state(self, room: str) -> ReplayState:
         """Return the replay state that all readers of `room` share. Call `mark_dirty` after changing it."""
-        return self._seen.setdefault(room, ReplayState())
+        return self._replay_states.setdefault(room, ReplayState())
 
-    def shown(self) -> None:
+    def mark_dirty(self) -> None:
         """Make the next `save` write the file."""
-        self._changed = True
+        self._dirty = True
 
-    def called(self, name: str) -> str | None:
+    def get_pinned_room(self, name: str) -> str | None:
         """Return the id of the room that `name` is pinned to, if any."""
         return self._names.get(name)
 
-    def call(self, name: str, room: str) -> None:
+    def pin_name(self, name: str, room: str) -> None:
         """Pin `name` to a room, and save immediately if that is a change."""
         if self._names.get(name) != room:
-            self._names[name] = self._named[name] = room
-            self._changed = True
+            self._names[name] = self._unsaved_names[name] = room
+            self._dirty = True
             self.save()
 
     def save(self) -> None:
@@ -158,66 +158,66 @@ class TrustStore:
             KeyStoreError: The file cannot be read or written.
             WrongBusError: The file now belongs to another bus.
         """
-        if self._path is None or not self._changed or self.bus is None:
+        if self._path is None or not self._dirty or self.bus is None:
             return
-        with _locked(self._path, self._patience):
-            self.recall()
+        with _locked(self._path, self._lock_timeout):
+            self.reload()
             state = _State(
                 self.bus,
                 self.heads,
-                self._seen,
+                self._replay_states,
                 self._names,
                 self.revocation,
-                self._settled,
+                self._settled_revocations,
                 self._rooms,
-                self.contradictions,
+                self.fork_evidence,
             )
             self._content = _write(self._path, state)
-            self._named.clear()
-        self._changed = False
+            self._unsaved_names.clear()
+        self._dirty = False
 
-    def recall(self) -> None:
+    def reload(self) -> None:
         """Merge what other processes have written since the last access. See `save` for the errors."""
         if self._path is None or (content := _read(self._path)) == self._content:
             return
-        changed = self._changed
-        self._take_over(_parse(self._path, content))
-        self._content, self._changed = content, changed
+        dirty = self._dirty
+        self._merge(_parse(self._path, content))
+        self._content, self._dirty = content, dirty
 
-    def _take_over(self, found: _State) -> None:
-        if found.bus is not None and found.bus != self.bus:
+    def _merge(self, other: _State) -> None:
+        if other.bus is not None and other.bus != self.bus:
             raise WrongBusError(f"{self._path} now belongs to another bus; use a separate state file for each bus")
-        for log, head in found.heads.items():
+        for log, head in other.heads.items():
             # On equal sequences keep the other process's head, so that the next sync detects a fork.
             if log not in self.heads or head.sequence >= self.heads[log].sequence:
                 self.heads[log] = head
-        for room, seen in found.seen.items():
-            self.seen(room).merge(seen)
-        self._names |= found.names | self._named
-        self.revocation = max(self.revocation, found.revocation)
-        for log, revocation in found.settled.items():
-            self.settle(log, revocation)
-        for room, visit in found.rooms.items():
-            self.visit(room, *visit)
-        self.contradictions.merge(found.contradictions)
+        for room, replay_state in other.replay_states.items():
+            self.get_replay_state(room).merge(replay_state)
+        self._names |= other.names | self._unsaved_names
+        self.revocation = max(self.revocation, other.revocation)
+        for log, revocation in other.settled_revocations.items():
+            self.record_settled_revocation(log, revocation)
+        for room, entry in other.rooms.items():
+            self.record_room(room, *entry)
+        self.fork_evidence.merge(other.fork_evidence)
 
 
 @contextlib.contextmanager
-def _locked(path: Path, patience: float) -> Iterator[None]:
+def _locked(path: Path, lock_timeout: float) -> Iterator[None]:
     """Lock the parent directory. A lock on the file would be lost when the file is replaced."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        raise _cannot_write(path, error) from error
+        raise _write_error(path, error) from error
     try:
-        until = time.monotonic() + patience
+        deadline = time.monotonic() + lock_timeout
         while True:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError as error:
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     raise KeyStoreError(
                         f"another process holds the lock on {path.parent}; stop it or use another state directory"
                     ) from error
@@ -234,7 +234,7 @@ def _read(path: Path) -> bytes | None:
         return None
     except OSError as error:
         raise KeyStoreError(
-            f"cannot read {path}: {reason_of(error)}; move it away to reset the client state"
+            f"cannot read {path}: {describe_os_error(error)}; move it away to reset the client state"
         ) from error
 
 
@@ -242,24 +242,27 @@ def _parse(path: Path, content: bytes | None) -> _State:
     if content is None:
         return _State()
     try:
-        found = load_json(content)
+        data = load_json(content)
     except InvalidInputError as error:
         # Suggest checking the path first: it could point to something valuable, such as the identity file.
         raise KeyStoreError(
             f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
         ) from error
-    match found:
+    match data:
         case {"version": 1 | 2, "bus": str(bus), "heads": dict(heads), **more}:
             try:
                 return _State(
                     bus,
                     {log: Head(int(seq), unb64u(digest, size=32)) for log, (seq, digest) in heads.items()},
-                    {room: load_seen(shown) for room, shown in _members(more.get("seen", {})).items()},
-                    {name: check_room_id(str(room)) for name, room in _members(more.get("names", {})).items()},
-                    _revocation(more.get("revocation", NONE)),
-                    {log: int(str(number)) for log, number in _members(more.get("settled", {})).items()},
-                    {check_room_id(room): _visit(found) for room, found in _members(more.get("rooms", {})).items()},
-                    load_contradictions(more.get("contradictions", [])),
+                    {room: load_replay_state(entry) for room, entry in _parse_object(more.get("seen", {})).items()},
+                    {name: check_room_id(str(room)) for name, room in _parse_object(more.get("names", {})).items()},
+                    _parse_revocation(more.get("revocation", NO_REVOCATION)),
+                    {log: int(str(sequence)) for log, sequence in _parse_object(more.get("settled", {})).items()},
+                    {
+                        check_room_id(room): _parse_room(data)
+                        for room, data in _parse_object(more.get("rooms", {})).items()
+                    },
+                    load_fork_evidence(more.get("contradictions", [])),
                 )
             except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
                 raise KeyStoreError(f"{path} is damaged; move it away to reset the client state") from error
@@ -267,22 +270,22 @@ def _parse(path: Path, content: bytes | None) -> _State:
             raise KeyStoreError(f"{path} has an unsupported state file format; move it away to reset the client state")
 
 
-def _members(found: object) -> dict[str, object]:
-    if not isinstance(found, dict):
+def _parse_object(data: object) -> dict[str, object]:
+    if not isinstance(data, dict):
         raise InvalidInputError("malformed state: expected an object")
-    return found
+    return data
 
 
-def _revocation(found: object) -> Revocation:
-    match found:
-        case [int(number), int() | float() as since, int(before)]:
-            return Revocation(number, since, before)
+def _parse_revocation(data: object) -> KnownRevocation:
+    match data:
+        case [int(sequence), int() | float() as seen_at, int(previous)]:
+            return KnownRevocation(sequence, seen_at, previous)
         case _:
             raise InvalidInputError("malformed revocation entry")
 
 
-def _visit(found: object) -> tuple[int, str | None]:
-    match found:
+def _parse_room(data: object) -> tuple[int, str | None]:
+    match data:
         case [int(sequence), str() | None as name]:
             return sequence, name
         case _:
@@ -290,24 +293,26 @@ def _visit(found: object) -> tuple[int, str | None]:
 
 
 def _write(path: Path, state: _State) -> bytes:
-    facts = {
+    document = {
         "version": 2,
         "bus": state.bus,
         "heads": {log: [head.sequence, head.hash] for log, head in state.heads.items()},
-        "seen": {room: seen.dump() for room, seen in state.seen.items()},
+        "seen": {room: replay_state.dump() for room, replay_state in state.replay_states.items()},
         "names": state.names,
         "revocation": state.revocation,
-        "settled": state.settled,
+        "settled": state.settled_revocations,
         "rooms": state.rooms,
-        "contradictions": state.contradictions.dump(),
+        "contradictions": state.fork_evidence.dump(),
     }
-    content = json.dumps(facts, separators=(",", ":"), sort_keys=True).encode()
+    content = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
     try:
         replace(path, content)
     except OSError as error:
-        raise _cannot_write(path, error) from error
+        raise _write_error(path, error) from error
     return content
 
 
-def _cannot_write(path: Path, error: OSError) -> KeyStoreError:
-    return KeyStoreError(f"cannot write {path}: {reason_of(error)}; free up disk space or use another state file")
+def _write_error(path: Path, error: OSError) -> KeyStoreError:
+    return KeyStoreError(
+        f"cannot write {path}: {describe_os_error(error)}; free up disk space or use another state file"
+    )

@@ -5,10 +5,10 @@ import ssl
 import time
 from pathlib import Path
 
-from unibus.client._http.api import DEADLINE, ControlApi
-from unibus.client._http.served import genesis_bus
-from unibus.client._http.tls import chosen_context
-from unibus.client._logs.changes import Signer
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.bus_id import bus_id_from_genesis
+from unibus.client._http.tls import resolve_tls_context
+from unibus.client._logs.changes import RecordSigner
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
 from unibus.errors import BootstrapTokenError, WrongBusError
@@ -21,7 +21,7 @@ async def create_bus(
     handle: str,
     *,
     state: Path | str | None = None,
-    timeout: float = DEADLINE,
+    timeout: float = DEFAULT_TIMEOUT,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
@@ -45,23 +45,23 @@ async def create_bus(
         InvalidInputError: The handle is invalid.
         WrongBusError: `state` is already pinned to a bus.
     """
-    memory = TrustStore(state)
-    if memory.bus is not None:
+    trust_store = TrustStore(state)
+    if trust_store.bus is not None:
         raise WrongBusError(
-            f"this identity already belongs to bus {memory.bus[:12]}…; a second bus needs another identity"
+            f"this identity already belongs to bus {trust_store.bus[:12]}…; a second bus needs another identity"
         )
-    record = Signer(identity, int(time.time()), secrets.token_bytes).found(handle).record
-    bus = genesis_bus(record)
-    memory.pin_bus(bus)
-    api = ControlApi(url, identity.signing, time.time, timeout, chosen_context(tls, ca))
+    record = RecordSigner(identity, int(time.time()), secrets.token_bytes).create_bus(handle).record
+    bus_id = bus_id_from_genesis(record)
+    trust_store.pin_bus(bus_id)
+    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca))
     await api.open()
     try:
-        await api.found(token.strip(), record)  # the token file ends in a newline
+        await api.create_bus(token.strip(), record)  # the token file ends in a newline
     except BootstrapTokenError:
         # Our own earlier attempt may have used the token, with its response lost.
-        if (await api.bus_view()).bus != bus:
+        if (await api.get_bus()).bus != bus_id:
             raise
     finally:
         await api.close()
-    memory.save()
-    return bus
+    trust_store.save()
+    return bus_id

@@ -6,12 +6,12 @@ The client state is not exported, so the logs are verified again after an import
 import secrets
 from pathlib import Path
 
-from unibus.client.identities.identity_file import keep_identity, write_private
+from unibus.client.identities.identity_file import save_identity, write_private
 from unibus.crypto.identity import Identity
-from unibus.crypto.pkcs8 import IV_BYTES, SALT_BYTES, open_seed, seal_seed
-from unibus.errors import InvalidInputError, KeyStoreError, reason_of
+from unibus.crypto.pkcs8 import IV_BYTES, SALT_BYTES, decrypt_seed, encrypt_seed
+from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 
-LIMIT = 16_384
+MAX_EXPORT_BYTES = 16_384
 
 
 def export_identity(identity: Identity, path: Path, passphrase: bytes) -> None:
@@ -22,11 +22,11 @@ def export_identity(identity: Identity, path: Path, passphrase: bytes) -> None:
     """
     salt, iv = secrets.token_bytes(SALT_BYTES), secrets.token_bytes(IV_BYTES)
     try:
-        write_private(path, seal_seed(identity.signing.seed, passphrase, salt, iv))
+        write_private(path, encrypt_seed(identity.signing.seed, passphrase, salt, iv))
     except FileExistsError as error:
         raise KeyStoreError(f"{path} already exists; choose another path") from error
     except OSError as error:
-        raise KeyStoreError(f"cannot write {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot write {path}: {describe_os_error(error)}") from error
 
 
 def read_export(path: Path) -> bytes:
@@ -37,9 +37,9 @@ def read_export(path: Path) -> bytes:
     """
     try:
         with path.open("rb") as file:
-            return file.read(LIMIT)
+            return file.read(MAX_EXPORT_BYTES)
     except OSError as error:
-        raise KeyStoreError(f"cannot read {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot read {path}: {describe_os_error(error)}") from error
 
 
 def import_identity(content: bytes, path: Path, passphrase: bytes) -> Identity:
@@ -49,8 +49,8 @@ def import_identity(content: bytes, path: Path, passphrase: bytes) -> Identity:
         KeyStoreError: Decryption failed, or the file exists or cannot be written.
     """
     try:
-        identity = Identity.from_secret(open_seed(content, passphrase))
+        identity = Identity.from_secret(decrypt_seed(content, passphrase))
     except InvalidInputError as error:
         raise KeyStoreError(error.message) from error
-    keep_identity(identity, path)
+    save_identity(identity, path)
     return identity

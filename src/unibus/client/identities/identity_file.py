@@ -10,7 +10,7 @@ import stat
 from pathlib import Path
 
 from unibus.crypto.identity import Identity
-from unibus.errors import InvalidInputError, KeyStoreError, reason_of
+from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 from unibus.files import shell_quote, write_new
 
 
@@ -38,7 +38,7 @@ def load_identity(path: Path | str) -> Identity:
     except FileNotFoundError as error:
         raise KeyStoreError(f"there is no identity at {path}: create one with unibus identity new") from error
     except OSError as error:
-        raise KeyStoreError(f"cannot read the identity {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot read the identity {path}: {describe_os_error(error)}") from error
     try:
         return Identity.from_seed(text)
     except InvalidInputError as error:
@@ -58,11 +58,11 @@ def new_identity(path: Path | str) -> Identity:
         KeyStoreError: The file exists or cannot be written.
     """
     identity = Identity.from_secret(secrets.token_bytes(32))
-    keep_identity(identity, Path(path))
+    save_identity(identity, Path(path))
     return identity
 
 
-def keep_identity(identity: Identity, path: Path) -> None:
+def save_identity(identity: Identity, path: Path) -> None:
     """Save `identity` to a new file with mode 0600.
 
     Raises:
@@ -73,7 +73,7 @@ def keep_identity(identity: Identity, path: Path) -> None:
     except FileExistsError as error:
         raise KeyStoreError(f"an identity already exists at {path}; choose another path") from error
     except OSError as error:
-        raise KeyStoreError(f"cannot write an identity to {path}: {reason_of(error)}") from error
+        raise KeyStoreError(f"cannot write an identity to {path}: {describe_os_error(error)}") from error
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -82,7 +82,7 @@ def write_private(path: Path, content: bytes) -> None:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     except FileExistsError as error:
         raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR)) from error
-    write_new(path, content, synced=True)
+    write_new(path, content, fsync=True)
 
 
 def state_path(identity_path: Path) -> Path:

@@ -8,10 +8,10 @@ import ssl
 import time
 from pathlib import Path
 
-from unibus.client._http.api import DEADLINE, ControlApi
-from unibus.client._http.tls import chosen_context
-from unibus.client._logs.changes import Signer
-from unibus.client._logs.conflicts import until_first
+from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
+from unibus.client._http.tls import resolve_tls_context
+from unibus.client._logs.changes import RecordSigner
+from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.client import connect
 from unibus.crypto.encoding import unb64u
@@ -28,7 +28,7 @@ async def join_bus(
     *,
     url: str | None = None,
     state: Path | str | None = None,
-    timeout: float = DEADLINE,
+    timeout: float = DEFAULT_TIMEOUT,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
 ) -> str:
@@ -57,47 +57,54 @@ async def join_bus(
         WrongBusError: The node serves another bus.
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
-    context = chosen_context(tls, ca)
-    memory = TrustStore(state)
-    memory.pin_bus(token.bus)
+    tls_context = resolve_tls_context(tls, ca)
+    trust_store = TrustStore(state)
+    trust_store.pin_bus(token.bus)
     address = url or token.url
-    api = ControlApi(address, token.key, time.time, timeout, context)
+    api = ControlApi(address, token.key, time.time, timeout, tls_context)
     api.bus = token.bus
-    sent: list[str] = []
-    used: InviteUsedError | None = None
+    attempted_handles: list[str] = []
+    used_error: InviteUsedError | None = None
     await api.open()
     try:
-        await until_first(lambda: _join(api, token, identity, handle, sent))
+        await retry_on_conflict(lambda: _join(api, token, identity, handle, attempted_handles))
     except InviteUsedError:
         # Either this identity used it in an earlier attempt, or the token has leaked. The directory tells which.
-        used = InviteUsedError(
+        used_error = InviteUsedError(
             "someone else has used this invite; tell the person who invited you and ask for a new one"
         )
     finally:
         await api.close()
-    if sent:
-        memory.save()
+    if attempted_handles:
+        trust_store.save()
     # Confirm the join and the invite's handle in the verified directory.
     try:
-        async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=context) as bus:
-            joined, invite = bus.directory.handle_of(identity.user), bus.directory.invites.get(token.key.public)
+        async with connect(address, identity, bus=token.bus, state=state, timeout=timeout, tls=tls_context) as client:
+            final_handle, invite = (
+                client.directory.handle_of(identity.user),
+                client.directory.invites.get(token.key.public),
+            )
     except UnknownUserError:
-        raise used or UnknownUserError("the server acknowledged the join, but you are not in its directory") from None
-    if invite is None or not set(sent) <= {handle, invite.handle}:
+        raise used_error or UnknownUserError(
+            "the server acknowledged the join, but you are not in its directory"
+        ) from None
+    if invite is None or not set(attempted_handles) <= {handle, invite.handle}:
         raise VerificationError(
-            f"you have joined as {joined}, but the server falsely claimed that the invite requires this handle"
+            f"you have joined as {final_handle}, but the server falsely claimed that the invite requires this handle"
         )
-    if used is not None and invite.used != identity.user:
-        raise used
-    return joined
+    if used_error is not None and invite.used_by != identity.user:
+        raise used_error
+    return final_handle
 
 
-async def _join(api: ControlApi, token: InviteToken, identity: Identity, handle: str | None, sent: list[str]) -> None:
-    view = await api.invitation()
-    named = view.handle or handle
-    if named is None:
+async def _join(
+    api: ControlApi, token: InviteToken, identity: Identity, handle: str | None, attempted_handles: list[str]
+) -> None:
+    view = await api.get_invite()
+    join_handle = view.handle or handle
+    if join_handle is None:
         raise InvalidInputError("this invite does not specify a handle; choose one with --handle")
     head = Head(view.head.sequence, unb64u(view.head.hash, size=32))
-    record = Signer(identity, int(time.time()), secrets.token_bytes).join(token, head, named)
-    sent.append(named)
+    record = RecordSigner(identity, int(time.time()), secrets.token_bytes).join(token, head, join_handle)
+    attempted_handles.append(join_handle)
     await api.join(record)

@@ -11,47 +11,47 @@ from typing import BinaryIO
 
 from unibus.crypto.encoding import b64u
 from unibus.errors import BackupInvalidError
+from unibus.model.api.damage import Damage, DamageHandler, fail_fast
 from unibus.model.backup import (
-    BLOCK,
-    END,
     MANIFEST,
-    MAX_LINE,
-    MAX_SEAL,
+    MAX_LINE_BYTES,
+    MAX_SIGNATURE_BYTES,
     SIGNATURE,
-    Header,
-    Line,
+    TAR_BLOCK_BYTES,
+    TAR_TRAILER,
+    BackupHeader,
+    BackupPart,
+    BackupSignature,
+    BlobPart,
     LogHead,
-    Messages,
-    Part,
-    Records,
-    Seal,
-    StoredBlob,
-    member,
+    ManifestLine,
+    MessagesPart,
+    RecordsPart,
+    member_header,
     padding,
     read_line,
-    read_seal,
+    read_signature,
     read_size,
 )
-from unibus.model.damage import Damage, DamageHandler, fail_fast
 from unibus.model.numbering import Numbering
 from unibus.server.services.interfaces import StreamState
 
-READ = 2**20
+READ_SIZE = 2**20
 
 
-def stream_state(part: Messages) -> StreamState:
+def stream_state(part: MessagesPart) -> StreamState:
     """Return the stream state that a manifest line describes."""
     return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.jumps))
 
 
-def damaged_part(part: Part, detail: str) -> Damage:
+def damaged_part(part: BackupPart, detail: str) -> Damage:
     """Describe damage to one member of a backup."""
-    if isinstance(part, StoredBlob):
+    if isinstance(part, BlobPart):
         return Damage(kind="blob", name=f"{part.room}/{part.id}", detail=detail)
-    return Damage(kind="messages" if isinstance(part, Messages) else "database", detail=detail)
+    return Damage(kind="messages" if isinstance(part, MessagesPart) else "database", detail=detail)
 
 
-class Archive:
+class ArchiveReader:
     """A blocking backup reader. `progress` is called with the number of bytes read so far.
 
     A member with the wrong hash is passed to `on_damage`. Methods raise `BackupInvalidError` if reading cannot
@@ -72,51 +72,51 @@ class Archive:
 
     def extract_manifest(self, path: Path) -> None:
         """Write the first member to the new file `path`."""
-        size = read_size(self._exactly(BLOCK), MANIFEST)
+        size = read_size(self._read_exactly(TAR_BLOCK_BYTES), MANIFEST)
         with path.open("xb") as file:
-            for block in self._contents(size):
+            for block in self._read_contents(size):
                 file.write(block)
 
-    def expect(self, part: Part) -> Iterator[bytes]:
+    def read_member(self, part: BackupPart) -> Iterator[bytes]:
         """Yield the next member, which must be `part`. Its hash is checked when the iterator is exhausted."""
-        if self._exactly(BLOCK) != member(part.name, part.size):
+        if self._read_exactly(TAR_BLOCK_BYTES) != member_header(part.name, part.size):
             raise BackupInvalidError(f"expected the tar header of {part.name}")
         hasher = sha256()
-        for block in self._contents(part.size):
+        for block in self._read_contents(part.size):
             hasher.update(block)
             yield block
-        if b64u(hasher.digest()) != (part.id if isinstance(part, StoredBlob) else part.sha256):
+        if b64u(hasher.digest()) != (part.id if isinstance(part, BlobPart) else part.sha256):
             self._on_damage(damaged_part(part, f"{part.name} was altered"))
 
-    def extract(self, part: Part, path: Path) -> None:
+    def extract(self, part: BackupPart, path: Path) -> None:
         """Write the next member, which must be `part`, to the new file `path`."""
         with path.open("xb") as file:
-            for block in self.expect(part):
+            for block in self.read_member(part):
                 file.write(block)
 
-    def signature(self) -> tuple[str, Seal]:
+    def signature(self) -> tuple[str, BackupSignature]:
         """Verify the final signature member and return the signer and payload."""
-        found = b64u(self.digest)
-        size = read_size(self._exactly(BLOCK), SIGNATURE)
-        if size > MAX_SEAL:
+        actual_digest = b64u(self.digest)
+        size = read_size(self._read_exactly(TAR_BLOCK_BYTES), SIGNATURE)
+        if size > MAX_SIGNATURE_BYTES:
             raise BackupInvalidError(f"the signature is too long: {size} bytes")
-        signer, seal = read_seal(b"".join(self._contents(size)))
-        if seal.sha256 != found:
+        signer, payload = read_signature(b"".join(self._read_contents(size)))
+        if payload.sha256 != actual_digest:
             raise BackupInvalidError("the contents do not match the signature: the file was altered")
-        if self._exactly(len(END)) != END or self._file.read(1):
+        if self._read_exactly(len(TAR_TRAILER)) != TAR_TRAILER or self._file.read(1):
             raise BackupInvalidError("unexpected data after the signature")
-        return signer, seal
+        return signer, payload
 
-    def _contents(self, size: int) -> Iterator[bytes]:
-        left = size
-        while left:
-            block = self._exactly(min(READ, left))
-            left -= len(block)
+    def _read_contents(self, size: int) -> Iterator[bytes]:
+        remaining = size
+        while remaining:
+            block = self._read_exactly(min(READ_SIZE, remaining))
+            remaining -= len(block)
             yield block
-        if self._exactly(len(padding(size))) != padding(size):
+        if self._read_exactly(len(padding(size))) != padding(size):
             raise BackupInvalidError("unexpected data between archive members")
 
-    def _exactly(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         data = self._file.read(size)
         self._position += len(data)
         if len(data) != size:
@@ -132,34 +132,34 @@ class Manifest:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def header(self) -> Header:
+    def header(self) -> BackupHeader:
         """Return the header, which is the first line."""
         match next(self.lines(), None):
-            case Header() as header:
+            case BackupHeader() as header:
                 return header
             case _:
                 raise BackupInvalidError("the manifest does not start with a header")
 
-    def messages(self) -> Messages:
+    def messages(self) -> MessagesPart:
         """Return the stream snapshot's entry, which is the second line."""
-        rest = self.lines()
-        next(rest, None)
-        match next(rest, None):
-            case Messages() as messages:
+        lines = self.lines()
+        next(lines, None)
+        match next(lines, None):
+            case MessagesPart() as messages:
                 return messages
             case _:
                 raise BackupInvalidError("the manifest lists no messages")
 
-    def parts(self) -> Iterator[Part]:
+    def parts(self) -> Iterator[BackupPart]:
         """Yield the members between manifest and signature: messages, blobs, then records."""
         self.header()
         yield self.messages()
-        rest = islice(self.lines(), 2, None)
-        for line in rest:
+        lines = islice(self.lines(), 2, None)
+        for line in lines:
             match line:
-                case StoredBlob():
+                case BlobPart():
                     yield line
-                case Records():
+                case RecordsPart():
                     yield line
                     break
                 case _:
@@ -167,25 +167,25 @@ class Manifest:
         else:
             raise BackupInvalidError("the manifest lists no records")
 
-    def blobs(self) -> Iterator[StoredBlob]:
+    def blobs(self) -> Iterator[BlobPart]:
         """Iterate over the blobs, even if the manifest lacks other parts."""
-        return (line for line in self.lines() if isinstance(line, StoredBlob))
+        return (line for line in self.lines() if isinstance(line, BlobPart))
 
     def heads(self) -> Iterator[LogHead]:
         """Yield the log heads at the end of the manifest."""
-        rest = self.lines()
-        for line in rest:
-            if isinstance(line, Records):
+        lines = self.lines()
+        for line in lines:
+            if isinstance(line, RecordsPart):
                 break
-        for line in rest:
+        for line in lines:
             if not isinstance(line, LogHead):
                 raise BackupInvalidError("the manifest is out of order")
             yield line
 
-    def lines(self) -> Iterator[Line]:
+    def lines(self) -> Iterator[ManifestLine]:
         """Yield all lines without checking their order."""
         with self._path.open("rb") as file:
-            while text := file.readline(MAX_LINE + 1):
-                if len(text) > MAX_LINE:
+            while text := file.readline(MAX_LINE_BYTES + 1):
+                if len(text) > MAX_LINE_BYTES:
                     raise BackupInvalidError("the manifest has a line that is too long")
                 yield read_line(text)

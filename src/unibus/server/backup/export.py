@@ -24,41 +24,41 @@ from unibus.errors import (
     LimitReachedError,
     NotFoundError,
     StorageUnavailableError,
+    describe_os_error,
     is_disk_full,
-    reason_of,
 )
+from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage, fail_fast
 from unibus.model.backup import (
-    END,
     MANIFEST,
-    Header,
+    TAR_TRAILER,
+    BackupHeader,
+    BackupPart,
+    BlobPart,
     LogHead,
-    Messages,
-    Part,
-    Records,
-    StoredBlob,
-    member,
+    MessagesPart,
+    RecordsPart,
+    archived_size,
+    member_header,
     padding,
     read_line,
-    whole,
     write_line,
 )
-from unibus.model.damage import Damage, DamageHandler, ProgressHandler, checking, fail_fast
 from unibus.server.backup.archive import Manifest, damaged_part, stream_state
 from unibus.server.backup.verify import verify
-from unibus.server.services.audit import Audit
+from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.interfaces import MessageCopies, VerifiableMessages
+from unibus.server.services.interfaces import MessageExporter, VerifiableMessages
 from unibus.server.services.state_cache import StateCache
-from unibus.server.store.blobs.interface import BlobStore, Held
+from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
-READ = 2**20
+READ_SIZE = 2**20
 
 
 @dataclass(frozen=True, slots=True)
-class Prepared:
+class PreparedBackup:
     """A verified backup that is ready to stream."""
 
     size: int
@@ -66,7 +66,7 @@ class Prepared:
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
+class ScanResult:
     """The result of checking a node. `size` is that of its backup in bytes; `message_loss` is also in `damage`."""
 
     size: int
@@ -74,25 +74,25 @@ class Scan:
     message_loss: Damage | None
 
 
-class Backups:
+class BackupService:
     """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs."""
 
     def __init__(
         self,
         *,
-        books: StateCache,
-        gate: Authorizer,
+        cache: StateCache,
+        authorizer: Authorizer,
         store: Store,
         blobs: BlobStore,
         messages: VerifiableMessages,
         damage: DamageTracker,
-        audit: Audit,
+        audit: AuditLog,
         clock: Callable[[], float],
         node: str,
-        work: Path,
+        work_dir: Path,
     ) -> None:
-        self._books = books
-        self._gate = gate
+        self._cache = cache
+        self._authorizer = authorizer
         self._store = store
         self._blobs = blobs
         self._messages = messages
@@ -100,11 +100,11 @@ class Backups:
         self._audit = audit
         self._clock = clock
         self._node = node
-        self._work = work
-        self._one = asyncio.Lock()
+        self._work_dir = work_dir
+        self._lock = asyncio.Lock()
 
     @asynccontextmanager
-    async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[Prepared]:
+    async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[PreparedBackup]:
         """Create a verified backup, which can be streamed until the block ends.
 
         Args:
@@ -126,7 +126,7 @@ class Backups:
                 raise DataDamagedError(
                     f"no backup was made because stored data is damaged: {blocking[0].detail}; {hint}"
                 )
-            yield Prepared(scan.size, self._stream(actor))
+            yield PreparedBackup(scan.size, self._stream(actor))
 
     @asynccontextmanager
     async def reserve(self, actor: str, action: str) -> AsyncIterator[None]:
@@ -136,17 +136,17 @@ class Backups:
             ForbiddenError: `actor` is not an admin.
             LimitReachedError: Another backup or verification is running.
         """
-        self._gate.admin(actor)
-        if self._one.locked():
+        self._authorizer.require_admin(actor)
+        if self._lock.locked():
             raise LimitReachedError("another backup or verification is running: try again when it is done")
-        async with self._one:
+        async with self._lock:
             try:
                 # A damaged database may reject the entry. Exports must be audited; verification may go on.
                 with suppress(StorageUnavailableError) if action == "verify" else nullcontext():
-                    await self._audit.done(action, actor=actor)
+                    await self._audit.record(action, actor=actor)
                 yield
             finally:
-                await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
+                await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
 
     async def find_damage(self, progress: ProgressHandler) -> list[Damage]:
         """Check the cluster's replicas, then `scan` this node. Requires `reserve`."""
@@ -160,7 +160,7 @@ class Backups:
             return damage  # a scan could read the damaged replica and record a repairable loss as permanent
         return damage + (await self.scan(progress)).damage
 
-    async def scan(self, progress: ProgressHandler) -> Scan:
+    async def scan(self, progress: ProgressHandler) -> ScanResult:
         """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.
 
         Args:
@@ -171,30 +171,32 @@ class Backups:
             StorageUnavailableError: The copies cannot be written.
             BrokerUnavailableError: nats-server does not respond.
         """
-        bus = self._books.directory.bus
+        bus = self._cache.directory.bus
         if bus is None:
             raise NotFoundError("this bus has no users yet")
-        header = Header(bus=bus, at=int(self._clock()), node=self._node)
+        header = BackupHeader(bus=bus, at=int(self._clock()), node=self._node)
         try:
             # An earlier run may have failed to clean up.
-            await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
-            await asyncio.to_thread(self._work.mkdir, mode=0o700)
+            await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
+            await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
             with self._damage.full_scan() as findings:
                 progress("copying", 0, None)
-                blobs = self._blobs.snapshot(self._work / "blobs")
-                size = await put_aside(self._work, header, self._messages, blobs, self._store, self._damage.report)
-                manifest = Manifest(self._work / MANIFEST)
+                blobs = self._blobs.snapshot(self._work_dir / "blobs")
+                size = await write_snapshots(
+                    self._work_dir, header, self._messages, blobs, self._store, self._damage.report
+                )
+                manifest = Manifest(self._work_dir / MANIFEST)
                 progress("checking messages", 0, None)
                 loss = await self._check_messages(manifest.messages())
                 await _run_cancellable(partial(self._check_files, manifest), progress)
         except OSError as error:
-            reason = "the disk is full" if is_disk_full(error) else reason_of(error)
+            reason = "the disk is full" if is_disk_full(error) else describe_os_error(error)
             raise StorageUnavailableError(f"the node cannot copy its data: {reason}; fix that and try again") from error
-        return Scan(size, findings, loss)
+        return ScanResult(size, findings, loss)
 
-    async def _check_messages(self, part: Messages) -> Damage | None:
-        with checking(self._damage.report, "messages"):
-            if detail := await self._messages.check_snapshot(self._work / part.name, stream_state(part)):
+    async def _check_messages(self, part: MessagesPart) -> Damage | None:
+        with catch_damage(self._damage.report, "messages"):
+            if detail := await self._messages.check_snapshot(self._work_dir / part.name, stream_state(part)):
                 loss = Damage(kind="messages", detail=detail)
                 self._damage.report(loss)
                 return loss
@@ -204,55 +206,57 @@ class Backups:
         report = self._damage.report
         done, total = 0, sum(blob.size for blob in manifest.blobs())
         for part in manifest.lines():
-            if isinstance(part, StoredBlob):
+            if isinstance(part, BlobPart):
                 progress("checking blobs", done, total)
                 done += part.size
                 try:
-                    if measure(self._work / "blobs" / f"{part.room}.{part.id}") != (part.size, part.id):
+                    if hash_file(self._work_dir / "blobs" / f"{part.room}.{part.id}") != (part.size, part.id):
                         report(damaged_part(part, "a blob's data does not match its size and hash"))
                 except OSError as error:
-                    report(damaged_part(part, f"a blob's data cannot be read: {reason_of(error)}"))
-            elif isinstance(part, Records):
-                with checking(report, "database"):
+                    report(damaged_part(part, f"a blob's data cannot be read: {describe_os_error(error)}"))
+            elif isinstance(part, RecordsPart):
+                with catch_damage(report, "database"):
                     bus = manifest.header().bus
-                    verify(manifest, self._work / part.name, bus, partial(progress, "checking records"), report)
+                    verify(manifest, self._work_dir / part.name, bus, partial(progress, "checking records"), report)
 
     async def _stream(self, actor: str) -> AsyncGenerator[bytes, None]:
-        path = self._work / MANIFEST
-        yield member(MANIFEST, path.stat().st_size)
-        async for block in self._read(actor, path, path.stat().st_size, None):
+        path = self._work_dir / MANIFEST
+        yield member_header(MANIFEST, path.stat().st_size)
+        async for block in self._read_member(actor, path, path.stat().st_size, None):
             yield block
         with path.open("rb") as manifest:
             for text in manifest:
                 match read_line(text):
-                    case StoredBlob() as part:
-                        path, wanted = self._work / "blobs" / f"{part.room}.{part.id}", part.id
-                    case Messages() | Records() as part:
-                        path, wanted = self._work / part.name, part.sha256
+                    case BlobPart() as part:
+                        path, expected_digest = self._work_dir / "blobs" / f"{part.room}.{part.id}", part.id
+                    case MessagesPart() | RecordsPart() as part:
+                        path, expected_digest = self._work_dir / part.name, part.sha256
                     case _:
                         continue
-                yield member(part.name, part.size)
-                async for block in self._read(actor, path, part.size, wanted):
+                yield member_header(part.name, part.size)
+                async for block in self._read_member(actor, path, part.size, expected_digest):
                     yield block
-        yield END
+        yield TAR_TRAILER
 
-    async def _read(self, actor: str, path: Path, size: int, wanted: str | None) -> AsyncGenerator[bytes, None]:
+    async def _read_member(
+        self, actor: str, path: Path, size: int, expected_digest: str | None
+    ) -> AsyncGenerator[bytes, None]:
         """Yield one member and its padding, rechecking for each block that `actor` is still an admin."""
         hasher = sha256()
         with path.open("rb") as file:
-            left = size
-            while block := await asyncio.to_thread(file.read, min(READ, left)):
-                left -= len(block)
+            remaining = size
+            while block := await asyncio.to_thread(file.read, min(READ_SIZE, remaining)):
+                remaining -= len(block)
                 await asyncio.to_thread(hasher.update, block)
-                self._gate.admin(actor)
+                self._authorizer.require_admin(actor)
                 yield block
-        if left or (wanted is not None and b64u(hasher.digest()) != wanted):
+        if remaining or (expected_digest is not None and b64u(hasher.digest()) != expected_digest):
             raise StorageUnavailableError(f"{path.name} is damaged on disk: the backup would not be restorable")
         yield padding(size)
 
 
-async def _run_cancellable(work: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
-    """Run `work` in a thread. On cancellation, stop it at its next progress report, before its files are deleted."""
+async def _run_cancellable(function: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
+    """Run `function` in a thread. On cancellation, stop it at its next progress report, before its files are deleted."""
     cancelled = threading.Event()
 
     def report(stage: str, done: int, total: int | None) -> None:
@@ -260,7 +264,7 @@ async def _run_cancellable(work: Callable[[ProgressHandler], None], progress: Pr
             raise asyncio.CancelledError
         progress(stage, done, total)
 
-    worker = asyncio.create_task(asyncio.to_thread(work, report))
+    worker = asyncio.create_task(asyncio.to_thread(function, report))
     try:
         await asyncio.shield(worker)
     finally:
@@ -268,11 +272,11 @@ async def _run_cancellable(work: Callable[[ProgressHandler], None], progress: Pr
         await asyncio.wait([worker])
 
 
-async def put_aside(
-    work: Path,
-    header: Header,
-    messages: MessageCopies,
-    blobs: AsyncIterable[Held],
+async def write_snapshots(
+    work_dir: Path,
+    header: BackupHeader,
+    messages: MessageExporter,
+    blobs: AsyncIterable[BlobInfo],
     store: Store,
     on_damage: DamageHandler = fail_fast,
 ) -> int:
@@ -287,52 +291,57 @@ async def put_aside(
         BrokerUnavailableError: nats-server does not respond.
         OSError: The snapshots cannot be written.
     """
-    size = len(END)
-    with (work / MANIFEST).open("xb", READ) as manifest:
+    size = len(TAR_TRAILER)
+    with (work_dir / MANIFEST).open("xb", READ_SIZE) as manifest:
         manifest.write(write_line(header))
-        with checking(on_damage, "database"):
-            async for part in _copied(work, messages, blobs, store, on_damage):
+        with catch_damage(on_damage, "database"):
+            async for part in _snapshot_parts(work_dir, messages, blobs, store, on_damage):
                 manifest.write(write_line(part))
-                size += whole(part.name, part.size)
-            await asyncio.to_thread(write_heads, work / "store.sqlite3", manifest)
+                size += archived_size(part.name, part.size)
+            await asyncio.to_thread(write_heads, work_dir / "store.sqlite3", manifest)
         length = manifest.tell()
-    return size + whole(MANIFEST, length)
+    return size + archived_size(MANIFEST, length)
 
 
-async def _copied(
-    work: Path, messages: MessageCopies, blobs: AsyncIterable[Held], store: Store, on_damage: DamageHandler
-) -> AsyncGenerator[Part, None]:
-    path = work / "stream.snapshot"
+async def _snapshot_parts(
+    work_dir: Path, messages: MessageExporter, blobs: AsyncIterable[BlobInfo], store: Store, on_damage: DamageHandler
+) -> AsyncGenerator[BackupPart, None]:
+    path = work_dir / "stream.snapshot"
     state = await messages.snapshot(path)
-    size, found = await asyncio.to_thread(measure, path)
-    yield Messages(
+    size, checksum = await asyncio.to_thread(hash_file, path)
+    yield MessagesPart(
         size=size,
-        sha256=found,
+        sha256=checksum,
         messages=state.messages,
         bytes=state.bytes,
         first=state.first,
         last=state.last,
         jumps=state.numbering.to_json(),
     )
-    async for held in blobs:
-        place, note = held.place, b64u(held.note)
+    async for blob in blobs:
+        key, blob_manifest = blob.key, b64u(blob.metadata)
         try:
-            yield StoredBlob(
-                room=place.scope, id=place.blob, size=held.size, owner=place.owner, note=note, stored_at=held.stored_at
+            yield BlobPart(
+                room=key.scope,
+                id=key.blob,
+                size=blob.size,
+                owner=key.owner,
+                note=blob_manifest,
+                stored_at=blob.stored_at,
             )
         except (ValueError, InvalidInputError):
-            on_damage(Damage(kind="blob", name=f"{place.scope}/{place.blob}", detail="a blob's metadata is invalid"))
-    path = work / "store.sqlite3"
+            on_damage(Damage(kind="blob", name=f"{key.scope}/{key.blob}", detail="a blob's metadata is invalid"))
+    path = work_dir / "store.sqlite3"
     await store.snapshot(path)
-    size, found = await asyncio.to_thread(measure, path)
-    yield Records(size=size, sha256=found)
+    size, checksum = await asyncio.to_thread(hash_file, path)
+    yield RecordsPart(size=size, sha256=checksum)
 
 
-def measure(path: Path) -> tuple[int, str]:
+def hash_file(path: Path) -> tuple[int, str]:
     """Return a file's size and base64url SHA-256."""
     with path.open("rb") as file:
-        found = b64u(file_digest(file, "sha256").digest())
-        return file.tell(), found
+        checksum = b64u(file_digest(file, "sha256").digest())
+        return file.tell(), checksum
 
 
 def write_heads(store: Path, manifest: BinaryIO) -> None:

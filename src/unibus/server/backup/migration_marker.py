@@ -10,10 +10,10 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.errors import StartupError
 from unibus.files import replace, sync
-from unibus.server.data_dir import MOVED
+from unibus.server.data_dir import MIGRATION_MARKER_FILE
 
 
-class Moved(BaseModel):
+class MigrationMarker(BaseModel):
     """The bus ID, the target node, when the migration started (Unix seconds), and whether it has finished."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -24,45 +24,45 @@ class Moved(BaseModel):
     done: bool
 
 
-def read_moved(data_dir: Path) -> Moved | None:
+def read_marker(data_dir: Path) -> MigrationMarker | None:
     """Return the marker, if there is one.
 
     Raises:
         StartupError: The marker is unreadable.
     """
-    path = data_dir / MOVED
+    path = data_dir / MIGRATION_MARKER_FILE
     try:
-        return Moved.model_validate_json(path.read_bytes())
+        return MigrationMarker.model_validate_json(path.read_bytes())
     except FileNotFoundError:
         return None
     except (OSError, ValidationError) as error:
         raise StartupError(f"{path} cannot be read: it records where this bus was migrated to") from error
 
 
-def check_not_moved(data_dir: Path) -> None:
+def check_not_migrated(data_dir: Path) -> None:
     """Check that the directory has no migration marker.
 
     Raises:
         StartupError: The bus has been or is being migrated.
     """
-    moved = read_moved(data_dir)
-    if moved is None:
+    marker = read_marker(data_dir)
+    if marker is None:
         return
-    if moved.done:
-        raise StartupError(f"the bus {moved.bus} in {data_dir} was migrated to {moved.to}: use that node")
+    if marker.done:
+        raise StartupError(f"the bus {marker.bus} in {data_dir} was migrated to {marker.to}: use that node")
     raise StartupError(
-        f"the bus {moved.bus} in {data_dir} is being migrated to {moved.to}: run `unibus migrate-to-kv` again, "
-        f"or wipe the target nodes and remove {data_dir / MOVED}"
+        f"the bus {marker.bus} in {data_dir} is being migrated to {marker.to}: run `unibus migrate-to-kv` again, "
+        f"or wipe the target nodes and remove {data_dir / MIGRATION_MARKER_FILE}"
     )
 
 
-def note_moved(data_dir: Path, moved: Moved) -> None:
+def write_marker(data_dir: Path, marker: MigrationMarker) -> None:
     """Write the marker durably."""
-    replace(data_dir / MOVED, moved.model_dump_json().encode())
+    replace(data_dir / MIGRATION_MARKER_FILE, marker.model_dump_json().encode())
 
 
-def forget_moved(data_dir: Path) -> None:
+def remove_marker(data_dir: Path) -> None:
     """Remove the marker durably."""
     with contextlib.suppress(FileNotFoundError):
-        (data_dir / MOVED).unlink()
+        (data_dir / MIGRATION_MARKER_FILE).unlink()
     sync(data_dir)

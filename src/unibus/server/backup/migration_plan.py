@@ -6,15 +6,15 @@ from itertools import chain
 from pathlib import Path
 
 from unibus.errors import BackupInvalidError, NotFoundError
-from unibus.model.backup import Header, Messages, Records, StoredBlob, read_line
-from unibus.model.migration import contents
+from unibus.model.backup import BackupHeader, BlobPart, MessagesPart, RecordsPart, read_line
+from unibus.model.migration import manifest_digest
 from unibus.server.backup.archive import Manifest, stream_state
 from unibus.server.services.interfaces import StreamState
-from unibus.server.store.blobs.interface import Place
+from unibus.server.store.blobs.interface import BlobKey
 
 
 @dataclass(slots=True)
-class Plan:
+class MigrationPlan:
     """An indexed manifest file.
 
     Attributes:
@@ -24,19 +24,19 @@ class Plan:
     """
 
     manifest: Path
-    header: Header
-    messages: Messages
-    records: Records
+    header: BackupHeader
+    messages: MessagesPart
+    records: RecordsPart
     source: str
     blobs: dict[tuple[str, str], int]
-    begun: bool = False
+    started: bool = False
 
     @property
     def state(self) -> StreamState:
         """The expected state of the message stream."""
         return stream_state(self.messages)
 
-    def blob(self, room: str, blob: str) -> StoredBlob:
+    def blob(self, room: str, blob: str) -> BlobPart:
         """Return the manifest line for a blob.
 
         Raises:
@@ -49,18 +49,18 @@ class Plan:
         with self.manifest.open("rb") as file:
             file.seek(offset)
             match read_line(file.readline()):
-                case StoredBlob() as part:
+                case BlobPart() as part:
                     return part
                 case _:
                     raise BackupInvalidError("the manifest changed on disk")
 
 
-def place_of(part: StoredBlob) -> Place:
+def blob_key(part: BlobPart) -> BlobKey:
     """Return the blob store key for a manifest line."""
-    return Place(part.room, part.id, part.owner)
+    return BlobKey(part.room, part.id, part.owner)
 
 
-def read_plan(path: Path) -> Plan:
+def read_plan(path: Path) -> MigrationPlan:
     """Read and index a manifest file, with blocking I/O.
 
     Raises:
@@ -68,16 +68,16 @@ def read_plan(path: Path) -> Plan:
     """
     manifest = Manifest(path)
     header, messages = manifest.header(), manifest.messages()
-    records = next(part for part in manifest.parts() if isinstance(part, Records))
-    source = contents(chain([header], manifest.parts(), manifest.heads()))
-    return Plan(path, header, messages, records, source, dict(_blob_lines(path)))
+    records = next(part for part in manifest.parts() if isinstance(part, RecordsPart))
+    source = manifest_digest(chain([header], manifest.parts(), manifest.heads()))
+    return MigrationPlan(path, header, messages, records, source, dict(_blob_offsets(path)))
 
 
-def _blob_lines(path: Path) -> Iterator[tuple[tuple[str, str], int]]:
+def _blob_offsets(path: Path) -> Iterator[tuple[tuple[str, str], int]]:
     with path.open("rb") as file:
         offset = 0
         for text in file:
             part = read_line(text)
-            if isinstance(part, StoredBlob):
+            if isinstance(part, BlobPart):
                 yield (part.room, part.id), offset
             offset += len(text)

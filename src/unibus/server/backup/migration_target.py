@@ -14,28 +14,28 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.httpsig import WINDOW
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import BackupInvalidError, ConstraintError, InvalidInputError, StorageUnavailableError, is_disk_full
-from unibus.model.backup import MANIFEST, Messages, Records
-from unibus.model.migration import MoveView
+from unibus.model.backup import MANIFEST, MessagesPart, RecordsPart
+from unibus.model.migration import MigrationStatus
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import Manifest
-from unibus.server.backup.migration_plan import Plan, place_of, read_plan
-from unibus.server.backup.record_import import compare, copy_records
+from unibus.server.backup.migration_plan import MigrationPlan, blob_key, read_plan
+from unibus.server.backup.record_import import compare_snapshots, copy_records
 from unibus.server.backup.verify import verify
-from unibus.server.services.audit import NOBODY, Audit
-from unibus.server.services.interfaces import MessagesPlace
+from unibus.server.services.audit import ANONYMOUS, AuditLog
+from unibus.server.services.interfaces import MessageImporter
 from unibus.server.services.membership import check_bootstrap
-from unibus.server.services.migration_log import Move, last_move, note_move
+from unibus.server.services.migration_log import MigrationEntry, last_migration, record_migration
 from unibus.server.services.state_cache import StateCache
-from unibus.server.store.blobs.interface import BlobStore, Held, Upload
-from unibus.server.store.interface import Append, PositionTaken, Store
+from unibus.server.store.blobs.interface import BlobInfo, BlobStore, Upload
+from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import read_snapshot
 
-_ANEW = "resume the original migration, or restart the cluster with empty data directories"
+_CONFLICT_HINT = "resume the original migration, or restart the cluster with empty data directories"
 
 
-class Moving:
+class MigrationService:
     """Imports one bus in idempotent steps, each of which requires the bootstrap token.
 
     `bootstrap` returns that token, or None once a bus exists. `shared` is true for the KV store, the only valid target.
@@ -45,28 +45,28 @@ class Moving:
     def __init__(
         self,
         *,
-        books: StateCache,
+        cache: StateCache,
         store: Store,
         blobs: BlobStore,
-        messages: MessagesPlace,
-        audit: Audit,
+        messages: MessageImporter,
+        audit: AuditLog,
         bootstrap: Callable[[], str | None],
         clock: Callable[[], float],
-        work: Path,
+        work_dir: Path,
         shared: bool,
     ) -> None:
-        self._books = books
+        self._cache = cache
         self._store = store
         self._blobs = blobs
         self._messages = messages
         self._audit = audit
         self._bootstrap = bootstrap
         self._clock = clock
-        self._work = work
+        self._work_dir = work_dir
         self._shared = shared
-        self._plan: Plan | None = None
-        self._turn = asyncio.Lock()
-        self._doing, self._done, self._of = "", 0, 0
+        self._plan: MigrationPlan | None = None
+        self._lock = asyncio.Lock()
+        self._activity, self._done, self._total = "", 0, 0
 
     def check(self, token: str) -> None:
         """Check that `token` authorizes a migration to this node.
@@ -76,24 +76,26 @@ class Moving:
             ConstraintError: The node does not use the KV store.
             StorageUnavailableError: The store is not ready.
         """
-        self._books.check_read()
+        self._cache.check_loaded()
         check_bootstrap(token, self._bootstrap(), self._audit, "bus.move")
         if not self._shared:
             raise ConstraintError(
                 "the target node uses the sqlite store: start it with --store kv and its own --data-dir"
             )
 
-    async def look(self, token: str) -> MoveView:
+    async def status(self, token: str) -> MigrationStatus:
         """Return the migration's progress."""
         self.check(token)
-        _, move = await last_move(self._store)
-        here = self._plan is not None and await self._messages.holds(self._plan.state)
-        told = MoveView(stage="none", messages=here, activity=self._doing, done=self._done, total=self._of)
-        if move is None or move.stage == "dropped":
-            return told
-        return told.model_copy(update={"stage": move.stage, "bus": move.bus, "source": move.source})
+        _, entry = await last_migration(self._store)
+        has_messages = self._plan is not None and await self._messages.matches(self._plan.state)
+        status = MigrationStatus(
+            stage="none", messages=has_messages, activity=self._activity, done=self._done, total=self._total
+        )
+        if entry is None or entry.stage == "dropped":
+            return status
+        return status.model_copy(update={"stage": entry.stage, "bus": entry.bus, "source": entry.source})
 
-    async def take_manifest(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
+    async def receive_manifest(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
         """Receive the manifest. This does not modify the store.
 
         Raises:
@@ -102,55 +104,55 @@ class Moving:
         self.check(token)
         async with self._step():
             self._plan = None
-            await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
-            await asyncio.to_thread(self._work.mkdir, mode=0o700)
-            path = self._work / MANIFEST
+            await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
+            await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
+            path = self._work_dir / MANIFEST
             await _write(path, blocks)
             plan = await asyncio.to_thread(read_plan, path)
-            if plan.header.at > self._clock() + WINDOW:
+            if plan.header.at > self._clock() + MAX_CLOCK_SKEW:
                 raise InvalidInputError("the source node's clock is ahead of this node's: synchronize the clocks")
-            await self._check_move(plan)
+            await self._check_conflict(plan)
             self._plan = plan
-        return await self.look(token)
+        return await self.status(token)
 
-    async def take_records(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
+    async def receive_records(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
         """Receive and verify the store snapshot, then start the migration. No node serves until it finishes."""
         self.check(token)
         async with self._step():
-            plan = self._planned()
+            plan = self._require_plan()
             await self._receive(plan.records, blocks)
             genesis = await asyncio.to_thread(self._verify, plan)
-            await self._begin(plan, genesis)
-            plan.begun = True
-        return await self.look(token)
+            await self._start(plan, genesis)
+            plan.started = True
+        return await self.status(token)
 
-    async def upload(self, token: str, room: str, blob: str) -> Upload | Held:
+    async def upload_status(self, token: str, room: str, blob: str) -> Upload | BlobInfo:
         """Return a blob's upload progress, or the blob if it is complete.
 
         Raises:
             NotFoundError: The manifest does not list the blob.
         """
         self.check(token)
-        part = self._begun().blob(room, blob)
-        place = place_of(part)
-        found = await self._blobs.find(room, blob) or await self._blobs.upload(place)
-        return found if found is not None else Upload(place, part.size, 0, self._clock())
+        part = self._require_started().blob(room, blob)
+        key = blob_key(part)
+        existing = await self._blobs.find(room, blob) or await self._blobs.get_upload(key)
+        return existing if existing is not None else Upload(key, part.size, 0, self._clock())
 
-    async def receive(
+    async def receive_blob(
         self, token: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]
-    ) -> Upload | Held:
+    ) -> Upload | BlobInfo:
         """Store part of a blob with `BlobStore.receive`. Return the progress, or the blob once it is complete."""
         self.check(token)
-        part = self._begun().blob(room, blob)
-        if (held := await self._blobs.find(room, blob)) is not None:
-            return held
-        await self._blobs.begin(place_of(part), part.size)
-        upload = await self._blobs.receive(place_of(part), offset, blocks)
+        part = self._require_started().blob(room, blob)
+        if (existing := await self._blobs.find(room, blob)) is not None:
+            return existing
+        await self._blobs.begin_upload(blob_key(part), part.size)
+        upload = await self._blobs.write_part(blob_key(part), offset, blocks)
         if upload.received < part.size:
             return upload
-        return await self._blobs.finish(place_of(part), unb64u(part.note), part.stored_at)
+        return await self._blobs.finish_upload(blob_key(part), unb64u(part.note), part.stored_at)
 
-    async def take_messages(self, token: str, blocks: AsyncIterator[bytes]) -> MoveView:
+    async def receive_messages(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
         """Receive and import the stream snapshot.
 
         Raises:
@@ -158,14 +160,14 @@ class Moving:
         """
         self.check(token)
         async with self._step():
-            plan = self._begun()
+            plan = self._require_started()
             path = await self._receive(plan.messages, blocks)
-            self._tell("restoring messages", 0)
-            await self._messages.take_in(path, plan.state)
+            self._set_progress("restoring messages", 0)
+            await self._messages.import_snapshot(path, plan.state)
             path.unlink()
-        return await self.look(token)
+        return await self.status(token)
 
-    async def finish(self, token: str) -> MoveView:
+    async def finish(self, token: str) -> MigrationStatus:
         """Import the records, compare everything with the source, and start serving. A retry resumes the import.
 
         Raises:
@@ -173,112 +175,119 @@ class Moving:
         """
         self.check(token)
         async with self._step():
-            plan = self._begun()
+            plan = self._require_started()
             await self._check_blobs(plan)
-            if not await self._messages.holds(plan.state):
+            if not await self._messages.matches(plan.state):
                 raise ConstraintError("the messages have not been migrated yet: upload them first")
             await self._copy_records(plan)
             bus, source = plan.header.bus, plan.source
-            await self._audit.done("bus.move", actor=NOBODY, target=bus, source=source)
-            after, _ = await last_move(self._store)
-            await note_move(self._store, after, Move(stage="finished", bus=bus, source=source, at=plan.header.at))
+            await self._audit.record("bus.move", actor=ANONYMOUS, target=bus, source=source)
+            log_length, _ = await last_migration(self._store)
+            await record_migration(
+                self._store, log_length, MigrationEntry(stage="finished", bus=bus, source=source, at=plan.header.at)
+            )
             self._plan = None
-            await asyncio.to_thread(shutil.rmtree, self._work, ignore_errors=True)
-        return MoveView(stage="finished", bus=bus, source=source, messages=True)
+            await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
+        return MigrationStatus(stage="finished", bus=bus, source=source, messages=True)
 
     @asynccontextmanager
     async def _step(self) -> AsyncIterator[None]:
         """Serialize steps and translate their errors for the client."""
-        async with self._turn:
+        async with self._lock:
             try:
                 yield
             except BackupInvalidError as error:
                 raise ConstraintError(f"the migration data is invalid: {error.message}") from error
-            except PositionTaken as error:
+            except PositionConflictError as error:
                 raise ConstraintError("another migration to this cluster is in progress") from error
             except OSError as error:
                 reason = "the disk is full" if is_disk_full(error) else "disk I/O error"
                 raise StorageUnavailableError(f"the migration failed: {reason}; fix that and try again") from error
             finally:
-                self._tell("", 0)
+                self._set_progress("", 0)
 
-    def _tell(self, doing: str, of: int, done: int = 0) -> None:
-        self._doing, self._done, self._of = doing, done, of
+    def _set_progress(self, activity: str, total: int, done: int = 0) -> None:
+        self._activity, self._done, self._total = activity, done, total
 
-    def _progress(self) -> None:
+    def _advance(self) -> None:
         self._done += 1
 
-    def _planned(self) -> Plan:
+    def _require_plan(self) -> MigrationPlan:
         if self._plan is None:
             raise ConstraintError("this node has no manifest for the migration: run it again to resume")
         return self._plan
 
-    def _begun(self) -> Plan:
-        plan = self._planned()
-        if not plan.begun:
+    def _require_started(self) -> MigrationPlan:
+        plan = self._require_plan()
+        if not plan.started:
             raise ConstraintError("the records must be uploaded first")
         return plan
 
-    async def _check_move(self, plan: Plan) -> tuple[int, bool]:
+    async def _check_conflict(self, plan: MigrationPlan) -> tuple[int, bool]:
         """Return the migration log's length and whether this migration has started. Reject a conflicting one."""
-        after, move = await last_move(self._store)
-        begun = move is not None and move.stage == "begun"
-        if move is not None and begun and move.bus != plan.header.bus:
-            raise ConstraintError(f"the bus {move.bus} is being migrated to this cluster: {_ANEW}")
-        if move is not None and begun and move.source != plan.source:
-            raise ConstraintError(f"this bus has changed since its migration started: {_ANEW}")
-        return after, begun
+        log_length, entry = await last_migration(self._store)
+        started = entry is not None and entry.stage == "begun"
+        if entry is not None and started and entry.bus != plan.header.bus:
+            raise ConstraintError(f"the bus {entry.bus} is being migrated to this cluster: {_CONFLICT_HINT}")
+        if entry is not None and started and entry.source != plan.source:
+            raise ConstraintError(f"this bus has changed since its migration started: {_CONFLICT_HINT}")
+        return log_length, started
 
-    async def _receive(self, part: Messages | Records, blocks: AsyncIterator[bytes]) -> Path:
-        path = self._work / part.name
+    async def _receive(self, part: MessagesPart | RecordsPart, blocks: AsyncIterator[bytes]) -> Path:
+        path = self._work_dir / part.name
         path.unlink(missing_ok=True)
-        self._tell("receiving", 0)
+        self._set_progress("receiving", 0)
         if await _write(path, blocks) != (part.size, part.sha256):
             raise BackupInvalidError(f"{part.name} does not match the manifest")
         return path
 
-    def _verify(self, plan: Plan) -> bytes:
+    def _verify(self, plan: MigrationPlan) -> bytes:
         """Verify the records and blob manifests with blocking I/O, and return the bus's first record."""
-        records = self._work / plan.records.name
+        records = self._work_dir / plan.records.name
         verified = verify(
-            Manifest(plan.manifest), records, plan.header.bus, lambda done, of: self._tell("verifying", of, done)
+            Manifest(plan.manifest),
+            records,
+            plan.header.bus,
+            lambda done, total: self._set_progress("verifying", total, done),
         )
         # The manifest's time sets the replay cutoff, so reject one that the source's audit log contradicts.
-        if verified.latest > plan.header.at + WINDOW:
+        if verified.latest_audit_time > plan.header.at + MAX_CLOCK_SKEW:
             raise BackupInvalidError("the audit log has entries later than the manifest's timestamp")
         with read_snapshot(records, checked=True) as snapshot:
             _, genesis, _ = next(snapshot.entries(DIRECTORY))
             return genesis
 
-    async def _begin(self, plan: Plan, genesis: bytes) -> None:
-        after, begun = await self._check_move(plan)
-        move = Move(stage="begun", bus=plan.header.bus, source=plan.source, at=plan.header.at)
-        if not begun:
-            await note_move(self._store, after, move)
-            after += 1
+    async def _start(self, plan: MigrationPlan, genesis: bytes) -> None:
+        log_length, started = await self._check_conflict(plan)
+        entry = MigrationEntry(stage="begun", bus=plan.header.bus, source=plan.source, at=plan.header.at)
+        if not started:
+            await record_migration(self._store, log_length, entry)
+            log_length += 1
         try:
             await self._store.append(Append(DIRECTORY, 1, genesis))
-        except PositionTaken as error:
+        except PositionConflictError as error:
             (first,) = await self._store.entries(DIRECTORY, 0, 1)
             if first.value != genesis:
-                await note_move(self._store, after, move.model_copy(update={"stage": "dropped"}))
+                await record_migration(self._store, log_length, entry.model_copy(update={"stage": "dropped"}))
                 raise ConstraintError("this cluster already has a bus, which was left unchanged") from error
 
-    async def _check_blobs(self, plan: Plan) -> None:
-        self._tell("checking blobs", len(plan.blobs))
+    async def _check_blobs(self, plan: MigrationPlan) -> None:
+        self._set_progress("checking blobs", len(plan.blobs))
         for room, blob in plan.blobs:
             part = plan.blob(room, blob)
-            if await self._blobs.find(room, blob) != Held(place_of(part), part.size, unb64u(part.note), part.stored_at):
+            if await self._blobs.find(room, blob) != BlobInfo(
+                blob_key(part), part.size, unb64u(part.note), part.stored_at
+            ):
                 raise ConstraintError(f"the blob {blob} has not been migrated yet: upload the blobs first")
-            self._progress()
+            self._advance()
 
-    async def _copy_records(self, plan: Plan) -> None:
+    async def _copy_records(self, plan: MigrationPlan) -> None:
         manifest, bus = Manifest(plan.manifest), plan.header.bus
-        self._tell("copying records", sum(head.sequence for head in manifest.heads()))
-        records, copy = self._work / plan.records.name, self._work / "copy.sqlite3"
+        self._set_progress("copying records", sum(head.sequence for head in manifest.heads()))
+        records, copy = self._work_dir / plan.records.name, self._work_dir / "copy.sqlite3"
         with read_snapshot(records, checked=True) as snapshot:
-            await copy_records(snapshot, self._store, bus, self._progress)
-        self._tell("comparing records", 0)
+            await copy_records(snapshot, self._store, bus, self._advance)
+        self._set_progress("comparing records", 0)
         await self._store.sync()
         copy.unlink(missing_ok=True)
         await self._store.snapshot(copy)
@@ -286,8 +295,8 @@ class Moving:
 
 
 def _compare(records: Path, copy: Path, bus: str) -> None:
-    with read_snapshot(records, checked=True) as ours, read_snapshot(copy) as theirs:
-        compare(ours, theirs, bus)
+    with read_snapshot(records, checked=True) as source, read_snapshot(copy) as target:
+        compare_snapshots(source, target, bus)
 
 
 async def _write(path: Path, blocks: AsyncIterator[bytes]) -> tuple[int, str]:

@@ -12,16 +12,16 @@ from itertools import zip_longest
 from unibus.errors import StorageUnavailableError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.backup.verify import AUDIT_PREFIX
-from unibus.server.services.migration_log import LOG as MIGRATION_LOG
-from unibus.server.store.interface import Append, PositionTaken, Store
-from unibus.server.store.sqlite.snapshot import Snapshot
+from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.store.interface import Append, PositionConflictError, Store
+from unibus.server.store.sqlite.snapshot import SnapshotReader
 from unibus.tasks import for_each
 
-AT_ONCE = 32
+MAX_CONCURRENT_LOGS = 32
 """Logs are copied concurrently because each write waits for a quorum to sync."""
 
 
-def moved_name(log: str, bus: str) -> str | None:
+def target_log_name(log: str, bus: str) -> str | None:
     """Return a log's name in the target store, or None if it is not migrated.
 
     Target nodes already have audit logs, so migrated ones get the bus ID as a suffix.
@@ -31,59 +31,59 @@ def moved_name(log: str, bus: str) -> str | None:
     return f"{log}@{bus[:8]}" if log.startswith(AUDIT_PREFIX) else log
 
 
-async def copy_records(source: Snapshot, store: Store, bus: str, progress: Callable[[], object]) -> None:
+async def copy_records(source: SnapshotReader, store: Store, bus: str, progress: Callable[[], object]) -> None:
     """Append the entries of `source` that `store` lacks, calling `progress` for each entry.
 
     Raises:
         StorageUnavailableError: The store cannot be written.
     """
     lengths = {log: length for log, length, _ in source.heads()}
-    marks: dict[str, dict[str, bytes]] = defaultdict(dict)
-    for name, value in source.marks():
-        marks[room_log(name.rpartition("/")[2])][name] = value
+    index_entries: dict[str, dict[str, bytes]] = defaultdict(dict)
+    for name, value in source.index_entries():
+        index_entries[room_log(name.rpartition("/")[2])][name] = value
 
     async def copy(log: str) -> None:
-        if (name := moved_name(log, bus)) is not None:
-            await _copy_log(source, store, (log, name), lengths[log], marks.get(log, {}), progress)
+        if (name := target_log_name(log, bus)) is not None:
+            await _copy_log(source, store, (log, name), lengths[log], index_entries.get(log, {}), progress)
 
-    await for_each(copy, [log for log in lengths if log != DIRECTORY], AT_ONCE)
+    await for_each(copy, [log for log in lengths if log != DIRECTORY], MAX_CONCURRENT_LOGS)
     await copy(DIRECTORY)
 
 
 async def _copy_log(
-    source: Snapshot,
+    source: SnapshotReader,
     store: Store,
     names: tuple[str, str],
     length: int,
-    marks: dict[str, bytes],
+    index_entries: dict[str, bytes],
     progress: Callable[[], object],
 ) -> None:
     log, name = names
     last = await store.last(name)
-    there = last.position if last is not None else 0
-    for position, value, attached in source.entries(log):
-        if position > there:
+    target_length = last.position if last is not None else 0
+    for position, value, attachments in source.entries(log):
+        if position > target_length:
             # Nothing reads the index during a migration, so write its final state with the last entry.
-            change = Append(name, position, value, attached, marks if position == length else {})
-            with contextlib.suppress(PositionTaken):  # probably a concurrent retry; the final comparison checks
+            change = Append(name, position, value, attachments, index_entries if position == length else {})
+            with contextlib.suppress(PositionConflictError):  # probably a concurrent retry; the final comparison checks
                 await store.append(change)
         progress()
 
 
-def compare(source: Snapshot, copy: Snapshot, bus: str) -> None:
+def compare_snapshots(source: SnapshotReader, target: SnapshotReader, bus: str) -> None:
     """Check that `target` contains everything in `source`, byte for byte.
 
     Raises:
         StorageUnavailableError: A log or the index differs.
     """
     for log, _, _ in source.heads():
-        if (name := moved_name(log, bus)) is None:
+        if (name := target_log_name(log, bus)) is None:
             continue
-        if any(ours != theirs for ours, theirs in zip_longest(source.entries(log), copy.entries(name))):
+        if any(expected != actual for expected, actual in zip_longest(source.entries(log), target.entries(name))):
             raise StorageUnavailableError(
                 f"the imported log {log!r} differs from the source: wipe the cluster and migrate again"
             )
-    if dict(source.marks()) != dict(copy.marks()):
+    if dict(source.index_entries()) != dict(target.index_entries()):
         raise StorageUnavailableError(
             "the imported membership index differs from the source: wipe the cluster and migrate again"
         )

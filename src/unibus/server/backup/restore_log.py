@@ -5,23 +5,23 @@ because a signer's clock may be that far ahead.
 """
 
 from unibus.crypto.encoding import dump_json, load_json
-from unibus.crypto.httpsig import WINDOW
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append, Store
 
-LOG = "restores"
+RESTORE_LOG = "restores"
 
 
-async def note_restore(store: Store, at: int, backup: str) -> None:
+async def record_restore(store: Store, at: int, backup: str) -> None:
     """Record that the backup with digest `backup` was restored at Unix time `at`."""
-    last = await store.last(LOG)
-    entry = {"at": at, "backup": backup, "floor": at + WINDOW}
-    await store.append(Append(LOG, last.position + 1 if last else 1, dump_json(entry)))
+    last = await store.last(RESTORE_LOG)
+    entry = {"at": at, "backup": backup, "floor": at + MAX_CLOCK_SKEW}
+    await store.append(Append(RESTORE_LOG, last.position + 1 if last else 1, dump_json(entry)))
 
 
-async def floor(store: Store) -> int:
+async def read_replay_cutoff(store: Store) -> int:
     """Return the Unix time up to which signed requests are rejected, or 0 if there was no restore."""
-    last = await store.last(LOG)
+    last = await store.last(RESTORE_LOG)
     if last is None:
         return 0
     match load_json(last.value):

@@ -14,25 +14,25 @@ from unibus.crypto.encoding import b64u, load_json, unb64u
 from unibus.crypto.frames import read_envelope, verify_frame
 from unibus.crypto.heads import digest
 from unibus.errors import BackupInvalidError, UnibusError
-from unibus.model.backup import LogHead, StoredBlob
+from unibus.model.api.damage import Damage, DamageHandler, catch_damage, fail_fast
+from unibus.model.backup import BlobPart, LogHead
 from unibus.model.blobs import manifest_purpose
-from unibus.model.damage import Damage, DamageHandler, checking, fail_fast
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, read_record
-from unibus.model.room import Room
+from unibus.model.room import VerifiedRoom
 from unibus.server.backup.archive import Manifest
-from unibus.server.backup.restore_log import LOG as RESTORE_LOG
+from unibus.server.backup.restore_log import RESTORE_LOG
 from unibus.server.services.audit import read_entry
-from unibus.server.services.membership import check_sealed_keys, marks_of
-from unibus.server.services.migration_log import LOG as MIGRATION_LOG
-from unibus.server.store.sqlite.snapshot import Snapshot, read_snapshot
+from unibus.server.services.membership import check_sealed_keys, index_changes
+from unibus.server.services.migration_log import MIGRATION_LOG
+from unibus.server.store.sqlite.snapshot import SnapshotReader, read_snapshot
 
 AUDIT_PREFIX = "audit/"
 Progress = Callable[[], object]
 
 
 @dataclass(slots=True)
-class Verified:
+class VerifiedState:
     """The state derived from a backup's records.
 
     Attributes:
@@ -42,10 +42,10 @@ class Verified:
 
     directory: Directory = field(default_factory=Directory)
     epochs: dict[str, int] = field(default_factory=dict)
-    marks: dict[str, bytes] = field(default_factory=dict)
+    index_entries: dict[str, bytes] = field(default_factory=dict)
     records: int = 0
     blobs: int = 0
-    latest: float = 0.0
+    latest_audit_time: float = 0.0
     damaged_logs: set[str] = field(default_factory=set)
 
 
@@ -55,7 +55,7 @@ def verify(
     bus: str,
     progress: Callable[[int, int], object],
     on_damage: DamageHandler = fail_fast,
-) -> Verified:
+) -> VerifiedState:
     """Verify a store snapshot and the blobs' owners against a manifest, with blocking I/O.
 
     Args:
@@ -68,107 +68,111 @@ def verify(
     Raises:
         BackupInvalidError: The copy is unreadable or does not belong to the manifest.
     """
-    total, numbers = sum(head.sequence for head in manifest.heads()), count(1)
+    total, counter = sum(head.sequence for head in manifest.heads()), count(1)
     with read_snapshot(records) as snapshot:
-        verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(numbers), total), on_damage)
+        verified = verify_records(snapshot, bus, manifest.heads(), lambda: progress(next(counter), total), on_damage)
     for blob in manifest.blobs():
         if verified.damaged_logs.isdisjoint({DIRECTORY, ROOM_PREFIX + blob.room}):
-            with checking(on_damage, "blob", f"{blob.room}/{blob.id}"):
+            with catch_damage(on_damage, "blob", f"{blob.room}/{blob.id}"):
                 _verify_blob(blob, verified)
         verified.blobs += 1
     return verified
 
 
 def verify_records(
-    snapshot: Snapshot, bus: str, heads: Iterable[LogHead], progress: Progress, on_damage: DamageHandler = fail_fast
-) -> Verified:
+    snapshot: SnapshotReader,
+    bus: str,
+    heads: Iterable[LogHead],
+    progress: Progress,
+    on_damage: DamageHandler = fail_fast,
+) -> VerifiedState:
     """Verify all logs of `snapshot`, which must end with `heads`; `progress` is called for each entry."""
-    verified = Verified()
+    verified = VerifiedState()
 
     def on_damaged_log(damage: Damage) -> None:
         verified.damaged_logs.add(damage.name)
         on_damage(damage)
 
-    with checking(on_damaged_log, "log", DIRECTORY):
+    with catch_damage(on_damaged_log, "log", DIRECTORY):
         _verify_directory(snapshot, verified, progress)
         if verified.directory.bus != bus:
             raise BackupInvalidError("the records belong to another bus than the manifest")
-    named = iter(heads)
+    expected_heads = iter(heads)
     for log, sequence, last in snapshot.heads():
-        with checking(on_damaged_log, "log", log):
-            if next(named, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
+        with catch_damage(on_damaged_log, "log", log):
+            if next(expected_heads, None) != LogHead(log=log, sequence=sequence, hash=b64u(digest(last))):
                 raise BackupInvalidError(f"the head of the log {log!r} does not match the manifest")
             if log.startswith(ROOM_PREFIX):
                 if DIRECTORY not in verified.damaged_logs:
                     _verify_room(snapshot, log, verified, progress)
             elif log != DIRECTORY:
-                _verify_notes(snapshot, log, verified, progress)
-    if (missing := next(named, None)) is not None:
+                _verify_unsigned_log(snapshot, log, verified, progress)
+    if (missing := next(expected_heads, None)) is not None:
         raise BackupInvalidError(f"the log {missing.log!r} is listed in the manifest but missing")
-    if not verified.damaged_logs and dict(snapshot.marks()) != verified.marks:
+    if not verified.damaged_logs and dict(snapshot.index_entries()) != verified.index_entries:
         on_damage(Damage(kind="database", detail="the membership index does not match the records"))
     return verified
 
 
-def _verify_blob(part: StoredBlob, verified: Verified) -> None:
+def _verify_blob(part: BlobPart, verified: VerifiedState) -> None:
     """Check that a blob's owner signed its manifest, for a room of this backup."""
-    with _naming(f"the blob {part.id}"):
+    with _wrap_errors(f"the blob {part.id}"):
         manifest = unb64u(part.note)
         envelope = read_envelope(manifest)
         if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or envelope.sender != part.owner:
             raise BackupInvalidError(f"the blob {part.id} has an invalid room, epoch or owner")
-        epoch = Room(str(verified.directory.bus), part.room).epoch_ref(envelope.epoch)
+        epoch = VerifiedRoom(str(verified.directory.bus), part.room).epoch_ref(envelope.epoch)
         verify_frame(manifest, envelope, epoch, manifest_purpose(part.id))
 
 
-def _verify_directory(snapshot: Snapshot, verified: Verified, progress: Progress) -> None:
+def _verify_directory(snapshot: SnapshotReader, verified: VerifiedState, progress: Progress) -> None:
     directory = verified.directory
-    with _naming(f"the log {DIRECTORY!r}"):
-        for _, raw, attached in snapshot.entries(DIRECTORY):
+    with _wrap_errors(f"the log {DIRECTORY!r}"):
+        for _, raw, attachments in snapshot.entries(DIRECTORY):
             record = read_record(raw)
             directory.check(record)
-            if attached:
+            if attachments:
                 raise BackupInvalidError("a directory record has unexpected sealed keys")
             directory.apply(record)
             progress()
     verified.records += directory.head.sequence
 
 
-def _verify_room(snapshot: Snapshot, log: str, verified: Verified, progress: Progress) -> None:
+def _verify_room(snapshot: SnapshotReader, log: str, verified: VerifiedState, progress: Progress) -> None:
     directory = verified.directory
-    room = Room(str(directory.bus), log.removeprefix(ROOM_PREFIX))
-    with _naming(f"the log {log!r}"):
-        for _, raw, attached in snapshot.entries(log):
+    room = VerifiedRoom(str(directory.bus), log.removeprefix(ROOM_PREFIX))
+    with _wrap_errors(f"the log {log!r}"):
+        for _, raw, attachments in snapshot.entries(log):
             record = read_record(raw)
             room.check(record, directory)
-            check_sealed_keys(room, record, attached, directory)
-            for name, value in marks_of(record, room).items():
-                verified.marks.pop(name, None)
-                verified.marks |= {name: value} if value is not None else {}
+            check_sealed_keys(room, record, attachments, directory)
+            for name, value in index_changes(record, room).items():
+                verified.index_entries.pop(name, None)
+                verified.index_entries |= {name: value} if value is not None else {}
             room.apply(record, directory)
             progress()
     verified.records += room.head.sequence
     verified.epochs[room.id] = len(room.epochs)
 
 
-def _verify_notes(snapshot: Snapshot, log: str, verified: Verified, progress: Progress) -> None:
+def _verify_unsigned_log(snapshot: SnapshotReader, log: str, verified: VerifiedState, progress: Progress) -> None:
     if log not in {MIGRATION_LOG, RESTORE_LOG} and not log.startswith(AUDIT_PREFIX):
         raise BackupInvalidError(f"unexpected log {log!r}")
     last = 0.0
-    for number, (position, raw, attached) in enumerate(snapshot.entries(log), 1):
-        with _naming(f"the log {log!r}"):
+    for number, (position, raw, attachments) in enumerate(snapshot.entries(log), 1):
+        with _wrap_errors(f"the log {log!r}"):
             load_json(raw)
-            found = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
-        if position != number or attached or (found is not None and found.number != number):
+            entry = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
+        if position != number or attachments or (entry is not None and entry.number != number):
             raise BackupInvalidError(f"the log {log!r} has gaps or unexpected attachments")
-        if found is not None:
-            last = found.at  # not max(): earlier entries may date from when the clock was ahead
+        if entry is not None:
+            last = entry.at  # not max(): earlier entries may date from when the clock was ahead
         progress()
-    verified.latest = max(verified.latest, last)
+    verified.latest_audit_time = max(verified.latest_audit_time, last)
 
 
 @contextmanager
-def _naming(what: str) -> Iterator[None]:
+def _wrap_errors(item: str) -> Iterator[None]:
     """Convert validation errors to a `BackupInvalidError` that names `item`."""
     try:
         yield
@@ -176,4 +180,4 @@ def _naming(what: str) -> Iterator[None]:
         raise
     except (UnibusError, ValueError) as error:
         reason = error.message if isinstance(error, UnibusError) else "malformed entry"
-        raise BackupInvalidError(f"{what} is invalid: {reason}") from error
+        raise BackupInvalidError(f"{item} is invalid: {reason}") from error

@@ -4,33 +4,33 @@ import contextlib
 from pathlib import Path
 
 from unibus.errors import ConstraintError
-from unibus.model.replicas import ReplicaStatus
+from unibus.model.api.replicas import ReplicaStatus
 from unibus.server.broker.cluster import scaling
-from unibus.server.broker.options import BrokerOptions
 from unibus.server.broker.process.temporary import trial_restore
 from unibus.server.broker.session.supervisor import ServerSupervisor
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import retention, rooms_stream, snapshot, stream_import
-from unibus.server.broker.stream.loss import Marker, describe_unreadable
+from unibus.server.broker.stream.loss import LossDetector, describe_unreadable
 from unibus.server.services.interfaces import StreamState
 
 
 class StreamAdmin:
     """Purges, exports and imports stored messages."""
 
-    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions, marker: Marker) -> None:
+    def __init__(self, supervisor: ServerSupervisor, options: BrokerOptions, loss_detector: LossDetector) -> None:
         self._supervisor = supervisor
         self._options = options
-        self._marker = marker
+        self._loss_detector = loss_detector
 
-    async def drop(self, room: str) -> int:
+    async def purge_room(self, room: str) -> int:
         """Purge a room's frames and return how many there were."""
-        links = self._supervisor.writable().links
-        async with self._marker.dropping():
-            return await retention.drop(links, room)
+        conns = self._supervisor.writable().conns
+        async with self._loss_detector.purging():
+            return await retention.purge_room(conns, room)
 
     async def snapshot(self, path: Path) -> StreamState:
         """Export the stream to the new file `path` and return its state."""
-        return await snapshot.save(self._supervisor.running().links, path)
+        return await snapshot.save(self._supervisor.running().conns, path)
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
         """Read every replica now and return those that are not confirmed intact."""
@@ -42,21 +42,21 @@ class StreamAdmin:
 
     async def check_snapshot(self, path: Path, state: StreamState) -> str | None:
         """Trial-restore a snapshot and describe the message loss, if there is any."""
-        links = self._supervisor.running().links
-        current = await rooms_stream.state(links)
-        await self._marker.note(links)
+        conns = self._supervisor.running().conns
+        current = await rooms_stream.fetch_state(conns)
+        await self._loss_detector.update(conns)
         restored = await trial_restore(path, state, self._options.binary)
-        return self._options.redact_paths(self._marker.loss) or describe_unreadable(state, current, restored)
+        return self._options.redact_paths(self._loss_detector.loss) or describe_unreadable(state, current, restored)
 
-    async def holds(self, state: StreamState) -> bool:
+    async def matches(self, state: StreamState) -> bool:
         """Return whether the stream matches `state` on a majority of its replicas."""
-        return await stream_import.holds(self._supervisor.writable().links, state)
+        return await stream_import.is_replicated(self._supervisor.writable().conns, state)
 
-    async def take_in(self, path: Path, state: StreamState) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState) -> None:
         """Replace the unused stream with the snapshot at `path`."""
         session = self._supervisor.writable()
         async with session.monitor.paused:  # a stream that is being replaced would be reported as lost
-            await stream_import.take_in(session.links, self._options, path, state)
+            await stream_import.import_snapshot(session.conns, self._options, path, state)
 
 
 class ClusterAdmin:
@@ -66,13 +66,13 @@ class ClusterAdmin:
         self._supervisor = supervisor
         self._options = options
 
-    async def keep_on(self, replicas: int) -> None:
+    async def set_replicas(self, replicas: int) -> None:
         """Raise the replica count of all streams."""
-        await scaling.keep_on(self._supervisor.running().links, self._options.node, replicas)
+        await scaling.set_replicas(self._supervisor.running().conns, self._options.node, replicas)
 
-    async def give_up(self, node: str) -> None:
+    async def remove_peer(self, node: str) -> None:
         """Remove a node from the cluster, unless it may hold the only intact replica."""
         for replica in self._supervisor.running().scrubber.replicas:
             if replica.damaged and replica.node != node:
                 raise ConstraintError(f"cannot remove {node}, which may hold the only intact copy, while {replica}")
-        await scaling.give_up(self._supervisor.running().links, node)
+        await scaling.remove_peer(self._supervisor.running().conns, node)

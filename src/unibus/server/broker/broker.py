@@ -10,28 +10,28 @@ from nats.aio.client import Client
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError, UnibusError
-from unibus.model.health import BrokerStatus
+from unibus.model.api.health import BrokerStatus
 from unibus.model.records import Record
 from unibus.model.subjects import events
 from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
-from unibus.server.broker.cluster.peers import Peers
-from unibus.server.broker.connections.announcements import announcements
-from unibus.server.broker.connections.quota import EXCEEDED
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.process.embedded import Embedded
-from unibus.server.broker.process.interface import Server
+from unibus.server.broker.cluster.peers import PeerConfirmations
+from unibus.server.broker.connections.announcements import build_announcements
+from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
+from unibus.server.broker.process.embedded import EmbeddedServer
+from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.supervisor import ServerSupervisor
-from unibus.server.broker.stream.loss import Marker
-from unibus.server.broker.stream.reserve import TAKEN
-from unibus.server.broker.system_connections import dial_core
-from unibus.server.services.interfaces import BusPolicy, Decided, Scaled, Taken, Undelivered
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.broker.stream.reserve import STORAGE_FULL
+from unibus.server.broker.system_connections import connect_core
+from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, LoginHook, RevokedAccess, ScaleHook
 
-OTHER_CONFIGURATION = "nats-server is not using the configuration that the daemon generated: restart the daemon"
+CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 
 
-async def _unheard(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
+async def _ignore_scale(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
     """Ignore a change of the replica count."""
 
 
@@ -61,56 +61,56 @@ class Broker:
     def __init__(
         self,
         options: BrokerOptions,
-        policy: BusPolicy,
+        policy: AccessPolicy,
         log: FilteringBoundLogger,
         *,
         clock: Callable[[], float] = time.time,
         random: Callable[[int], bytes] = os.urandom,
-        decided: Decided = lambda _user, _host, _error: None,
-        undelivered: Undelivered = lambda _user, _room, _error: None,
-        scaled: Scaled = _unheard,
+        on_login: LoginHook = lambda _user, _host, _error: None,
+        on_delivery_rejected: DeliveryRejectedHook = lambda _user, _room, _error: None,
+        on_scale: ScaleHook = _ignore_scale,
         monotonic: Callable[[], float] = time.monotonic,
-        current: Callable[[], str | None] = lambda: None,
-        cut_off: Callable[[str, UnibusError], None] = lambda _user, _error: None,
-        peers: Peers | None = None,
+        stale_reason: Callable[[], str | None] = lambda: None,
+        on_limit_exceeded: Callable[[str, UnibusError], None] = lambda _user, _error: None,
+        peers: PeerConfirmations | None = None,
     ) -> None:
         self._options = options
         self._log = log
         self._peers = peers
         external = options.external
-        keys = external.keys if external else BusKeys.generate(random)
-        self._server: Server
+        keys = external.keys if external else BrokerKeys.generate(random)
+        self._server: ServerBackend
         if external:
             from unibus.server.broker.external.server import ExternalServer
 
             self._server = ExternalServer(options, external, log, clock=clock, random=random)
         else:
-            self._server = Embedded(options, keys, log)
-        self._marker = Marker(
+            self._server = EmbeddedServer(options, keys, log)
+        self._loss_detector = LossDetector(
             options.data_dir,
             log,
-            shared=options.cluster is not None,
+            clustered=options.cluster is not None,
             superseded=options.external is not None and options.store_dir.exists(),
         )
         context = SessionContext(
             options=options,
             server=self._server,
             keys=keys,
-            marker=self._marker,
+            loss_detector=self._loss_detector,
             policy=policy,
             clock=clock,
             random=random,
             log=log,
-            decided=decided,
-            undelivered=undelivered,
-            scaled=scaled,
+            on_login=on_login,
+            on_delivery_rejected=on_delivery_rejected,
+            on_scale=on_scale,
             monotonic=monotonic,
-            current=current,
-            cut_off=cut_off,
+            stale_reason=stale_reason,
+            on_limit_exceeded=on_limit_exceeded,
             peers=peers,
         )
         self.supervisor = ServerSupervisor(context)
-        self.messages = StreamAdmin(self.supervisor, options, self._marker)
+        self.messages = StreamAdmin(self.supervisor, options, self._loss_detector)
         self.cluster = ClusterAdmin(self.supervisor, options)
 
     async def start(self) -> None:
@@ -154,7 +154,7 @@ class Broker:
         session, down_reason = self.supervisor.session, self.supervisor.down_reason
         posture = session.monitor.posture if session and not down_reason else None
         reason = down_reason or (session.monitor.unavailable_reason if session else "")
-        configured = session is not None and session.monitor.configured
+        config_matches = session is not None and session.monitor.config_matches
         cluster = session.monitor.cluster if session else None
         scrubber = session.scrubber if session and posture else None
         return BrokerStatus(
@@ -163,14 +163,18 @@ class Broker:
             ready=posture is not None and not reason,
             reason=self._options.redact_paths(reason),
             reasons=[
-                *([] if configured or posture is None else [OTHER_CONFIGURATION]),
-                *([refused] if reason and (refused := self._server.refused()) else []),
-                *([short] if (short := self._server.shortage()) else []),
+                *([] if config_matches or posture is None else [CONFIG_MISMATCH]),
+                *([hint] if reason and (hint := self._server.route_hint()) else []),
+                *([problem] if (problem := self._server.storage_problem()) else []),
                 *(scrubber.problems if scrubber and not reason else []),
-                *([TAKEN] if self.closed else []),
-                *([EXCEEDED] if session is not None and session.quota is not None and session.quota.exceeded else []),
+                *([STORAGE_FULL] if self.storage_full else []),
+                *(
+                    [QUOTA_EXCEEDED]
+                    if session is not None and session.quota is not None and session.quota.exceeded
+                    else []
+                ),
             ],
-            auth=self._options.mode.value if configured else "unknown",
+            auth=self._options.mode.value if config_matches else "unknown",
             operator=bool(self._options.operators),
             restarts=self.supervisor.restarts,
             version=posture.version if posture else None,
@@ -178,26 +182,26 @@ class Broker:
             jetstream=posture is not None and posture.jetstream,
             durable=posture is not None and posture.durable,
             sync_interval=posture.sync_interval if posture else None,
-            stored_bytes=posture.stored if posture else None,
-            max_bytes=posture.most_stored if posture else None,
+            stored_bytes=posture.stored_bytes if posture else None,
+            max_bytes=posture.max_bytes if posture else None,
             reserve=session is not None and session.reserve is not None,
             tls=posture is not None and posture.tls,
-            tls_not_after=posture.tls_until if posture else None,
+            tls_not_after=posture.tls_not_after if posture else None,
             websocket=posture.websocket if posture else None,
-            cluster=cluster.view if cluster else None,
+            cluster=cluster.status if cluster else None,
             connections=len(session.members.registry) if session else 0,
             replicas=scrubber.replicas if scrubber else [],
-            data_loss=self._options.redact_paths(self._marker.loss),
-            consumers=len(session.deliveries) if session else 0,
+            data_loss=self._options.redact_paths(self._loss_detector.loss),
+            consumers=len(session.consumers) if session else 0,
         )
 
     @property
-    def closed(self) -> bool:
+    def storage_full(self) -> bool:
         """Whether messages and blobs have used all disk space except the reserve for records."""
         session = self.supervisor.session
-        return session is not None and session.reserve is not None and session.reserve.closed
+        return session is not None and session.reserve is not None and session.reserve.full
 
-    async def core_dial(self) -> Client:
+    async def connect_core(self) -> Client:
         """Open a connection to the JetStream account of this node's server.
 
         Returns:
@@ -207,7 +211,7 @@ class Broker:
             BrokerUnavailableError: The server is down or rejects the login.
         """
         session = self.supervisor.running()
-        return await dial_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
+        return await connect_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
         """Notify `users` of a new record, each with their own sealed key."""
@@ -218,28 +222,28 @@ class Broker:
             # A single embedded server knows every connection, and whoever connects later fetches what they missed.
             users = session.members.registry.connected(users)
         with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
-            for user, body in announcements(users, record, sealed, private=self.private):
-                await session.links.core.publish(events(user), body)
+            for user, body in build_announcements(users, record, sealed, private=self.private):
+                await session.conns.core.publish(events(user), body)
 
-    async def withdraw(self, user: str, room: str) -> None:
+    async def revoke_room(self, user: str, room: str) -> None:
         """Revoke a user's access to a room. Nothing is delivered or accepted for it after this returns."""
         if (session := self.supervisor.session) is not None:
-            await session.members.cut(user, room)
+            await session.members.disconnect(user, room)
 
-    async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
+    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
         """Wait until the other nodes, if there are any, have applied a record."""
         if self._peers is not None:
-            await self._peers.took_effect(log, position, taken)
+            await self._peers.wait_confirmed(log, position, revoked)
 
-    async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
+    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> None:
         """Apply a room's retention limits. A failure is logged, and the next maintenance run retries."""
         try:
             session = self.supervisor.writable()
-            await session.retention.retain(room, seconds, size, session.context.clock())
+            await session.retention.apply(room, seconds, size, session.context.clock())
         except BrokerUnavailableError as error:
             self._log.warning("cannot apply room retention", room=room, reason=error.message)
 
-    async def cut(self, user: str) -> None:
+    async def disconnect(self, user: str) -> None:
         """Close all connections and deliveries of a user before returning."""
         if (session := self.supervisor.session) is not None:
-            await session.members.cut(user, None)
+            await session.members.disconnect(user, None)

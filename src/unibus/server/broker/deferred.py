@@ -15,11 +15,11 @@ class DeferredBroker:
     """
 
     def __init__(self) -> None:
-        self._bus: asyncio.Future[Broker] = asyncio.get_running_loop().create_future()
+        self._broker: asyncio.Future[Broker] = asyncio.get_running_loop().create_future()
 
-    def bind(self, bus: Broker) -> None:
+    def bind(self, broker: Broker) -> None:
         """Provide the broker. Call once."""
-        self._bus.set_result(bus)
+        self._broker.set_result(broker)
 
     async def dial(self) -> Client:
         """Wait for `bind`, then open a connection to the JetStream account.
@@ -27,16 +27,16 @@ class DeferredBroker:
         Raises:
             StorageUnavailableError: The broker is down.
         """
-        bus = await asyncio.shield(self._bus)
+        broker = await asyncio.shield(self._broker)
         try:
-            return await bus.core_dial()
+            return await broker.connect_core()
         except BrokerUnavailableError as error:
             raise StorageUnavailableError(error.message) from error
 
     async def is_durable(self) -> bool:
         """Return whether the broker is known to sync writes before it acknowledges them."""
-        return self._bus.done() and self._bus.result().status().durable
+        return self._broker.done() and self._broker.result().status().durable
 
     def is_full(self) -> bool:
         """Return whether only the space reserved for records is left."""
-        return self._bus.done() and self._bus.result().closed
+        return self._broker.done() and self._broker.result().storage_full

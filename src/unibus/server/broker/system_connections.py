@@ -22,22 +22,22 @@ from unibus import nats_compat
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.keys import BusKeys, login_seed
-from unibus.server.services.log_throttle import Allowance
+from unibus.server.broker.settings.keys import BrokerKeys, login_seed
+from unibus.server.services.log_throttle import LogBudget
 from unibus.server.store.jetstream import JetStream
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 JETSTREAM_TIMEOUT = 5.0
 SERVER_TIMEOUT = 2.0
 """Short, because system requests need no disk access and revocations wait for them."""
-_PING_EVERY = 5
-_AGAIN = 0.01
-_MADE_AGAIN = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
+_PING_INTERVAL = 5
+_RETRY_INTERVAL = 0.01
+_RECONNECT_OPTIONS = {"allow_reconnect": True, "max_reconnect_attempts": -1, "reconnect_time_wait": 0.2}
 """Options that make nats-py reconnect, set after the first connect."""
-_KICKED_AT_ONCE = 32
-_COMPLAINTS, _LONGEST_COMPLAINT = 60, 300
+_MAX_CONCURRENT_KICKS = 32
+_MAX_ERRORS_PER_HOUR, _MAX_ERROR_LENGTH = 60, 300
 """Members can provoke connection errors, so their logging is limited."""
-_SILENT = "nats-server is not responding"
+_NOT_RESPONDING = "nats-server is not responding"
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)
@@ -58,8 +58,8 @@ class SessionJetStream(JetStream):
 class SystemConnections:
     """Connections to the accounts CORE, AUTH and SYS. `lost` resolves to the reason when one closes permanently."""
 
-    core: nats_compat.Client
-    auth: nats_compat.Client
+    core: nats_compat.HardenedClient
+    auth: nats_compat.HardenedClient
     system: Client
     lost: asyncio.Future[str]
     _closed: tuple[asyncio.Event, ...]
@@ -68,10 +68,10 @@ class SystemConnections:
     async def connect(
         cls,
         address: str,
-        keys: BusKeys,
+        keys: BrokerKeys,
         log: FilteringBoundLogger,
         tls: ssl.SSLContext | None = None,
-        advice: str = "",
+        hint: str = "",
     ) -> "SystemConnections":
         """Connect to all three accounts.
 
@@ -79,16 +79,16 @@ class SystemConnections:
             BrokerUnavailableError: A connection failed. `hint` is appended to the message.
         """
         lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        made: list[tuple[nats_compat.Client, asyncio.Event]] = []
+        connections: list[tuple[nats_compat.HardenedClient, asyncio.Event]] = []
         try:
             for key in (keys.core, keys.auth, keys.system):
-                made.append(await _connect(address, key, lost, log, tls))
+                connections.append(await _connect(address, key, lost, log, tls))
         except (OSError, TimeoutError, nats.errors.Error) as error:
-            for client, _ in made:
+            for client, _ in connections:
                 await nats_compat.close(client)
-            raise BrokerUnavailableError(f"the daemon cannot log in to nats-server ({error}){advice}") from error
-        (core, auth, system), closed = zip(*made, strict=True)
-        auth.options |= _MADE_AGAIN
+            raise BrokerUnavailableError(f"the daemon cannot log in to nats-server ({error}){hint}") from error
+        (core, auth, system), closed = zip(*connections, strict=True)
+        auth.options |= _RECONNECT_OPTIONS
         return cls(core, auth, system, lost, closed)
 
     async def close(self) -> None:
@@ -98,13 +98,13 @@ class SystemConnections:
         # close() does not wait for a connection that nats-py is already closing, and can hang on one that breaks during
         # the call.
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(nats_compat.CLOSE_WITHIN):
+            async with asyncio.timeout(nats_compat.CLOSE_TIMEOUT):
                 for client in (self.core, self.auth, self.system):
                     await client.close()
                 for closed in self._closed:
                     await closed.wait()
 
-    def expect(self, tls: ssl.SSLContext | None) -> None:
+    def set_tls(self, tls: ssl.SSLContext | None) -> None:
         """Use `tls` for reconnects, after the server's certificate was renewed."""
         self.auth.options["tls"] = tls  # the only connection that reconnects
 
@@ -124,61 +124,64 @@ class SystemConnections:
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        return await self._ask(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
+        return await self._request_json(client, "$SYS.REQ.USER.INFO", None, SERVER_TIMEOUT)
 
     @property
-    def curve(self) -> str:
+    def server_xkey(self) -> str:
         """The server's curve key (`X…`)."""
         return str(self.auth.server_info.get("xkey", ""))
 
-    async def unless_lost(self, asked: Awaitable[T]) -> T:
+    async def unless_lost(self, request: Awaitable[T]) -> T:
         """Await a request, failing fast where nats-py would keep waiting.
 
         Raises:
             TimeoutError: A connection broke.
         """
-        return await _unless_lost(asked, self.lost)
+        return await _unless_lost(request, self.lost)
 
-    async def server(self, target: str, body: object = None) -> dict[str, object]:
+    async def request_server(self, target: str, body: object = None) -> dict[str, object]:
         """Send a system request, such as `<id>.VARZ`, and return the response.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        return await self._ask(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
+        return await self._request_json(self.system, f"$SYS.REQ.SERVER.{target}", body, SERVER_TIMEOUT)
 
-    async def described(self, model: type[M], target: str, body: object = None) -> M:
+    async def query(self, model: type[M], target: str, body: object = None) -> M:
         """Send a system request and parse the response's data as `model`.
 
         Raises:
             BrokerUnavailableError: The request failed or the response is malformed.
         """
-        answer = await self.server(target, body)
+        response = await self.request_server(target, body)
         try:
-            return model.model_validate(answer.get("data"))
+            return model.model_validate(response.get("data"))
         except ValidationError as error:
             raise BrokerUnavailableError(f"invalid {target.rpartition('.')[2]} response from nats-server") from error
 
-    async def kick(self, server: str, cids: Sequence[int]) -> None:
+    async def kick(self, server_id: str, cids: Sequence[int]) -> None:
         """Disconnect clients, ignoring unknown ids. The server closes them just after it responds.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        for start in range(0, len(cids), _KICKED_AT_ONCE):
-            kicks = (self.server(f"{server}.KICK", {"cid": cid}) for cid in cids[start : start + _KICKED_AT_ONCE])
+        for start in range(0, len(cids), _MAX_CONCURRENT_KICKS):
+            kicks = (
+                self.request_server(f"{server_id}.KICK", {"cid": cid})
+                for cid in cids[start : start + _MAX_CONCURRENT_KICKS]
+            )
             await asyncio.gather(*kicks)
 
-    async def _ask(self, client: Client, subject: str, body: object, within: float) -> dict[str, object]:
+    async def _request_json(self, client: Client, subject: str, body: object, timeout: float) -> dict[str, object]:
         data = b"" if body is None else dump_json(body)
-        reply = await _run_request(lambda: client.request(subject, data, timeout=within), self.lost, within)
+        reply = await _run_request(lambda: client.request(subject, data, timeout=timeout), self.lost, timeout)
         try:
             return dict(json.loads(reply.data))
         except (ValueError, TypeError) as error:
             raise BrokerUnavailableError(f"nats-server's response to {subject} is not a JSON object") from error
 
 
-async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
+async def connect_core(address: str, keys: BrokerKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
     """Open another connection to CORE. It does not reconnect, and the caller closes it.
 
     Raises:
@@ -191,7 +194,9 @@ async def dial_core(address: str, keys: BusKeys, log: FilteringBoundLogger, tls:
     return client
 
 
-async def dial_ingest(address: str, keys: BusKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None) -> Client:
+async def connect_ingest(
+    address: str, keys: BrokerKeys, log: FilteringBoundLogger, tls: ssl.SSLContext | None
+) -> Client:
     """Connect to the members' account. The caller closes the connection.
 
     It reconnects by itself, so that members who overload it cannot restart the server.
@@ -203,32 +208,32 @@ async def dial_ingest(address: str, keys: BusKeys, log: FilteringBoundLogger, tl
         client, _ = await _connect(address, keys.ingest, asyncio.get_running_loop().create_future(), log, tls)
     except (OSError, TimeoutError, nats.errors.Error) as error:
         raise BrokerUnavailableError(f"the ingest service cannot log in to nats-server: {error}") from error
-    client.options |= _MADE_AGAIN
+    client.options |= _RECONNECT_OPTIONS
     return client
 
 
 async def _connect(
     address: str, key: SigningKey, lost: asyncio.Future[str], log: FilteringBoundLogger, tls: ssl.SSLContext | None
-) -> tuple[nats_compat.Client, asyncio.Event]:
+) -> tuple[nats_compat.HardenedClient, asyncio.Event]:
     """Return the client, and an event that is set once nats-py has finished closing it."""
-    closed, complaints = asyncio.Event(), Allowance(_COMPLAINTS)
+    closed, throttle = asyncio.Event(), LogBudget(_MAX_ERRORS_PER_HOUR)
 
-    async def broken() -> None:
+    async def on_closed() -> None:
         if not lost.done():
-            silent = isinstance(client.last_error, nats.errors.StaleConnectionError)
-            lost.set_result(_SILENT if silent else "lost the connection to nats-server")
+            is_stale = isinstance(client.last_error, nats.errors.StaleConnectionError)
+            lost.set_result(_NOT_RESPONDING if is_stale else "lost the connection to nats-server")
         closed.set()
 
-    async def complain(error: Exception) -> None:
+    async def on_error(error: Exception) -> None:
         # Exceptions from our subscription handlers arrive here too.
         if isinstance(error, OSError) and not client.is_connected:
             return  # a failed reconnect; the supervisor reports a server that is down
-        left_out = complaints.note(asyncio.get_running_loop().time())
-        if left_out is not None:
-            said = repr(error)[:_LONGEST_COMPLAINT]
-            log.warning("nats-server connection error", error=said, suppressed=left_out)
+        suppressed = throttle.register(asyncio.get_running_loop().time())
+        if suppressed is not None:
+            text = repr(error)[:_MAX_ERROR_LENGTH]
+            log.warning("nats-server connection error", error=text, suppressed=suppressed)
 
-    client = nats_compat.Client()
+    client = nats_compat.HardenedClient()
     try:
         await client.connect(
             address,
@@ -237,9 +242,9 @@ async def _connect(
             max_reconnect_attempts=1,  # without this the first connect tries for two minutes
             connect_timeout=5,
             flush_timeout=SERVER_TIMEOUT,  # otherwise a large publish hangs if the connection breaks
-            ping_interval=_PING_EVERY,
-            closed_cb=broken,
-            error_cb=complain,
+            ping_interval=_PING_INTERVAL,
+            closed_cb=on_closed,
+            error_cb=on_error,
             tls=tls,
             tls_handshake_first=tls is not None,
         )
@@ -249,32 +254,32 @@ async def _connect(
     return client, closed
 
 
-async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], seconds: float) -> T:
+async def _run_request(request: Callable[[], Awaitable[T]], lost: asyncio.Future[str], timeout: float) -> T:
     """Send a request to the server and turn any failure into BrokerUnavailableError.
 
     There are no responders while the server reloads its configuration. Nothing was done then, so retrying is safe.
     """
     try:
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(timeout):
             while True:
                 with contextlib.suppress(nats.errors.NoRespondersError):
                     return await _unless_lost(request(), lost)
-                await asyncio.sleep(_AGAIN)
+                await asyncio.sleep(_RETRY_INTERVAL)
     except APIError as error:
         raise BrokerUnavailableError(
             f"JetStream rejected a request: {error.description} (error {error.err_code})"
         ) from error
     except (OSError, nats.errors.Error) as error:
-        raise BrokerUnavailableError(_SILENT) from error
+        raise BrokerUnavailableError(_NOT_RESPONDING) from error
 
 
 async def _unless_lost(request: Awaitable[T], lost: asyncio.Future[str]) -> T:
     task = asyncio.ensure_future(request)
-    racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, lost]
+    futures: list[asyncio.Future[T] | asyncio.Future[str]] = [task, lost]
     try:
-        await asyncio.wait(racing, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
         if not task.done():
             raise TimeoutError
         return task.result()
     finally:
-        await end_tasks(task)
+        await cancel_tasks(task)

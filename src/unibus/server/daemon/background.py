@@ -11,10 +11,17 @@ from unibus.model.records import DIRECTORY
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
 from unibus.server.http.metrics import Metrics
-from unibus.server.services.abandoned import Abandoned
-from unibus.server.services.follower import Following
-from unibus.server.services.maintenance import drop_old_messages, measure, repeat, sweep, sweep_parts, watch_loop
-from unibus.tasks import end_tasks
+from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
+from unibus.server.services.follower import RecordFollower
+from unibus.server.services.maintenance import (
+    enforce_retention,
+    report_loop_lag,
+    report_usage,
+    run_periodically,
+    sweep,
+    sweep_parts,
+)
+from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus.server.store.kv.engine import KvStore
@@ -29,9 +36,9 @@ class BackgroundTasks:
         self._tasks: list[asyncio.Task[None]] = []
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def spawn(self, work: Coroutine[object, object, None], name: str, *, may_finish: bool = False) -> None:
+    def spawn(self, coroutine: Coroutine[object, object, None], name: str, *, may_finish: bool = False) -> None:
         """Start a task. Unless it `may_finish`, returning counts as a failure too."""
-        task = asyncio.create_task(work, name=name)
+        task = asyncio.create_task(coroutine, name=name)
         self._tasks.append(task)
         self.watch(task, name, may_finish=may_finish)
 
@@ -50,54 +57,56 @@ class BackgroundTasks:
 
     async def close(self) -> None:
         """Cancel all tasks and wait for them."""
-        await end_tasks(*self._tasks)
+        await cancel_tasks(*self._tasks)
         self.failed.cancel()
 
 
 def start_maintenance(
-    tasks: BackgroundTasks, state: NodeState, bus: Broker, abandoned: Abandoned, metrics: Metrics
+    tasks: BackgroundTasks, state: NodeState, broker: Broker, abandoned: AbandonedRoomPurger, metrics: Metrics
 ) -> None:
     """Start the periodic jobs that every node runs."""
 
-    async def end_audit_log() -> None:
+    async def repair_audit_time() -> None:
         # A single node has no other clock to compare its own with, and records each backup itself.
-        if state.options.cluster is not None and state.joining.clock_right():
-            await state.audit.end_now()
+        if state.options.cluster is not None and state.peers.is_clock_in_sync():
+            await state.audit.record_clock_correction()
 
-    held, ready = metrics.totals, state.books.check_current
-    for name, work in {
+    totals, check_current = metrics.totals, state.cache.check_current
+    for name, coroutine in {
         "data directory watch": state.data_dir.watch(),
-        "event loop monitor": watch_loop(metrics.loop_lag.set),
-        "storage metrics": measure(state.store, state.blobs, lambda name, value: held[name].set(value)),
-        "claim pruning": repeat(lambda: state.store.forget_claims(int(time.time())), "cannot prune expired nonces"),
-        "audit time repair": repeat(end_audit_log, "cannot correct the audit log's future timestamp"),
-        "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, ready),
-        "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, ready),
-        "message retention": drop_old_messages(state.store, state.claims, bus, time.time, ready),
+        "event loop monitor": report_loop_lag(metrics.loop_lag.set),
+        "storage metrics": report_usage(state.store, state.blobs, lambda name, value: totals[name].set(value)),
+        "claim pruning": run_periodically(
+            lambda: state.store.prune_claims(int(time.time())), "cannot prune expired nonces"
+        ),
+        "audit time repair": run_periodically(repair_audit_time, "cannot correct the audit log's future timestamp"),
+        "blob sweep": sweep(state.claims, "blobs", state.blobs.sweep, time.time, check_current),
+        "abandoned room sweep": sweep(state.claims, "abandoned", abandoned.sweep, time.time, check_current),
+        "message retention": enforce_retention(state.store, state.claims, broker, time.time, check_current),
     }.items():
-        tasks.spawn(work, name)
+        tasks.spawn(coroutine, name)
 
 
-def start_replication(tasks: BackgroundTasks, state: NodeState, bus: Broker, kv: "KvStore") -> None:
+def start_replication(tasks: BackgroundTasks, state: NodeState, broker: Broker, kv: "KvStore") -> None:
     """Join the cluster and keep applying what other nodes write."""
 
     def discard_bootstrap_token(log_name: str, _position: int, _value: bytes) -> None:
-        if log_name == DIRECTORY and not state.books.moving:  # another node may have created the bus
-            state.data_dir.spend_token()
+        if log_name == DIRECTORY and not state.cache.migrating:  # another node may have created the bus
+            state.data_dir.delete_token()
 
     async def join() -> None:
-        await state.joining.join(kv, state.load)
-        if not state.founded:
+        await state.peers.join(kv, state.load)
+        if not state.initialized:
             log.info("this bus has no users yet", token=str(state.data_dir.token_path))
 
-    following = Following(state.books, bus, state.reload, state.followed)
-    kv.heard(following.heard)
-    kv.heard(discard_bootstrap_token)
-    tasks.spawn(following.run(), "follower")
+    follower = RecordFollower(state.cache, broker, state.reload, state.follower_progress)
+    kv.on_entry(follower.on_record)
+    kv.on_entry(discard_bootstrap_token)
+    tasks.spawn(follower.run(), "follower")
     # Quotas are cluster-wide, so include what other nodes store and delete.
-    tasks.spawn(repeat(state.blobs.recount, "cannot recount blobs"), "blob recount")
-    parts = sweep_parts(state.claims, kv.sweep_parts, time.time, state.books.check_current)
-    tasks.spawn(parts, "record part sweep")
-    if state.engine.link is not None:
-        tasks.spawn(state.engine.link.run(), "blob connection")
+    tasks.spawn(run_periodically(state.blobs.recount, "cannot recount blobs"), "blob recount")
+    part_sweep = sweep_parts(state.claims, kv.sweep_parts, time.time, state.cache.check_current)
+    tasks.spawn(part_sweep, "record part sweep")
+    if state.stores.blob_connection is not None:
+        tasks.spawn(state.stores.blob_connection.run(), "blob connection")
     tasks.spawn(join(), "cluster join", may_finish=True)

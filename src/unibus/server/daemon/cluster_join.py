@@ -13,26 +13,36 @@ from typing import TYPE_CHECKING
 from structlog.typing import FilteringBoundLogger
 
 from unibus import __version__
-from unibus.crypto.httpsig import WINDOW
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.model.health import HeartbeatStatus
+from unibus.model.api.health import HeartbeatStatus
 from unibus.server.daemon.config.options import Options
-from unibus.server.daemon.heartbeats import Beat, Heard, Rules, clock_off, disagreement, hear, namesake, shown, urls
+from unibus.server.daemon.heartbeats import (
+    Heartbeat,
+    PeerState,
+    SharedSettings,
+    clock_skew,
+    find_name_conflict,
+    find_settings_conflict,
+    node_statuses,
+    parse_heartbeats,
+    public_urls,
+)
 
 if TYPE_CHECKING:
     from unibus.server.store.kv.engine import KvStore
-    from unibus.server.store.kv.follower import NodeBeat
+    from unibus.server.store.kv.follower import StoredHeartbeat
 
-LISTEN = 2.5
+OBSERVATION_SECONDS = 2.5
 """Long enough for another node with the same name to send two heartbeats."""
-LOOKS = 20
+OBSERVATION_POLLS = 20
 """Poll often, because two nodes with one name overwrite each other's heartbeat within a second."""
-CLOCK_SECONDS = 5.0
+MAX_HEALTHY_SKEW = 5.0
 """Seconds of clock skew above which `/healthz` reports it."""
-AGAIN = 1.0
+RETRY_INTERVAL = 1.0
 
 
-class Joining:
+class PeerTracker:
     """One node's view of its cluster.
 
     Attributes:
@@ -46,41 +56,41 @@ class Joining:
         self._log = log
         self._instance = secrets.token_hex(8)
         self._url = options.public_url
-        self._rules = Rules(
+        self._settings = SharedSettings(
             cluster=options.cluster.name if options.cluster else None,
             bus_auth=options.bus_auth,
             tls=options.tls is not None,
             route_tls=options.cluster is not None and options.cluster.tls is not None,
         )
         self.kv: KvStore | None = None
-        self._told: Mapping[str, NodeBeat] = {}
-        self._off = 0.0
+        self._last_heartbeats: Mapping[str, StoredHeartbeat] = {}
+        self._skew = 0.0
         self.draining = False
         self.joined = False
 
-    def beat(self) -> bytes:
+    def heartbeat(self) -> bytes:
         """Return this node's encoded heartbeat."""
-        beat = Beat(
+        heartbeat = Heartbeat(
             instance=self._instance,
             version=__version__,
-            rules=self._rules,
+            rules=self._settings,
             url=self._url,
             draining=self.draining,
             now=time.time(),
         )
-        return beat.encoded()
+        return heartbeat.encode()
 
-    def heard(self) -> list[Heard]:
+    def node_states(self) -> list[PeerState]:
         """Return the state of every node, taking the time of the newest heartbeat as the present."""
         nodes = self.kv.nodes() if self.kv is not None else {}
-        told = {name: (beat.value, beat.at) for name, beat in nodes.items()}
-        return hear(told, max((at for _, at in told.values()), default=0.0))
+        heartbeats = {name: (heartbeat.value, heartbeat.timestamp) for name, heartbeat in nodes.items()}
+        return parse_heartbeats(heartbeats, max((timestamp for _, timestamp in heartbeats.values()), default=0.0))
 
-    def alive(self) -> list[str]:
+    def live_nodes(self) -> list[str]:
         """Return the names of the nodes with a recent heartbeat."""
-        return [node.name for node in self.heard() if node.alive]
+        return [node.name for node in self.node_states() if node.alive]
 
-    async def join(self, kv: "KvStore", take_up: Callable[[], Awaitable[None]]) -> None:
+    async def join(self, kv: "KvStore", load_state: Callable[[], Awaitable[None]]) -> None:
         """Wait until this node may serve and `load_state` has succeeded.
 
         Raises:
@@ -88,15 +98,15 @@ class Joining:
         """
         while not self.joined:
             await kv.wait_current()
-            for _ in range(LOOKS):
-                await asyncio.sleep(LISTEN / LOOKS)
-                if (reason := self._objection(self.heard())) is not None:
+            for _ in range(OBSERVATION_POLLS):
+                await asyncio.sleep(OBSERVATION_SECONDS / OBSERVATION_POLLS)
+                if (reason := self._find_conflict(self.node_states())) is not None:
                     raise StartupError(reason)
             try:
-                await take_up()
+                await load_state()
             except StorageUnavailableError as error:
                 self._log.warning("cannot load records, retrying", reason=error.message)
-                await asyncio.sleep(AGAIN)
+                await asyncio.sleep(RETRY_INTERVAL)
             else:
                 self.joined = True
 
@@ -106,39 +116,41 @@ class Joining:
         Raises:
             StorageUnavailableError: The skew exceeds the signature window.
         """
-        told = self.kv.nodes() if self.kv is not None else {}
-        if told != self._told:  # runs on every request, but heartbeats change only once a second
-            self._told, self._off = told, clock_off(self.heard(), self._name)
-        if abs(self._off) > WINDOW:
-            raise StorageUnavailableError(f"this node's clock is {_off(self._off)}: use another node")
+        heartbeats = self.kv.nodes() if self.kv is not None else {}
+        if heartbeats != self._last_heartbeats:  # runs on every request, but heartbeats change only once a second
+            self._last_heartbeats, self._skew = heartbeats, clock_skew(self.node_states(), self._name)
+        if abs(self._skew) > MAX_CLOCK_SKEW:
+            raise StorageUnavailableError(f"this node's clock is {_format_skew(self._skew)}: use another node")
 
-    def clock_right(self) -> bool:
+    def is_clock_in_sync(self) -> bool:
         """Return whether this node's clock agrees with those of its peers."""
-        return self.joined and abs(clock_off(self.heard(), self._name)) <= CLOCK_SECONDS
+        return self.joined and abs(clock_skew(self.node_states(), self._name)) <= MAX_HEALTHY_SKEW
 
     def status(self) -> HeartbeatStatus | None:
         """Return the peer status for `/healthz`, or None with SQLite."""
         if self.kv is None:
             return None
-        heard = self.heard()
-        reasons = [f"node {node.name} was last seen {node.ago:.0f} s ago" for node in heard if not node.alive]
-        if (reason := self._objection(heard)) is not None:
+        states = self.node_states()
+        reasons = [f"node {node.name} was last seen {node.age:.0f} s ago" for node in states if not node.alive]
+        if (reason := self._find_conflict(states)) is not None:
             reasons.append(reason)
-        if abs(off := clock_off(heard, self._name)) > CLOCK_SECONDS:
-            reasons.append(f"this node's clock is {_off(off)}: check time synchronization")
+        if abs(skew := clock_skew(states, self._name)) > MAX_HEALTHY_SKEW:
+            reasons.append(f"this node's clock is {_format_skew(skew)}: check time synchronization")
         if not self.joined and not reasons:
             reasons.append("this node has not joined the cluster yet")
         if self.draining:
             reasons.append("this node is shutting down: use another node")
-        return HeartbeatStatus(nodes=shown(heard), reasons=reasons)
+        return HeartbeatStatus(nodes=node_statuses(states), reasons=reasons)
 
-    def _objection(self, heard: list[Heard]) -> str | None:
-        return namesake(heard, self._name, self._instance) or disagreement(heard, self._name, self._rules)
+    def _find_conflict(self, states: list[PeerState]) -> str | None:
+        return find_name_conflict(states, self._name, self._instance) or find_settings_conflict(
+            states, self._name, self._settings
+        )
 
     def urls(self) -> list[str]:
         """Return the public URLs of the live nodes that are not draining."""
-        return urls(self.heard())
+        return public_urls(self.node_states())
 
 
-def _off(seconds: float) -> str:
+def _format_skew(seconds: float) -> str:
     return f"{abs(seconds):.0f} s {'ahead of' if seconds > 0 else 'behind'} the other nodes'"

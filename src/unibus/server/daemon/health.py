@@ -5,22 +5,22 @@ from collections.abc import Callable
 
 from unibus import __version__
 from unibus.errors import RestoreCooldownError, StorageUnavailableError
-from unibus.model.health import Health, StoreStatus
+from unibus.model.api.health import Health, StoreStatus
 from unibus.server.broker.broker import Broker
 from unibus.server.daemon.state import NodeState
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.http.auth import check_open
-from unibus.server.http.routes.health import health, unready
+from unibus.server.http.auth import check_restore_cooldown
+from unibus.server.http.routes.health import build_health, readiness_errors
 
 
 class NodeHealth:
     """The health and readiness of one node. `started_at` is on the monotonic clock."""
 
-    def __init__(self, state: NodeState, bus: Broker, certificates: NodeCertificates, started: float) -> None:
+    def __init__(self, state: NodeState, broker: Broker, certificates: NodeCertificates, started_at: float) -> None:
         self._state = state
-        self._bus = bus
+        self._broker = broker
         self._certificates = certificates
-        self._started = started
+        self._started_at = started_at
 
     async def report(self) -> Health:
         """Return the report for `/healthz`."""
@@ -29,38 +29,38 @@ class NodeHealth:
             store = await state.store.posture()
         except StorageUnavailableError as error:
             store = StoreStatus(engine=state.options.store, reasons=[error.message])
-        return health(
+        return build_health(
             node=state.options.node_name,
             version=__version__,
-            uptime=time.monotonic() - self._started,
-            founded=state.founded,
+            uptime=time.monotonic() - self._started_at,
+            initialized=state.initialized,
             store=store,
-            broker=self._bus.status(),
+            broker=self._broker.status(),
             tls=self._certificates.status(),
-            nodes=state.joining.status(),
-            route_trouble=self._certificates.route_trouble,
+            nodes=state.peers.status(),
+            route_error=self._certificates.route_error,
             damage=state.damage.summary,
-            closed=_refusal(state.books.check_moved) or _refusal(self._check_open),
+            closed=_error_message(state.cache.check_not_migrating) or _error_message(self._check_cooldown),
             now=time.time(),
         )
 
     def readiness_errors(self) -> list[str]:
         """Return the reasons why this node cannot serve clients, for `/readyz`."""
         state = self._state
-        return unready(
-            records=_refusal(state.books.check_current),
-            broker=self._bus.status(),
-            joined=state.engine.kv is None or state.joining.joined,
-            draining=state.joining.draining,
-            clock=_refusal(state.joining.check_clock),
-            closed=_refusal(self._check_open),
+        return readiness_errors(
+            records=_error_message(state.cache.check_current),
+            broker=self._broker.status(),
+            joined=state.stores.kv is None or state.peers.joined,
+            draining=state.peers.draining,
+            clock=_error_message(state.peers.check_clock),
+            closed=_error_message(self._check_cooldown),
         )
 
-    def _check_open(self) -> None:
-        check_open(self._state.books.floor, time.time())
+    def _check_cooldown(self) -> None:
+        check_restore_cooldown(self._state.cache.replay_cutoff, time.time())
 
 
-def _refusal(check: Callable[[], None]) -> str | None:
+def _error_message(check: Callable[[], None]) -> str | None:
     try:
         check()
     except (StorageUnavailableError, RestoreCooldownError) as error:

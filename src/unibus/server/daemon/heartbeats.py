@@ -11,13 +11,13 @@ from statistics import median
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.encoding import dump_json
-from unibus.model.health import NodeStatus
+from unibus.model.api.health import NodeStatus
 
-ALIVE = 5.0
+HEARTBEAT_TIMEOUT = 5.0
 """Seconds without a heartbeat after which a node counts as down."""
 
 
-class Rules(BaseModel):
+class SharedSettings(BaseModel):
     """Settings that must match on all nodes. `protocol` changes when two versions cannot run together."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -29,7 +29,7 @@ class Rules(BaseModel):
     route_tls: bool
 
 
-class Beat(BaseModel):
+class Heartbeat(BaseModel):
     """A node's heartbeat.
 
     `instance` is a random id for the process, `url` its public URL, and `now` its clock in Unix seconds.
@@ -39,18 +39,18 @@ class Beat(BaseModel):
 
     instance: str
     version: str
-    rules: Rules
+    rules: SharedSettings
     url: str | None = None
     draining: bool = False
     now: float = 0.0
 
-    def encoded(self) -> bytes:
+    def encode(self) -> bytes:
         """Serialize to JSON."""
         return dump_json(self.model_dump())
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class PeerState:
     """A node's latest heartbeat.
 
     Attributes:
@@ -61,82 +61,88 @@ class Heard:
     """
 
     name: str
-    ago: float
-    beat: Beat | None
-    ahead: float = 0.0
+    age: float
+    heartbeat: Heartbeat | None
+    clock_offset: float = 0.0
 
     @property
     def alive(self) -> bool:
         """Whether the heartbeat is recent."""
-        return self.ago <= ALIVE
+        return self.age <= HEARTBEAT_TIMEOUT
 
 
-def hear(told: Mapping[str, tuple[bytes, float]], now: float) -> list[Heard]:
+def parse_heartbeats(heartbeats: Mapping[str, tuple[bytes, float]], now: float) -> list[PeerState]:
     """Parse each node's (payload, timestamp) pair, sorted by name. `now` is on the timestamps' clock."""
-    found = []
-    for name, (value, at) in sorted(told.items()):
-        beat = _read(value)
-        found.append(Heard(name, max(0.0, now - at), beat, beat.now - at if beat else 0.0))
-    return found
+    states = []
+    for name, (value, timestamp) in sorted(heartbeats.items()):
+        heartbeat = _decode(value)
+        states.append(
+            PeerState(name, max(0.0, now - timestamp), heartbeat, heartbeat.now - timestamp if heartbeat else 0.0)
+        )
+    return states
 
 
-def clock_off(heard: Sequence[Heard], own: str) -> float:
+def clock_skew(states: Sequence[PeerState], own_name: str) -> float:
     """Return the seconds by which this node's clock is ahead of the live nodes' median; negative if behind."""
-    clocks = {node.name: node.ahead for node in heard if node.alive and node.beat is not None}
-    return clocks[own] - median(clocks.values()) if own in clocks else 0.0
+    offsets = {node.name: node.clock_offset for node in states if node.alive and node.heartbeat is not None}
+    return offsets[own_name] - median(offsets.values()) if own_name in offsets else 0.0
 
 
-def namesake(heard: Sequence[Heard], own: str, instance: str) -> str | None:
+def find_name_conflict(states: Sequence[PeerState], own_name: str, instance: str) -> str | None:
     """Return an error message if another process uses this node's name.
 
     Only the newest heartbeat per name is stored. If it is from another instance although this one is publishing too,
     that instance is running.
     """
-    for node in heard:
-        if node.name == own and node.beat is not None and node.beat.instance != instance:
-            return f"another node of this cluster is called {own}: set a unique --node-name"
+    for node in states:
+        if node.name == own_name and node.heartbeat is not None and node.heartbeat.instance != instance:
+            return f"another node of this cluster is called {own_name}: set a unique --node-name"
     return None
 
 
-def disagreement(heard: Sequence[Heard], own: str, rules: Rules) -> str | None:
+def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings: SharedSettings) -> str | None:
     """Return an error message if a live peer has different settings."""
-    for node in heard:
-        if node.name == own or not node.alive or node.beat is None:
+    for node in states:
+        if node.name == own_name or not node.alive or node.heartbeat is None:
             continue
-        theirs, ours = node.beat.rules.model_dump(), rules.model_dump()
+        theirs, ours = node.heartbeat.rules.model_dump(), settings.model_dump()
         for name, value in ours.items():
             if theirs[name] != value:
-                what = name.replace("_", " ")
-                return f"{what} is {_word(value)} here and {_word(theirs[name])} on {node.name}: they must match"
+                setting = name.replace("_", " ")
+                return f"{setting} is {_format_setting(value)} here and {_format_setting(theirs[name])} on {node.name}: they must match"
     return None
 
 
-def shown(heard: Sequence[Heard]) -> list[NodeStatus]:
+def node_statuses(states: Sequence[PeerState]) -> list[NodeStatus]:
     """Convert peer states for `/healthz`."""
     return [
         NodeStatus(
             name=node.name,
             alive=node.alive,
-            last_seen_seconds=round(node.ago, 1),
-            version=node.beat.version if node.beat else None,
-            draining=node.beat.draining if node.beat else None,
+            last_seen_seconds=round(node.age, 1),
+            version=node.heartbeat.version if node.heartbeat else None,
+            draining=node.heartbeat.draining if node.heartbeat else None,
         )
-        for node in heard
+        for node in states
     ]
 
 
-def urls(heard: Sequence[Heard]) -> list[str]:
+def public_urls(states: Sequence[PeerState]) -> list[str]:
     """Return the public URLs of the live nodes that are not draining."""
-    found = {node.beat.url for node in heard if node.alive and node.beat and node.beat.url and not node.beat.draining}
-    return sorted(found)
+    unique_urls = {
+        node.heartbeat.url
+        for node in states
+        if node.alive and node.heartbeat and node.heartbeat.url and not node.heartbeat.draining
+    }
+    return sorted(unique_urls)
 
 
-def _read(value: bytes) -> Beat | None:
+def _decode(value: bytes) -> Heartbeat | None:
     try:
-        return Beat.model_validate_json(value)
+        return Heartbeat.model_validate_json(value)
     except ValidationError:
         return None
 
 
-def _word(value: object) -> str:
+def _format_setting(value: object) -> str:
     return {True: "on", False: "off", None: "none"}[value] if value is None or isinstance(value, bool) else str(value)

@@ -11,17 +11,17 @@ import structlog
 
 def escape(_logger: object, _name: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
     """Escape unprintable characters in the event's string values."""
-    return {name: _plain(value) if isinstance(value, str) else value for name, value in event.items()}
+    return {name: _escape_text(value) if isinstance(value, str) else value for name, value in event.items()}
 
 
-def _plain(text: str) -> str:
+def _escape_text(text: str) -> str:
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
 def configure() -> None:
     """Set up structlog and route the standard library's loggers (aiohttp's, nats-py's, asyncio's) into it."""
-    pretty = sys.stderr.isatty()
-    shared: list[structlog.typing.Processor] = [
+    is_terminal = sys.stderr.isatty()
+    shared_processors: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
         structlog.stdlib.add_logger_name,
@@ -29,7 +29,7 @@ def configure() -> None:
         structlog.stdlib.ExtraAdder(),
     ]
     structlog.configure(
-        processors=[*shared, structlog.stdlib.ProcessorFormatter.wrap_for_formatter],
+        processors=[*shared_processors, structlog.stdlib.ProcessorFormatter.wrap_for_formatter],
         logger_factory=structlog.stdlib.LoggerFactory(),
         wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
         cache_logger_on_first_use=True,
@@ -37,13 +37,17 @@ def configure() -> None:
     renderer: structlog.typing.Processor = (
         # The default traceback formatter prints local variables, which may hold keys.
         structlog.dev.ConsoleRenderer(colors=True, exception_formatter=structlog.dev.plain_traceback)
-        if pretty
+        if is_terminal
         else structlog.processors.JSONRenderer()
     )
-    last: list[structlog.typing.Processor] = [structlog.stdlib.ProcessorFormatter.remove_processors_meta]
-    last.append(escape if pretty else structlog.processors.format_exc_info)
+    final_processors: list[structlog.typing.Processor] = [structlog.stdlib.ProcessorFormatter.remove_processors_meta]
+    final_processors.append(escape if is_terminal else structlog.processors.format_exc_info)
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(structlog.stdlib.ProcessorFormatter(foreign_pre_chain=shared, processors=[*last, renderer]))
+    handler.setFormatter(
+        structlog.stdlib.ProcessorFormatter(
+            foreign_pre_chain=shared_processors, processors=[*final_processors, renderer]
+        )
+    )
     root = logging.getLogger()
     root.handlers = [handler]
     root.setLevel(logging.INFO)

@@ -11,28 +11,28 @@ from dataclasses import dataclass
 
 import structlog
 
-from unibus.server.backup.export import Backups
-from unibus.server.backup.migration_target import Moving
+from unibus.server.backup.export import BackupService
+from unibus.server.backup.migration_target import MigrationService
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.cluster.peers import Peers
+from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.background import BackgroundTasks, start_maintenance, start_replication
-from unibus.server.daemon.broker_setup import BusTrail, bus_options, nats_place
+from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options, nats_endpoint
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.health import NodeHealth
-from unibus.server.daemon.http_setup import Parts, serve
+from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.certificates import NodeCertificates
-from unibus.server.data_dir import BACKUP, MOVING
+from unibus.server.data_dir import BACKUP_DIR, MIGRATION_DIR
 from unibus.server.http.metrics import Metrics
-from unibus.server.services.abandoned import Abandoned
-from unibus.server.services.cluster_admin import Nodes
-from unibus.server.services.membership import Membership
-from unibus.server.services.queries import Reading
+from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
+from unibus.server.services.cluster_admin import ClusterAdminService
+from unibus.server.services.membership import MembershipService
+from unibus.server.services.queries import QueryService
 
 log = structlog.get_logger("unibus.node")
 
-DRAINING = 1.5
+DRAIN_SECONDS = 1.5
 """How long a cluster node keeps serving after a stop request: enough for one more heartbeat."""
 
 
@@ -41,7 +41,7 @@ class Node:
     """A running node. Create it with `open_node`."""
 
     state: NodeState
-    bus: Broker
+    broker: Broker
     certificates: NodeCertificates
     health: NodeHealth
     metrics: Metrics
@@ -50,7 +50,7 @@ class Node:
 
     async def renew_certificate(self) -> None:
         """Reload the certificate files without dropping connections or routes. Failures are logged."""
-        await self.certificates.renew(self.state.options.http_host, self.http_port, self.bus.renew_certificate)
+        await self.certificates.renew(self.state.options.http_host, self.http_port, self.broker.renew_certificate)
 
 
 @asynccontextmanager
@@ -69,135 +69,141 @@ async def open_node(options: Options, *, rate_clock: Callable[[], float] = time.
         finally:
             if options.cluster is not None and not node.tasks.failed.done():
                 # Keep serving until clients and peers have learned that this node is going away.
-                node.state.joining.draining = True
-                await asyncio.sleep(DRAINING)
+                node.state.peers.draining = True
+                await asyncio.sleep(DRAIN_SECONDS)
 
 
 async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[], float]) -> Node:
-    started = time.monotonic()
+    started_at = time.monotonic()
     metrics = Metrics()
     certificates = NodeCertificates(options.tls, options.cluster.tls if options.cluster else None, stack, log)
-    broker = DeferredBroker()
-    state = await open_state(options, broker, stack, log)
+    deferred_broker = DeferredBroker()
+    state = await open_state(options, deferred_broker, stack, log)
 
-    bus = _create_broker(state, certificates, metrics)
-    metrics.track(state.books.directory, bus.status)
-    broker.bind(bus)
-    await bus.start()
-    stack.push_async_callback(bus.stop)
+    broker = _create_broker(state, certificates, metrics)
+    metrics.track(state.cache.directory, broker.status)
+    deferred_broker.bind(broker)
+    await broker.start()
+    stack.push_async_callback(broker.stop)
 
-    health = NodeHealth(state, bus, certificates, started)
-    services = _create_services(state, bus, certificates, health, metrics)
+    health = NodeHealth(state, broker, certificates, started_at)
+    services = _create_services(state, broker, certificates, health, metrics)
     stack.push_async_callback(services.membership.close)
     tasks = BackgroundTasks()
     stack.push_async_callback(tasks.close)
-    tasks.watch(bus.supervisor.failed, "broker")
+    tasks.watch(broker.supervisor.failed, "broker")
 
     http_port = await serve(services, stack, rate_clock)
-    await certificates.look(options.http_host, http_port)
-    start_maintenance(tasks, state, bus, services.abandoned, metrics)
-    if state.engine.kv is not None:
-        start_replication(tasks, state, bus, state.engine.kv)
-    return Node(state, bus, certificates, health, metrics, tasks, http_port)
+    await certificates.probe(options.http_host, http_port)
+    start_maintenance(tasks, state, broker, services.abandoned, metrics)
+    if state.stores.kv is not None:
+        start_replication(tasks, state, broker, state.stores.kv)
+    return Node(state, broker, certificates, health, metrics, tasks, http_port)
 
 
 def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Metrics) -> Broker:
     options = state.options
-    trail = BusTrail(state.audit, metrics, state.books, options.bus_auth)
+    auditor = BrokerAuditor(state.audit, metrics, state.cache, options.bus_auth)
     peers = None
-    if state.engine.kv is not None:
-        peers = Peers(options.node_name, state.joining.alive, state.followed.until, log)
+    if state.stores.kv is not None:
+        peers = PeerConfirmations(options.node_name, state.peers.live_nodes, state.follower_progress.wait_enforced, log)
     return Broker(
-        bus_options(options, certificates),
-        state.gate,
+        broker_options(options, certificates),
+        state.authorizer,
         log,
-        decided=trail.decided,
-        undelivered=trail.undelivered,
-        scaled=trail.scaled,
-        current=state.store.current,
-        cut_off=trail.cut_off,
+        on_login=auditor.on_login,
+        on_delivery_rejected=auditor.on_delivery_rejected,
+        on_scale=auditor.on_scaled,
+        stale_reason=state.store.stale_reason,
+        on_limit_exceeded=auditor.on_disconnect,
         peers=peers,
     )
 
 
 def _create_services(
-    state: NodeState, bus: Broker, certificates: NodeCertificates, health: NodeHealth, metrics: Metrics
-) -> Parts:
+    state: NodeState, broker: Broker, certificates: NodeCertificates, health: NodeHealth, metrics: Metrics
+) -> HttpDependencies:
     options = state.options
-    abandoned = Abandoned(
-        state.books,
-        state.gate,
+    abandoned = AbandonedRoomPurger(
+        state.cache,
+        state.authorizer,
         state.store,
         state.blobs,
-        bus.messages,
+        broker.messages,
         state.audit,
         time.time,
         grace=options.abandoned_seconds,
     )
-    membership = Membership(
-        state.books,
+    membership = MembershipService(
+        state.cache,
         state.store,
-        bus,
+        broker,
         time.time,
         audit=state.audit,
         bootstrap=state.bootstrap_token,
-        founded=state.data_dir.spend_token,
+        on_created=state.data_dir.delete_token,
     )
-    backups = Backups(
+    backups = BackupService(
         damage=state.damage,
-        books=state.books,
-        gate=state.gate,
+        cache=state.cache,
+        authorizer=state.authorizer,
         store=state.store,
-        blobs=state.engine.blobs,
-        messages=bus.messages,
+        blobs=state.stores.blobs,
+        messages=broker.messages,
         audit=state.audit,
         clock=time.time,
         node=options.node_name,
-        work=options.data_dir / BACKUP,
+        work_dir=options.data_dir / BACKUP_DIR,
     )
-    moving = Moving(
-        books=state.books,
+    migration = MigrationService(
+        cache=state.cache,
         store=state.store,
-        blobs=state.engine.blobs,
-        messages=bus.messages,
+        blobs=state.stores.blobs,
+        messages=broker.messages,
         audit=state.audit,
         bootstrap=state.bootstrap_token,
         clock=time.time,
-        work=options.data_dir / MOVING,
-        shared=state.engine.kv is not None,
+        work_dir=options.data_dir / MIGRATION_DIR,
+        shared=state.stores.kv is not None,
     )
-    return Parts(
+    return HttpDependencies(
         options=options,
-        books=state.books,
+        cache=state.cache,
         claims=state.claims,
-        gate=state.gate,
-        reading=Reading(state.books, state.store, state.gate),
+        authorizer=state.authorizer,
+        queries=QueryService(state.cache, state.store, state.authorizer),
         membership=membership,
         blobs=state.blobs,
         abandoned=abandoned,
         backups=backups,
-        moving=moving,
-        cluster=_cluster_admin(state, bus),
+        migration=migration,
+        cluster=_cluster_admin(state, broker),
         audit=state.audit,
         metrics=metrics,
-        look=health.report,
-        hindrances=health.readiness_errors,
-        nats=lambda: nats_place(options, bus),
-        nodes=state.joining.urls,
-        draining=lambda: state.joining.draining,
-        certificates=certificates.served,
+        health_report=health.report,
+        readiness_errors=health.readiness_errors,
+        nats_endpoint=lambda: nats_endpoint(options, broker),
+        node_urls=state.peers.urls,
+        draining=lambda: state.peers.draining,
+        certificates=certificates.listeners,
         log=log,
     )
 
 
-def _cluster_admin(state: NodeState, bus: Broker) -> Nodes:
-    kv = state.engine.kv
+def _cluster_admin(state: NodeState, broker: Broker) -> ClusterAdminService:
+    kv = state.stores.kv
 
-    def known() -> dict[str, bool]:
-        return {heard.name: heard.alive for heard in state.joining.heard()}
+    def node_liveness() -> dict[str, bool]:
+        return {peer.name: peer.alive for peer in state.peers.node_states()}
 
     async def forget(name: str) -> None:
         if kv is not None:
-            await kv.forget_node(name)
+            await kv.remove_node(name)
 
-    return Nodes(state.gate, state.audit, bus.cluster if state.options.cluster is not None else None, known, forget)
+    return ClusterAdminService(
+        state.authorizer,
+        state.audit,
+        broker.cluster if state.options.cluster is not None else None,
+        node_liveness,
+        forget,
+    )

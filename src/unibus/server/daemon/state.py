@@ -6,17 +6,17 @@ from contextlib import AsyncExitStack
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.server.backup.restore_log import floor
+from unibus.server.backup.restore_log import read_replay_cutoff
 from unibus.server.broker.deferred import DeferredBroker
-from unibus.server.daemon.cluster_join import Joining
+from unibus.server.daemon.cluster_join import PeerTracker
 from unibus.server.daemon.config.options import Options
-from unibus.server.daemon.engines import Engine, open_engine
+from unibus.server.daemon.stores import Stores, open_stores
 from unibus.server.data_dir import DataDir
-from unibus.server.services.audit import Audit
+from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.blobs import Blobs
-from unibus.server.services.claims import Claims
-from unibus.server.services.follower import Followed
+from unibus.server.services.blobs import BlobService
+from unibus.server.services.claims import ClaimService
+from unibus.server.services.follower import RevocationTracker
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.damage import DAMAGE_FILE, DamageTracker
 
@@ -25,30 +25,32 @@ class NodeState:
     """The open stores and the services built directly on them. Create it with `open_state`."""
 
     def __init__(
-        self, options: Options, data_dir: DataDir, engine: Engine, damage: DamageTracker, joining: Joining
+        self, options: Options, data_dir: DataDir, stores: Stores, damage: DamageTracker, peers: PeerTracker
     ) -> None:
         clustered = options.cluster is not None
         self.options = options
         self.data_dir = data_dir
-        self.engine = engine
+        self.stores = stores
         self.damage = damage
-        self.joining = joining
-        self.store = engine.store
-        self.books = StateCache(self.store, damage)
-        self.claims = Claims(self.store, self.books, joining.check_clock, alone=not clustered)
-        self.audit = Audit(self.store, options.node_name, time.time, damage)
-        self.gate = Authorizer(self.books, self.store)
-        self.followed = Followed(self.store)
-        self.blobs = Blobs(self.books, self.gate, engine.blobs, self.audit, time.time, options.blobs, shared=clustered)
+        self.peers = peers
+        self.store = stores.store
+        self.cache = StateCache(self.store, damage)
+        self.claims = ClaimService(self.store, self.cache, peers.check_clock, standalone=not clustered)
+        self.audit = AuditLog(self.store, options.node_name, time.time, damage)
+        self.authorizer = Authorizer(self.cache, self.store)
+        self.follower_progress = RevocationTracker(self.store)
+        self.blobs = BlobService(
+            self.cache, self.authorizer, stores.blobs, self.audit, time.time, options.blobs, shared=clustered
+        )
 
     @property
-    def founded(self) -> bool:
+    def initialized(self) -> bool:
         """Whether the bus has its first admin and no migration is in progress."""
-        return self.books.directory.bus is not None and not self.books.moving
+        return self.cache.directory.bus is not None and not self.cache.migrating
 
     def bootstrap_token(self) -> str | None:
         """Return the token that authorizes creating the bus, or None once the bus exists."""
-        return None if self.founded else self.data_dir.bootstrap_token()
+        return None if self.initialized else self.data_dir.bootstrap_token()
 
     async def load(self) -> None:
         """Load the state at startup and check the options against it.
@@ -58,17 +60,17 @@ class NodeState:
             StorageUnavailableError: The store cannot be read.
         """
         await self.reload()
-        for key in filter(self.books.directory.active, self.options.nats_operators):
+        for key in filter(self.cache.directory.is_active, self.options.nats_operators):
             # An identity key must never log in to NATS, and this login would outlive the user's revocation.
             raise StartupError(f"--nats-operator {key} is a user of this bus: give the operator a key of its own")
 
     async def reload(self) -> None:
         """Reload from the store. The cache comes last, because users can log in as soon as it is loaded."""
-        self.books.restored = await floor(self.store)
+        self.cache.restore_cutoff = await read_replay_cutoff(self.store)
         await self.blobs.recount()
-        await self.books.load()
-        if self.founded:
-            self.data_dir.spend_token()
+        await self.cache.load()
+        if self.initialized:
+            self.data_dir.delete_token()
         else:
             self.data_dir.bootstrap_token()
 
@@ -85,21 +87,21 @@ async def open_state(
     """
     data_dir = stack.enter_context(DataDir(options.data_dir))
     damage = DamageTracker(options.data_dir / DAMAGE_FILE)
-    joining = Joining(options, log)
-    engine = await open_engine(
+    peers = PeerTracker(options, log)
+    stores = await open_stores(
         options,
         stack,
         log,
         dial=broker.dial,
-        beat=joining.beat,
-        durable=broker.is_durable,
-        full=broker.is_full,
+        heartbeat=peers.heartbeat,
+        is_durable=broker.is_durable,
+        is_full=broker.is_full,
         damage=damage,
     )
-    joining.kv = engine.kv
-    state = NodeState(options, data_dir, engine, damage, joining)
+    peers.kv = stores.kv
+    state = NodeState(options, data_dir, stores, damage, peers)
     stack.push_async_callback(state.audit.close)
-    if engine.kv is None:
+    if stores.kv is None:
         try:
             await state.load()
         except StorageUnavailableError as error:

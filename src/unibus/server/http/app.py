@@ -34,19 +34,19 @@ def create_app(routes: Iterable[web.RouteDef], errors: Middleware, nonces: Serve
     return app
 
 
-def route(operation: Operation, timeout: float) -> web.RouteDef:
+def create_route(operation: Operation, timeout: float) -> web.RouteDef:
     """Create the route for `operation`. It times out after `timeout` seconds, unless it transfers blobs."""
-    handler = operation.handler if operation.moves_blobs else _with_timeout(operation.handler, timeout)
-    if operation.tagged:
+    handler = operation.handler if operation.long_running else _with_timeout(operation.handler, timeout)
+    if operation.etag:
         handler = conditional(handler)
-    options = {"allow_head": operation.head} if operation.method == hdrs.METH_GET else {}
+    options = {"allow_head": operation.allow_head} if operation.method == hdrs.METH_GET else {}
     return web.route(operation.method, operation.path, handler, **options)
 
 
 def set_common_headers(app: web.Application, response: web.StreamResponse) -> None:
     """Set the headers that every response of `app` has."""
     response.headers[hdrs.SERVER] = "unibus"  # the default reveals the aiohttp and Python versions
-    response.headers[HEADER] = app[_NONCES].newest()
+    response.headers[HEADER] = app[_NONCES].current()
 
 
 async def _on_response_prepare(request: web.Request, response: web.StreamResponse) -> None:

@@ -37,19 +37,19 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
-from unibus.server.http.body import read_body, read_pieces
-from unibus.server.http.limits import BODY_SECONDS, HELD_BODIES
+from unibus.server.http.body import read_body, stream_body
+from unibus.server.http.limits import BODY_TIMEOUT, MAX_IN_FLIGHT_BYTES
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.services.audit import ACTOR
 
 _INPUT, _SIGNATURE, _DIGEST = istr("Signature-Input"), istr("Signature"), istr("Content-Digest")
 # A slash in Host would move part of the path into the authority, giving two requests the same signed URL.
 _HOST = re.compile(r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?")
-_OTHER_BODY = "the body does not match the signed Content-Digest"
-_USED = "this signed request was used before; sign it again with a new nonce"
+_DIGEST_MISMATCH = "the body does not match the signed Content-Digest"
+_REPLAYED = "this signed request was used before; sign it again with a new nonce"
 
 
-class Claims(Protocol):
+class ClaimStore(Protocol):
     """Nonce claims shared by all nodes. Implemented in `services.claims`."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
@@ -87,34 +87,34 @@ class Authenticator:
 
     def __init__(
         self,
-        claims: Claims,
+        claims: ClaimStore,
         nonces: ServerNonces,
         *,
         bus_id: Callable[[], str | None],
         is_user: Callable[[str], bool],
         clock: Callable[[], float],
-        stranger: type[UnibusError] = UnknownUserError,
-        body_seconds: float = BODY_SECONDS,
-        pace: Callable[[str], None] | None = None,
-        unpace: Callable[[str], None] | None = None,
-        floor: Callable[[], int] = lambda: 0,
-        held_bodies: int = HELD_BODIES,
+        unknown_signer_error: type[UnibusError] = UnknownUserError,
+        body_timeout: float = BODY_TIMEOUT,
+        charge: Callable[[str], None] | None = None,
+        refund: Callable[[str], None] | None = None,
+        signature_cutoff: Callable[[], int] = lambda: 0,
+        max_in_flight_bytes: int = MAX_IN_FLIGHT_BYTES,
     ) -> None:
         self._claims = claims
         self._nonces = nonces
-        self._held: Counter[str] = Counter()
-        self._most_held = held_bodies
-        self._floor = floor
+        self._in_flight_bytes: Counter[str] = Counter()
+        self._max_in_flight_bytes = max_in_flight_bytes
+        self._signature_cutoff = signature_cutoff
         self._bus_id = bus_id
         self._is_user = is_user
         self._clock = clock
-        self._stranger = stranger
-        self._body_seconds = body_seconds
-        self._pace = pace
-        self._unpace = unpace
+        self._unknown_signer_error = unknown_signer_error
+        self._body_timeout = body_timeout
+        self._charge = charge
+        self._refund_user = refund
         # Keep a claim until its signature has expired on every node: one window, the body timeout, and another window
         # for clock skew.
-        self._claim_seconds = 2 * httpsig.WINDOW + math.ceil(body_seconds)
+        self._claim_ttl = 2 * httpsig.MAX_CLOCK_SKEW + math.ceil(body_timeout)
 
     async def authenticate(self, request: web.BaseRequest, limit: int = 0) -> Caller:
         """Verify a request and read its body. Each signature is accepted only once.
@@ -136,13 +136,13 @@ class Authenticator:
             NonceReplayedError: The request was already used.
             RateLimitedError: The user exceeded a limit.
         """
-        signed = await self._admitted(request)
-        body = await self._body(request, limit, signed) if signed.digest is not None else b""
+        signed = await self._authenticate_signer(request)
+        body = await self._read_signed_body(request, limit, signed) if signed.digest is not None else b""
         await self._claim(signed)
         return Caller(signed.user, body)
 
     async def authenticate_stream(
-        self, request: web.BaseRequest, limit: int, *, named: bool = False
+        self, request: web.BaseRequest, limit: int, *, digest_in_url: bool = False
     ) -> tuple[str, AsyncGenerator[bytes, None]]:
         """Verify a request like `authenticate`, but stream its body.
 
@@ -158,82 +158,84 @@ class Authenticator:
             The signer and the body's chunks. A digest mismatch is raised only after the last chunk, so the caller must
                 undo its work if iteration fails.
         """
-        signed = await self._admitted(request, named=named)
-        if signed.digest is None and not named:
+        signed = await self._authenticate_signer(request, digest_in_url=digest_in_url)
+        if signed.digest is None and not digest_in_url:
             raise SignatureInvalidError("this request needs a body and its signed content-digest")
         await self._claim(signed)
-        pieces = read_pieces(request, limit, self._body_seconds)
-        return signed.user, pieces if signed.digest is None else _checked(pieces, signed.digest)
+        chunks = stream_body(request, limit, self._body_timeout)
+        return signed.user, chunks if signed.digest is None else _verify_stream(chunks, signed.digest)
 
-    async def _admitted(self, request: web.BaseRequest, *, named: bool = False) -> httpsig.Signed:
-        signed = self._verified(request, named=named)
+    async def _authenticate_signer(
+        self, request: web.BaseRequest, *, digest_in_url: bool = False
+    ) -> httpsig.RequestSignature:
+        signed = self._verify_signature(request, digest_in_url=digest_in_url)
         if not self._is_user(signed.user):
             await self._claims.catch_up()  # another node may have just added the user
             if not self._is_user(signed.user):
-                raise self._stranger
-        if self._pace is not None:
-            self._pace(signed.user)  # after verification, so that nobody can use up another user's rate
+                raise self._unknown_signer_error
+        if self._charge is not None:
+            self._charge(signed.user)  # after verification, so that nobody can use up another user's rate
         ACTOR.set(signed.user)
         return signed
 
-    async def _body(self, request: web.BaseRequest, limit: int, signed: httpsig.Signed) -> bytes:
+    async def _read_signed_body(self, request: web.BaseRequest, limit: int, signed: httpsig.RequestSignature) -> bytes:
         try:
             # Reject a replay before reading its body, which would count against the signer's in-flight limit.
             if signed.server_nonce and self._nonces.is_claimed(signed.server_nonce, signed.user, signed.nonce):
-                raise NonceReplayedError(_USED)
-            body = await self._hold_body(request, limit, signed.user)
+                raise NonceReplayedError(_REPLAYED)
+            body = await self._buffer_body(request, limit, signed.user)
             if httpsig.content_digest(body) != signed.digest:
-                raise SignatureInvalidError(_OTHER_BODY)
+                raise SignatureInvalidError(_DIGEST_MISMATCH)
         except UnibusError:
-            self._give_back(signed)
+            self._refund(signed)
             raise
         return body
 
-    async def _hold_body(self, request: web.BaseRequest, limit: int, user: str) -> bytes:
+    async def _buffer_body(self, request: web.BaseRequest, limit: int, user: str) -> bytes:
         # The nonce is claimed after the body, so one signature can start any number of uploads.
         size = min(limit, limit if request.content_length is None else request.content_length)
-        if self._held[user] + size > self._most_held:
+        if self._in_flight_bytes[user] + size > self._max_in_flight_bytes:
             raise RateLimitedError("too many request bytes in flight; wait for earlier requests", retry_after=1.0)
-        self._held[user] += size
+        self._in_flight_bytes[user] += size
         try:
-            return await read_body(request, limit, self._body_seconds)
+            return await read_body(request, limit, self._body_timeout)
         finally:
-            self._held[user] -= size
-            if not self._held[user]:
-                del self._held[user]
+            self._in_flight_bytes[user] -= size
+            if not self._in_flight_bytes[user]:
+                del self._in_flight_bytes[user]
 
-    async def _claim(self, signed: httpsig.Signed) -> None:
+    async def _claim(self, signed: httpsig.RequestSignature) -> None:
         if signed.server_nonce is not None:
             claimed = self._nonces.claim(signed.server_nonce, signed.user, signed.nonce)
         else:
             name = f"nonce/{signed.user}/{signed.nonce}"
-            claimed = await self._claims.claim(name, signed.created + self._claim_seconds)
+            claimed = await self._claims.claim(name, signed.created + self._claim_ttl)
         if not claimed:
-            self._give_back(signed)
-            raise NonceReplayedError(_USED)
+            self._refund(signed)
+            raise NonceReplayedError(_REPLAYED)
         if signed.server_nonce is not None:
             await self._claims.catch_up()  # a claim in the store catches up implicitly
 
-    def _give_back(self, signed: httpsig.Signed) -> None:
+    def _refund(self, signed: httpsig.RequestSignature) -> None:
         # Replaying a captured request, with any body, must not use up its signer's rate.
-        if self._unpace is not None:
-            self._unpace(signed.user)
+        if self._refund_user is not None:
+            self._refund_user(signed.user)
 
-    def _verified(self, request: web.BaseRequest, *, named: bool = False) -> httpsig.Signed:
+    def _verify_signature(self, request: web.BaseRequest, *, digest_in_url: bool = False) -> httpsig.RequestSignature:
         headers = request.headers
-        signature_input, signature = _single(headers, _INPUT), _single(headers, _SIGNATURE)
+        signature_input, signature = _single_header(headers, _INPUT), _single_header(headers, _SIGNATURE)
         if signature_input is None or signature is None:
             raise SignatureMissingError("this request must be signed; use the unibus client or see /docs")
-        signed = httpsig.parse(signature_input, signature, _single(headers, _DIGEST))
-        if signed.digest is None and request.body_exists and not named:
+        signed = httpsig.parse(signature_input, signature, _single_header(headers, _DIGEST))
+        if signed.digest is None and request.body_exists and not digest_in_url:
             raise SignatureInvalidError("a request with a body must send and sign its content-digest")
         if signed.bus != self._bus_id():
             raise WrongBusError("this request was signed for another bus; check the address, or the bus you joined")
         now = self._clock()
         httpsig.check_fresh(signed.created, now)
-        floor = self._floor()
-        check_open(floor, now)
-        if signed.created <= floor:
+        signature_cutoff = self._signature_cutoff()
+        check_restore_cooldown(signature_cutoff, now)
+        if signed.created <= signature_cutoff:
             raise SignatureStaleError(
                 "the request was signed before the bus was restored or migrated: sign it again", server_time=int(now)
             )
@@ -243,27 +245,29 @@ class Authenticator:
         return signed
 
 
-def check_open(floor: int, now: float) -> None:
+def check_restore_cooldown(signature_cutoff: int, now: float) -> None:
     """Check that a signature created now would be newer than the cutoff.
 
     Raises:
         RestoreCooldownError: The bus was restored or migrated too recently.
     """
-    if now < floor + 1:  # signature timestamps are whole seconds
-        left = math.ceil(floor + 1 - now)
-        raise RestoreCooldownError(f"the bus was just restored or migrated; retry in {left} s", retry_after=float(left))
+    if now < signature_cutoff + 1:  # signature timestamps are whole seconds
+        remaining = math.ceil(signature_cutoff + 1 - now)
+        raise RestoreCooldownError(
+            f"the bus was just restored or migrated; retry in {remaining} s", retry_after=float(remaining)
+        )
 
 
-async def _checked(pieces: AsyncGenerator[bytes, None], digest: str) -> AsyncGenerator[bytes, None]:
+async def _verify_stream(chunks: AsyncGenerator[bytes, None], digest: str) -> AsyncGenerator[bytes, None]:
     hasher = sha256()
-    async for piece in pieces:
-        hasher.update(piece)
-        yield piece
+    async for chunk in chunks:
+        hasher.update(chunk)
+        yield chunk
     if httpsig.digest_header(hasher.digest()) != digest:
-        raise SignatureInvalidError(_OTHER_BODY)
+        raise SignatureInvalidError(_DIGEST_MISMATCH)
 
 
-def _single(headers: MultiMapping[str], name: istr) -> str | None:
+def _single_header(headers: MultiMapping[str], name: istr) -> str | None:
     values = headers.getall(name, None)
     if values is None:
         return None
@@ -274,7 +278,7 @@ def _single(headers: MultiMapping[str], name: istr) -> str | None:
 
 def _target_uri(request: web.BaseRequest) -> str:
     """Return the URL exactly as the client signed it, without normalization (RFC 9421 section 2.2.2)."""
-    host, path = _single(request.headers, hdrs.HOST), request.raw_path
+    host, path = _single_header(request.headers, hdrs.HOST), request.raw_path
     if host is None or not _HOST.fullmatch(host) or not path.startswith("/"):
         raise InvalidInputError(
             "a signed request needs one Host header with a plain name, and a target that starts with /"

@@ -11,18 +11,18 @@ from aiohttp import ClientConnectionResetError, hdrs, web
 from pydantic import ValidationError
 
 from unibus.errors import InvalidInputError, ListTooLongError, RequestTimeoutError, TooLargeError
-from unibus.model.bodies import Strict
-from unibus.server.http.limits import BODY_SECONDS
+from unibus.model.bodies import StrictModel
+from unibus.server.http.limits import BODY_TIMEOUT
 
-SLOWEST = 32 * 1024
+MIN_BYTES_PER_SECOND = 32 * 1024
 """The average rate required of a streamed body, on top of the base timeout."""
-STALL_SECONDS = 60.0
+WRITE_TIMEOUT = 60.0
 """Seconds that a client may take to accept a block."""
 
-Model = TypeVar("Model", bound=Strict)
+Model = TypeVar("Model", bound=StrictModel)
 
 
-async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_SECONDS) -> bytes:
+async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_TIMEOUT) -> bytes:
     """Read a whole body of at most `limit` bytes.
 
     Raises:
@@ -30,15 +30,15 @@ async def read_body(request: web.BaseRequest, limit: int, seconds: float = BODY_
         InvalidInputError: The body is truncated, badly chunked or compressed.
         RequestTimeoutError: Reading took longer than `seconds`.
     """
-    return b"".join([piece async for piece in _pieces(request, limit, seconds)])
+    return b"".join([chunk async for chunk in _read_chunks(request, limit, seconds)])
 
 
-def read_pieces(request: web.BaseRequest, limit: int, seconds: float = BODY_SECONDS) -> AsyncGenerator[bytes, None]:
+def stream_body(request: web.BaseRequest, limit: int, seconds: float = BODY_TIMEOUT) -> AsyncGenerator[bytes, None]:
     """Stream a body with the checks of `read_body`. The timeout grows with `limit`."""
-    return _pieces(request, limit, seconds + limit / SLOWEST)
+    return _read_chunks(request, limit, seconds + limit / MIN_BYTES_PER_SECOND)
 
 
-async def _pieces(request: web.BaseRequest, limit: int, seconds: float) -> AsyncGenerator[bytes, None]:
+async def _read_chunks(request: web.BaseRequest, limit: int, seconds: float) -> AsyncGenerator[bytes, None]:
     if hdrs.CONTENT_ENCODING in request.headers:
         raise InvalidInputError("Content-Encoding is not supported; send the body uncompressed")
     if (request.content_length or 0) > limit:
@@ -48,16 +48,16 @@ async def _pieces(request: web.BaseRequest, limit: int, seconds: float) -> Async
     try:
         while True:
             if content.is_eof():  # most bodies arrive with their headers and need no timer
-                piece = content.read_nowait()
+                chunk = content.read_nowait()
             else:
                 async with asyncio.timeout_at(deadline):
-                    piece = await content.readany()  # not per HTTP chunk: a client can send millions
-            if not piece:
+                    chunk = await content.readany()  # not per HTTP chunk: a client can send millions
+            if not chunk:
                 return
-            size += len(piece)
+            size += len(chunk)
             if size > limit:
                 raise _too_large(limit)
-            yield piece
+            yield chunk
     except TimeoutError as error:
         raise RequestTimeoutError(f"the body did not arrive within {seconds:g} s; send it again") from error
     except (web.RequestPayloadError, ConnectionError) as error:
@@ -70,7 +70,7 @@ def _too_large(limit: int) -> TooLargeError:
     return TooLargeError(f"the body is larger than the limit of {limit} bytes", limit=limit)
 
 
-def read_model(model: type[Model], body: bytes) -> Model:
+def parse_model(model: type[Model], body: bytes) -> Model:
     """Parse a JSON body.
 
     Raises:
@@ -85,12 +85,12 @@ def read_model(model: type[Model], body: bytes) -> Model:
         return model.model_validate_json(body)
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
-        where = ".".join(str(part) for part in first["loc"])
-        kind = ListTooLongError if first["type"] == "too_long" else InvalidInputError
-        raise kind(f"invalid request body at {where[:80]!r}: {first['msg'].lower()}") from error
+        location = ".".join(str(part) for part in first["loc"])
+        error_type = ListTooLongError if first["type"] == "too_long" else InvalidInputError
+        raise error_type(f"invalid request body at {location[:80]!r}: {first['msg'].lower()}") from error
 
 
-def answer(model: Strict, status: int = 200) -> web.Response:
+def json_response(model: StrictModel, status: int = 200) -> web.Response:
     """Serialize `model` as an uncacheable JSON response."""
     return web.json_response(
         body=model.model_dump_json().encode(), status=status, headers={"Cache-Control": "no-store"}
@@ -104,7 +104,7 @@ async def send_block(response: web.StreamResponse, block: bytes) -> None:
         ClientConnectionResetError: The client disconnected or stopped reading.
     """
     try:
-        async with asyncio.timeout(STALL_SECONDS):
+        async with asyncio.timeout(WRITE_TIMEOUT):
             await response.write(block)
     except (ConnectionError, TimeoutError):
         raise ClientConnectionResetError("the client disconnected or stopped reading") from None

@@ -12,7 +12,7 @@ from enum import Enum, auto
 from operator import itemgetter
 from typing import Protocol
 
-FIRST_REQUEST_SECONDS = 5.0
+GRACE_SECONDS = 5.0
 """For this long, a new or sending connection is evicted only for an address with fewer connections."""
 
 
@@ -23,43 +23,43 @@ class Closable(Protocol):
         """Close the connection immediately."""
 
 
-class Place(Enum):
+class Admission(Enum):
     """The decision about a new connection."""
 
-    INSIDE = auto()
-    TOLD = auto()
+    ACCEPT = auto()
+    REJECT = auto()
     """Over the limit: read one request and respond with an error."""
-    NONE = auto()
+    DROP = auto()
     """Far over the limit: close without a response."""
 
 
-class _Tally:
+class _Pool:
     """Up to `capacity` connections, at most half from one address. Loopback (None) may use all."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self.open: dict[Closable, str | None] = {}
-        self.of: Counter[str | None] = Counter()
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self.connections: dict[Closable, str | None] = {}
+        self.per_address: Counter[str | None] = Counter()
 
     def add(self, connection: Closable, address: str | None) -> None:
-        self.open[connection] = address
-        self.of[address] += 1
+        self.connections[connection] = address
+        self.per_address[address] += 1
 
     def discard(self, connection: Closable) -> None:
-        if connection in self.open:
-            address = self.open.pop(connection)
-            self.of[address] -= 1
-            if not self.of[address]:
-                del self.of[address]
+        if connection in self.connections:
+            address = self.connections.pop(connection)
+            self.per_address[address] -= 1
+            if not self.per_address[address]:
+                del self.per_address[address]
 
-    def too_many(self, address: str | None) -> bool:
-        return address is not None and self.of[address] > max(1, self._most // 2)
+    def exceeds_share(self, address: str | None) -> bool:
+        return address is not None and self.per_address[address] > max(1, self._capacity // 2)
 
     def fits(self, address: str | None) -> bool:
-        return len(self.open) <= self._most and not self.too_many(address)
+        return len(self.connections) <= self._capacity and not self.exceeds_share(address)
 
 
-class ConnectionLimit:
+class ConnectionLimiter:
     """Tracks a listener's connections: `capacity` that are served, and as many that await a rejection.
 
     When full, it evicts the longest idle connection of the address that has the most, provided that is more than the
@@ -67,76 +67,83 @@ class ConnectionLimit:
     monotonic seconds.
     """
 
-    def __init__(self, most: int, clock: Callable[[], float]) -> None:
-        self._inside = _Tally(most)
-        self._told = _Tally(most)
+    def __init__(self, capacity: int, clock: Callable[[], float]) -> None:
+        self._accepted = _Pool(capacity)
+        self._overflow = _Pool(capacity)
         self._clock = clock
         # Per address, longest idle first. The value is the time at which the grace period ends.
         self._idle: dict[str | None, dict[Closable, float]] = {}
-        self._taking: set[Closable] = set()
+        self._sending: set[Closable] = set()
         """The connections in `_idle` whose response is still being sent."""
 
     def __len__(self) -> int:
-        return len(self._inside.open) + len(self._told.open)
+        return len(self._accepted.connections) + len(self._overflow.connections)
 
-    def enter(self, connection: Closable, address: str | None) -> Place:
+    def admit(self, connection: Closable, address: str | None) -> Admission:
         """Count a new connection, evicting an idle one if needed."""
-        self._inside.add(connection, address)
-        if not self._inside.fits(address):
-            idle = self._makes_room(address)
-            if idle is not None:
-                self.leave(idle)
-                idle.force_close()
-        if self._inside.fits(address):
-            self._idle.setdefault(address, {})[connection] = self._clock() + FIRST_REQUEST_SECONDS
-            return Place.INSIDE
-        self._inside.discard(connection)
-        self._told.add(connection, address)
-        return Place.TOLD if self._told.fits(address) else Place.NONE
+        self._accepted.add(connection, address)
+        if not self._accepted.fits(address):
+            victim = self._choose_victim(address)
+            if victim is not None:
+                self.remove(victim)
+                victim.force_close()
+        if self._accepted.fits(address):
+            self._idle.setdefault(address, {})[connection] = self._clock() + GRACE_SECONDS
+            return Admission.ACCEPT
+        self._accepted.discard(connection)
+        self._overflow.add(connection, address)
+        return Admission.REJECT if self._overflow.fits(address) else Admission.DROP
 
-    def rests(self, connection: Closable) -> None:
+    def mark_idle(self, connection: Closable) -> None:
         """Record that the response was sent completely."""
-        self._taking.discard(connection)
-        if connection in self._inside.open:
-            self._idle.setdefault(self._inside.open[connection], {})[connection] = -math.inf
+        self._sending.discard(connection)
+        if connection in self._accepted.connections:
+            self._idle.setdefault(self._accepted.connections[connection], {})[connection] = -math.inf
 
-    def answers(self, connection: Closable) -> None:
+    def mark_sending(self, connection: Closable) -> None:
         """Record that a response is being sent. The connection becomes evictable, in case the client reads slowly."""
-        if connection in self._inside.open:
-            idle = self._idle.setdefault(self._inside.open[connection], {})
-            idle[connection] = self._clock() + FIRST_REQUEST_SECONDS
-            self._taking.add(connection)
+        if connection in self._accepted.connections:
+            idle = self._idle.setdefault(self._accepted.connections[connection], {})
+            idle[connection] = self._clock() + GRACE_SECONDS
+            self._sending.add(connection)
 
-    def works(self, connection: Closable) -> None:
+    def mark_busy(self, connection: Closable) -> None:
         """Protect the connection from eviction while its request is handled."""
-        self._taking.discard(connection)
-        address = self._inside.open.get(connection)
+        self._sending.discard(connection)
+        address = self._accepted.connections.get(connection)
         idle = self._idle.get(address)
         if idle is not None:
             idle.pop(connection, None)
             if not idle:
                 del self._idle[address]
 
-    def leave(self, connection: Closable) -> None:
+    def remove(self, connection: Closable) -> None:
         """Stop counting a connection. Idempotent."""
-        self.works(connection)
-        self._inside.discard(connection)
-        self._told.discard(connection)
+        self.mark_busy(connection)
+        self._accepted.discard(connection)
+        self._overflow.discard(connection)
 
-    def _makes_room(self, address: str | None) -> Closable | None:
+    def _choose_victim(self, address: str | None) -> Closable | None:
         """Return the connection to evict, if any, for an already counted one from `address`."""
-        now, too_many = self._clock(), self._inside.too_many(address)
-        if self._idle and not too_many:
-            heaviest = max(self._idle, key=self._inside.of.__getitem__)
-            if self._inside.of[heaviest] > self._inside.of[address]:
-                return _first(self._idle[heaviest].items())
-        mine = self._idle.get(address, {})
+        now, exceeds_share = self._clock(), self._accepted.exceeds_share(address)
+        if self._idle and not exceeds_share:
+            heaviest = max(self._idle, key=self._accepted.per_address.__getitem__)
+            if self._accepted.per_address[heaviest] > self._accepted.per_address[address]:
+                return _longest_idle(self._idle[heaviest].items())
+        own_idle = self._idle.get(address, {})
         # An address that has idle connections, or half of the capacity, can only evict its own.
-        own = too_many or any(since <= now or each not in self._taking for each, since in mine.items())
-        crowds = [mine] if own else self._idle.values()
-        return _first((each, since) for idle in crowds for each, since in idle.items() if since <= now)
+        evict_own = exceeds_share or any(
+            evictable_at <= now or candidate not in self._sending for candidate, evictable_at in own_idle.items()
+        )
+        groups = [own_idle] if evict_own else self._idle.values()
+        return _longest_idle(
+            (candidate, evictable_at)
+            for idle in groups
+            for candidate, evictable_at in idle.items()
+            if evictable_at <= now
+        )
 
 
-def _first(idle: Iterable[tuple[Closable, float]]) -> Closable | None:
+def _longest_idle(idle: Iterable[tuple[Closable, float]]) -> Closable | None:
     """Return the longest idle connection, preferring any that is not still sending."""
     return min(idle, key=itemgetter(1), default=(None, 0.0))[0]

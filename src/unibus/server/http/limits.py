@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 BURST_SECONDS = 10
 """A rate limit allows a burst of this many seconds' worth of requests."""
-BODY_SECONDS = 30.0
+BODY_TIMEOUT = 30.0
 """Seconds allowed for reading a body. Blob parts get more, depending on their size."""
-HELD_BODIES = 64 * 2**20
+MAX_IN_FLIGHT_BYTES = 64 * 2**20
 """Total size of one user's incomplete request bodies, excluding blob parts."""
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class HttpLimits:
     """Sizes in bytes, times in seconds, rates in requests per second. A rate of 0 means no limit."""
 
     target: int = 4096  # path and query
@@ -23,8 +23,8 @@ class Limits:
     headers: int = 64
     record_body: int = 131_072
     sealed_body: int = 32 * 2**20  # enough for the sealed keys of 10,000 members
-    held_bodies: int = HELD_BODIES
-    body_seconds: float = BODY_SECONDS
+    held_bodies: int = MAX_IN_FLIGHT_BYTES
+    body_seconds: float = BODY_TIMEOUT
     request_seconds: float = 60.0  # from headers to response, except blob transfers
     idle_seconds: float = 75.0  # to send the next request's headers, or to read any of a response
     linger_seconds: float = 2.0  # time spent draining a rejected body, so that the client sees the response
@@ -33,5 +33,5 @@ class Limits:
     appends_per_user: int = 10  # low, because records are stored permanently
     append_burst: int = 2000
     rate_per_address: int = 500  # loopback is exempt, since it may be a proxy
-    refusal_cost: int = 10  # a failed authentication or a TLS handshake counts as this many requests
-    remembered: int = 100_000  # users, and addresses, that are tracked; under 20 MB
+    penalty_cost: int = 10  # a failed authentication or a TLS handshake counts as this many requests
+    max_buckets: int = 100_000  # users, and addresses, that are tracked; under 20 MB

@@ -12,10 +12,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from unibus.errors import UnibusError
+from unibus.model.api.health import BrokerStatus
 from unibus.model.directory import Directory
-from unibus.model.health import BrokerStatus
-from unibus.server.http.operations import Answer, Asker, Operation
-from unibus.server.services.audit import ACTOR, NOBODY
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.services.audit import ACTOR, ANONYMOUS
 
 AUTH_STATUSES = {401, 403}
 
@@ -81,10 +81,10 @@ class Metrics:
         """Export the current state of the directory and the broker at every scrape."""
         self.registry.register(_StateCollector(directory, broker_status))
 
-    def begins(self, request: web.Request) -> None:
+    def on_start(self, request: web.Request) -> None:
         """Do nothing: requests are counted when they finish."""
 
-    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
+    def on_finish(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
         """Record a request's status, duration and authentication outcome."""
         # Label by route pattern: paths contain room ids, and a client can invent any number of them.
         resource = request.match_info.route.resource
@@ -92,10 +92,10 @@ class Metrics:
         self._requests.labels(route, status).inc()
         self._duration.labels(route).observe(seconds)
         if "Signature" in request.headers or status == 401:
-            proven = ACTOR.get() != NOBODY
-            if error is not None and (status in AUTH_STATUSES or not proven):
+            authenticated = ACTOR.get() != ANONYMOUS
+            if error is not None and (status in AUTH_STATUSES or not authenticated):
                 self._auth.labels(error.code).inc()
-            elif proven:
+            elif authenticated:
                 self._auth.labels("ok").inc()
 
     def operation(self) -> Operation:
@@ -109,7 +109,7 @@ class Metrics:
             "GET",
             "/metrics",
             metrics,
-            Asker.ANYBODY,
-            [Answer(200, "Metrics in the text format", "text/plain")],
-            head=True,
+            Auth.NONE,
+            [ResponseSpec(200, "Metrics in the text format", "text/plain")],
+            allow_head=True,
         )

@@ -15,9 +15,9 @@ from unibus.errors import NonceUnknownError
 
 HEADER = istr(NONCE_HEADER)
 """Carries the current server nonce in every response."""
-MOST = 50_000
+MAX_CLAIMS = 50_000
 """Requests after which the nonce is rotated. The claims of each of the two valid nonces take about 4 MB."""
-SECONDS = 120.0
+ROTATION_INTERVAL = 120.0
 """Seconds after which the nonce is rotated. Older signatures have expired by then."""
 
 
@@ -29,21 +29,21 @@ class ServerNonces:
         random: Callable[[int], bytes],
         clock: Callable[[], float],
         *,
-        most: int = MOST,
-        seconds: float = SECONDS,
+        max_claims: int = MAX_CLAIMS,
+        rotation_interval: float = ROTATION_INTERVAL,
     ) -> None:
         self._random = random
         self._clock = clock
-        self._most = most
-        self._seconds = seconds
+        self._max_claims = max_claims
+        self._rotation_interval = rotation_interval
         self._claims: dict[str, set[int]] = {}
-        self._begin()
+        self._rotate()
 
-    def newest(self) -> str:
+    def current(self) -> str:
         """Return the nonce to issue: 128 random bits in base64url, normally valid for a full rotation interval."""
-        if self._clock() - self._began >= self._seconds and any(self._claims.values()):
-            self._begin()
-        return self._newest
+        if self._clock() - self._rotated_at >= self._rotation_interval and any(self._claims.values()):
+            self._rotate()
+        return self._current
 
     def check(self, server_nonce: str) -> None:
         """Check that `server_nonce` is still valid.
@@ -67,18 +67,18 @@ class ServerNonces:
         self.check(server_nonce)
         # Storing only a hash saves memory. It is stable within the process, so no replay is missed. A collision rejects
         # one valid request in 10^14, and cannot be provoked because nonces are unpredictable.
-        name = hash((user, nonce))
+        key = hash((user, nonce))
         claims = self._claims[server_nonce]
-        if name in claims:
+        if key in claims:
             return False
-        claims.add(name)
-        self._claimed += 1  # counts both nonces, so that the older one's claims are bounded too
-        if self._claimed >= self._most:
-            self._begin()
+        claims.add(key)
+        self._claim_count += 1  # counts both nonces, so that the older one's claims are bounded too
+        if self._claim_count >= self._max_claims:
+            self._rotate()
         return True
 
-    def _begin(self) -> None:
-        self._newest, self._began, self._claimed = b64u(self._random(16)), self._clock(), 0
-        self._claims[self._newest] = set()
+    def _rotate(self) -> None:
+        self._current, self._rotated_at, self._claim_count = b64u(self._random(16)), self._clock(), 0
+        self._claims[self._current] = set()
         while len(self._claims) > 2:
             del self._claims[next(iter(self._claims))]

@@ -8,11 +8,11 @@ from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
 from unibus.errors import PROBLEM_PREFIX, UnibusError
-from unibus.model.problem import CONTENT_TYPE, Problem
-from unibus.server.http.operations import Answer, Asker, Operation, Parameter
+from unibus.model.api.problem import CONTENT_TYPE, Problem
+from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
 from unibus.server.http.parameters import IF_NONE_MATCH
 
-_ABOUT = """\
+_DESCRIPTION = """\
 The control plane of a unibus node: users, room membership, sealed room keys and encrypted blobs. Messages are sent over
 NATS, not through this API.
 
@@ -22,8 +22,8 @@ Errors are problem details (RFC 9457). Statuses 405 and 417 have the type `about
 blobs, are compressed from 1 KiB up if the client accepts gzip.
 """
 
-_SCHEMES = {
-    Asker.USER: (
+_SECURITY_SCHEMES = {
+    Auth.USER: (
         "signature",
         {
             "type": "http",
@@ -37,7 +37,7 @@ _SCHEMES = {
             "write. See “Signed requests” in the protocol reference for details and test vectors.",
         },
     ),
-    Asker.INVITED: (
+    Auth.INVITE: (
         "invite",
         {
             "type": "http",
@@ -45,7 +45,7 @@ _SCHEMES = {
             "description": "As `signature`, signed with the invite's key instead of a user's.",
         },
     ),
-    Asker.FOUNDER: (
+    Auth.BOOTSTRAP: (
         "bootstrap",
         {
             "type": "http",
@@ -61,87 +61,87 @@ _PROBLEM_HEADERS: Mapping[int, tuple[str, str]] = {
 }
 
 
-def describe(operations: Sequence[Operation], version: str) -> dict[str, Any]:
+def build_document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
     """Return the JSON-serializable OpenAPI document."""
     models: set[type[BaseModel]] = {Problem}
     for operation in operations:
-        bodies = (operation.takes, *(answer.body for answer in operation.answers))
+        bodies = (operation.request_body, *(response.body for response in operation.responses))
         models.update(body for body in bodies if isinstance(body, type))
     ordered = sorted(models, key=lambda model: model.__name__)
-    _, found = models_json_schema(
+    _, schemas = models_json_schema(
         [(model, "validation") for model in ordered], ref_template="#/components/schemas/{model}"
     )
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
         methods = paths.setdefault(operation.path, {})
         methods[operation.method.lower()] = _operation(operation)
-        if operation.head:
-            methods["head"] = _headless(methods["get"])
+        if operation.allow_head:
+            methods["head"] = _head_operation(methods["get"])
     return {
         "openapi": "3.1.0",
         "info": {
             "title": "unibus control plane",
             "version": version,
-            "description": _ABOUT,
+            "description": _DESCRIPTION,
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],
         "paths": paths,
-        "components": {"schemas": found["$defs"], "securitySchemes": dict(_SCHEMES.values())},
+        "components": {"schemas": schemas["$defs"], "securitySchemes": dict(_SECURITY_SCHEMES.values())},
     }
 
 
 def _operation(operation: Operation) -> dict[str, Any]:
-    summary, _, more = operation.text.partition("\n\n")
-    made: dict[str, Any] = {
+    summary, _, details = operation.description.partition("\n\n")
+    spec: dict[str, Any] = {
         "operationId": operation.name,
         "summary": " ".join(summary.split()),
-        "security": [{_SCHEMES[operation.asker][0]: []}] if operation.asker in _SCHEMES else [],
+        "security": [{_SECURITY_SCHEMES[operation.auth][0]: []}] if operation.auth in _SECURITY_SCHEMES else [],
         "responses": {
-            **{str(answer.status): _answer(answer) for answer in operation.answers},
-            **_refusals(operation),
+            **{str(response.status): _response(response) for response in operation.responses},
+            **_error_responses(operation),
         },
     }
     parameters = list(operation.parameters)
-    if operation.tagged:
+    if operation.etag:
         parameters.append(IF_NONE_MATCH)
-        made["responses"]["200"]["headers"] = {"ETag": _header("Strong validator for this response")}
-        made["responses"]["304"] = {"description": "Not modified"}
-    if more:
-        made["description"] = " ".join(more.split())
+        spec["responses"]["200"]["headers"] = {"ETag": _header("Strong validator for this response")}
+        spec["responses"]["304"] = {"description": "Not modified"}
+    if details:
+        spec["description"] = " ".join(details.split())
     if parameters:
-        made["parameters"] = [_parameter(parameter) for parameter in parameters]
-    if operation.takes is not None:
-        made["requestBody"] = {"required": True, "content": _content(operation.takes)}
-    return made
+        spec["parameters"] = [_parameter(parameter) for parameter in parameters]
+    if operation.request_body is not None:
+        spec["requestBody"] = {"required": True, "content": _content(operation.request_body)}
+    return spec
 
 
-def _headless(operation: dict[str, Any]) -> dict[str, Any]:
+def _head_operation(operation: dict[str, Any]) -> dict[str, Any]:
     """Derive the HEAD operation from a GET by removing the response bodies."""
-    bare = {
-        status: {name: value for name, value in answer.items() if name != "content"}
-        for status, answer in operation["responses"].items()
+    responses = {
+        status: {name: value for name, value in response.items() if name != "content"}
+        for status, response in operation["responses"].items()
     }
-    return {**operation, "operationId": f"{operation['operationId']}_head", "responses": bare}
+    return {**operation, "operationId": f"{operation['operationId']}_head", "responses": responses}
 
 
 def _parameter(parameter: Parameter) -> dict[str, Any]:
     return {
         "name": parameter.name,
-        "in": parameter.place,
+        "in": parameter.location,
         "required": parameter.required,
-        "description": parameter.text,
-        "schema": parameter.form,
+        "description": parameter.description,
+        "schema": parameter.schema,
     }
 
 
-def _answer(answer: Answer) -> dict[str, Any]:
-    made: dict[str, Any] = {"description": answer.text}
-    if answer.body is not None:
-        made["content"] = _content(answer.body)
-    if answer.headers:
-        made["headers"] = {name: _header(text) for name, text in answer.headers.items()}
-    return made
+def _response(response: ResponseSpec) -> dict[str, Any]:
+    spec: dict[str, Any] = {"description": response.description}
+    if response.body is not None:
+        spec["content"] = _content(response.body)
+    if response.headers:
+        spec["headers"] = {name: _header(text) for name, text in response.headers.items()}
+    return spec
 
 
 def _header(text: str) -> dict[str, Any]:
@@ -154,30 +154,34 @@ def _content(body: type[BaseModel] | str) -> dict[str, Any]:
     return {"application/json": {"schema": {"$ref": f"#/components/schemas/{body.__name__}"}}}
 
 
-def _refusals(operation: Operation) -> dict[str, dict[str, Any]]:
+def _error_responses(operation: Operation) -> dict[str, dict[str, Any]]:
     by_status: dict[int, list[type[UnibusError]]] = {400: []}
-    for problem in operation.all_problems():
+    for problem in operation.all_errors():
         by_status.setdefault(problem.status, []).append(problem)
     # A status that is also a regular response, such as 503 from /healthz, lists both bodies.
-    spoken_for = {answer.status: answer for answer in operation.answers}
-    return {str(status): _refusal(status, by_status[status], spoken_for.get(status)) for status in sorted(by_status)}
+    declared = {response.status: response for response in operation.responses}
+    return {
+        str(status): _error_response(status, by_status[status], declared.get(status)) for status in sorted(by_status)
+    }
 
 
-def _refusal(status: int, problems: Iterable[type[UnibusError]], other: Answer | None) -> dict[str, Any]:
-    listed = list(problems)
-    kinds = [PROBLEM_PREFIX + problem.code for problem in listed]
-    said = [f"`{problem.code}`: {problem.title}" for problem in listed]
+def _error_response(
+    status: int, problems: Iterable[type[UnibusError]], declared: ResponseSpec | None
+) -> dict[str, Any]:
+    errors = list(problems)
+    types = [PROBLEM_PREFIX + problem.code for problem in errors]
+    descriptions = [f"`{problem.code}`: {problem.title}" for problem in errors]
     if status == 400:
-        kinds.append("about:blank")
-        said.append("`about:blank`: malformed HTTP request")
-    narrowed = {"type": "object", "properties": {"type": {"enum": kinds}, "status": {"const": status}}}
+        types.append("about:blank")
+        descriptions.append("`about:blank`: malformed HTTP request")
+    narrowed = {"type": "object", "properties": {"type": {"enum": types}, "status": {"const": status}}}
     schema = {"allOf": [{"$ref": f"#/components/schemas/{Problem.__name__}"}, narrowed]}
-    text = [other.text] if other is not None else [HTTPStatus(status).phrase]
-    made: dict[str, Any] = {"description": "\n".join((*text, *(f"- {line}" for line in said)))}
-    made["content"] = {CONTENT_TYPE: {"schema": schema}} | (
-        _content(other.body) if other is not None and other.body is not None else {}
+    text = [declared.description] if declared is not None else [HTTPStatus(status).phrase]
+    spec: dict[str, Any] = {"description": "\n".join((*text, *(f"- {line}" for line in descriptions)))}
+    spec["content"] = {CONTENT_TYPE: {"schema": schema}} | (
+        _content(declared.body) if declared is not None and declared.body is not None else {}
     )
     if status in _PROBLEM_HEADERS:
-        name, meaning = _PROBLEM_HEADERS[status]
-        made["headers"] = {name: _header(meaning)}
-    return made
+        name, description = _PROBLEM_HEADERS[status]
+        spec["headers"] = {name: _header(description)}
+    return spec

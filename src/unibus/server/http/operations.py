@@ -36,9 +36,9 @@ from unibus.errors import (
 )
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-Problems = tuple[type[UnibusError], ...]
+ErrorTypes = tuple[type[UnibusError], ...]
 
-_ANY: Problems = (
+_COMMON_ERRORS: ErrorTypes = (
     UnibusError,
     UriTooLongError,
     HeadersTooLargeError,
@@ -46,8 +46,8 @@ _ANY: Problems = (
     TooManyConnectionsError,
     ServerTimeoutError,
 )
-_BODY: Problems = (InvalidInputError, ListTooLongError, TooLargeError, RequestTimeoutError)
-_SIGNED: Problems = (
+_BODY_ERRORS: ErrorTypes = (InvalidInputError, ListTooLongError, TooLargeError, RequestTimeoutError)
+_SIGNATURE_ERRORS: ErrorTypes = (
     SignatureMissingError,
     SignatureInvalidError,
     SignatureStaleError,
@@ -62,22 +62,22 @@ _SIGNED: Problems = (
 )
 
 
-class Asker(Enum):
+class Auth(Enum):
     """The authentication that an operation requires."""
 
-    ANYBODY = "none"
-    FOUNDER = "bootstrap"
-    INVITED = "invite"
+    NONE = "none"
+    BOOTSTRAP = "bootstrap"
+    INVITE = "invite"
     USER = "user"
 
     @property
-    def problems(self) -> Problems:
+    def errors(self) -> ErrorTypes:
         """The errors that this kind of authentication can raise."""
         match self:
-            case Asker.USER:
-                return (*_SIGNED, UnknownUserError)
-            case Asker.INVITED:
-                return (*_SIGNED, InviteUnknownError)
+            case Auth.USER:
+                return (*_SIGNATURE_ERRORS, UnknownUserError)
+            case Auth.INVITE:
+                return (*_SIGNATURE_ERRORS, InviteUnknownError)
             case _:
                 return ()
 
@@ -87,18 +87,18 @@ class Parameter:
     """A path, query or header parameter, with its JSON schema."""
 
     name: str
-    place: str
-    text: str
-    form: Mapping[str, object]
+    location: str
+    description: str
+    schema: Mapping[str, object]
     required: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ResponseSpec:
     """A regular response. `body` is a model, or a media type for other content."""
 
     status: int
-    text: str
+    description: str
     body: type[BaseModel] | str | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
 
@@ -118,14 +118,14 @@ class Operation:
     method: str
     path: str
     handler: Handler
-    asker: Asker
-    answers: Sequence[Answer]
-    takes: type[BaseModel] | str | None = None
+    auth: Auth
+    responses: Sequence[ResponseSpec]
+    request_body: type[BaseModel] | str | None = None
     parameters: Sequence[Parameter] = ()
-    problems: Problems = ()
-    tagged: bool = False
-    head: bool = False
-    moves_blobs: bool = False
+    errors: ErrorTypes = ()
+    etag: bool = False
+    allow_head: bool = False
+    long_running: bool = False
 
     @property
     def name(self) -> str:
@@ -133,13 +133,13 @@ class Operation:
         return self.handler.__name__
 
     @property
-    def text(self) -> str:
+    def description(self) -> str:
         """The handler's docstring."""
         return inspect.getdoc(self.handler) or ""
 
-    def all_problems(self) -> Problems:
+    def all_errors(self) -> ErrorTypes:
         """Return every error that the operation can respond with."""
-        body = _BODY if self.takes else ()
-        found = (*_ANY, *self.asker.problems, *body, *self.problems)
+        body = _BODY_ERRORS if self.request_body else ()
+        errors = (*_COMMON_ERRORS, *self.auth.errors, *body, *self.errors)
         # In a cluster, any store access can fail for lack of a quorum.
-        return tuple(dict.fromkeys((*found, NoQuorumError) if StorageUnavailableError in found else found))
+        return tuple(dict.fromkeys((*errors, NoQuorumError) if StorageUnavailableError in errors else errors))

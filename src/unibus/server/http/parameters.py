@@ -3,28 +3,28 @@
 from collections.abc import Mapping
 
 from unibus.errors import InvalidInputError, ListTooLongError
+from unibus.model.api.schemas import MAX_PAGE_SIZE
 from unibus.model.names import ROOM_ID
-from unibus.model.wire import PAGE
 from unibus.server.http.operations import Parameter
 
 MAX_SEQUENCE = 2**31
 MAX_ENTRY = 2**53
-LONGEST_WAIT = 25  # for long-polling the audit log
-_BLOB = "[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]"
+MAX_WAIT_SECONDS = 25  # for long-polling the audit log
+_BLOB_ID_PATTERN = "[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]"
 
 ROOM = Parameter("room", "path", "Room id", {"type": "string", "pattern": f"^{ROOM_ID.pattern}$"}, required=True)
 BLOB = Parameter(
     "blob",
     "path",
     "SHA-256 of the encrypted blob, in base64url",
-    {"type": "string", "pattern": f"^{_BLOB}$"},
+    {"type": "string", "pattern": f"^{_BLOB_ID_PATTERN}$"},
     required=True,
 )
 UPLOAD = Parameter(
     "blob",
     "path",
     "Upload id: the blob id, or 32 random bytes in base64url",
-    BLOB.form,
+    BLOB.schema,
     required=True,
 )
 AFTER = Parameter(
@@ -43,17 +43,19 @@ WAIT = Parameter(
     "wait",
     "query",
     "Seconds to wait for an entry if there is none yet",
-    {"type": "integer", "minimum": 0, "maximum": LONGEST_WAIT, "default": 0},
+    {"type": "integer", "minimum": 0, "maximum": MAX_WAIT_SECONDS, "default": 0},
 )
 AFTER_ROOM = Parameter(
     "after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({ROOM_ID.pattern})?$"}
 )
-AFTER_BLOB = Parameter("after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({_BLOB})?$"})
+AFTER_BLOB = Parameter(
+    "after", "query", "`next` of the previous page", {"type": "string", "pattern": f"^({_BLOB_ID_PATTERN})?$"}
+)
 LIMIT = Parameter(
     "limit",
     "query",
     "Maximum number of items",
-    {"type": "integer", "minimum": 0, "maximum": PAGE, "default": PAGE},
+    {"type": "integer", "minimum": 0, "maximum": MAX_PAGE_SIZE, "default": MAX_PAGE_SIZE},
 )
 OFFSET = Parameter(
     "offset",
@@ -66,14 +68,14 @@ THROUGH = Parameter(
     "through",
     "query",
     "SHA-256 (base64url) of the encrypted blob up to the end of this part; makes Content-Digest optional",
-    {"type": "string", "pattern": f"^{_BLOB}$"},
+    {"type": "string", "pattern": f"^{_BLOB_ID_PATTERN}$"},
 )
 RANGE = Parameter("Range", "header", "A single byte range (RFC 9110 section 14.2)", {"type": "string"})
 IF_RANGE = Parameter("If-Range", "header", "The blob's ETag", {"type": "string"})
 IF_NONE_MATCH = Parameter("If-None-Match", "header", "ETag of a cached response", {"type": "string"})
 
 
-def number(query: Mapping[str, str], name: str, default: int | None, top: int) -> int:
+def query_int(query: Mapping[str, str], name: str, default: int | None, maximum: int) -> int:
     """Parse an integer query parameter from 0 to `maximum`. It is required if `default` is None.
 
     Raises:
@@ -82,13 +84,13 @@ def number(query: Mapping[str, str], name: str, default: int | None, top: int) -
     text = query.get(name)
     if text is None and default is not None:
         return default
-    found = int(text) if text and len(text) <= 16 and text.isascii() and text.isdigit() else None
-    if found is None or found > top:
-        kind = ListTooLongError if found is not None and name == "limit" else InvalidInputError
-        raise kind(f"the parameter {name!r} must be an integer from 0 to {top}")
-    return found
+    value = int(text) if text and len(text) <= 16 and text.isascii() and text.isdigit() else None
+    if value is None or value > maximum:
+        error_type = ListTooLongError if value is not None and name == "limit" else InvalidInputError
+        raise error_type(f"the parameter {name!r} must be an integer from 0 to {maximum}")
+    return value
 
 
 def page_size(query: Mapping[str, str]) -> int:
     """Parse the `limit` query parameter."""
-    return max(1, number(query, "limit", PAGE, PAGE))
+    return max(1, query_int(query, "limit", MAX_PAGE_SIZE, MAX_PAGE_SIZE))

@@ -16,12 +16,12 @@ from aiohttp import ClientConnectionResetError, hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
 from unibus.errors import NotFoundError, TooLargeError, TooManyConnectionsError, UnibusError
-from unibus.model.problem import CONTENT_TYPE, plain_problem, to_problem
-from unibus.server.services.log_throttle import Allowance
+from unibus.model.api.problem import CONTENT_TYPE, plain_problem, to_problem
+from unibus.server.services.log_throttle import LogBudget
 
-LEFT = 499
+CLIENT_CLOSED_REQUEST = 499
 """The status recorded when a client disconnects before the response is complete, as in nginx."""
-FAILED_AT_ONCE = 60
+FAILURE_LOG_LIMIT = 60
 """Failures of one kind that are logged in a burst, and per hour after that. In an outage, every request fails."""
 
 
@@ -32,7 +32,7 @@ def problem_response(error: UnibusError) -> web.Response:
     retry_after = error.extra.get("retry_after")
     if isinstance(retry_after, float):
         headers[hdrs.RETRY_AFTER] = str(math.ceil(retry_after))
-    return _answer(error.status, to_problem(error), headers)
+    return _response(error.status, to_problem(error), headers)
 
 
 def _from_http_exception(error: web.HTTPException) -> web.Response:
@@ -52,20 +52,20 @@ def _from_http_exception(error: web.HTTPException) -> web.Response:
 
 def plain_response(status: int, detail: str, headers: Mapping[str, str] | None = None) -> web.Response:
     """Create a problem response of type `about:blank`."""
-    return _answer(status, plain_problem(status, detail), headers or {})
+    return _response(status, plain_problem(status, detail), headers or {})
 
 
-class Watcher(Protocol):
+class RequestObserver(Protocol):
     """Hooks that run before and after every request."""
 
-    def begins(self, request: web.Request) -> None:
+    def on_start(self, request: web.Request) -> None:
         """Observe a new request.
 
         Raises:
             UnibusError: To reject the request.
         """
 
-    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
+    def on_finish(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
         """Observe a request's outcome. Must not raise.
 
         Args:
@@ -78,8 +78,8 @@ class Watcher(Protocol):
 
 def error_middleware(
     log: structlog.stdlib.BoundLogger,
-    incident: Callable[[], str],
-    *watchers: Watcher,
+    new_incident_id: Callable[[], str],
+    *observers: RequestObserver,
     clock: Callable[[], float] = time.perf_counter,
 ) -> Middleware:
     """Create the middleware that converts errors to responses.
@@ -90,39 +90,39 @@ def error_middleware(
         *observers: Called in order before a request and in reverse order after it, even if one rejects it.
         clock: Returns monotonic seconds.
     """
-    failures = _Failures(log, incident)
+    failures = _FailureLog(log, new_incident_id)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        began = clock()
-        status, refused = 500, None
+        started_at = clock()
+        status, failure = 500, None
         try:
-            for watcher in watchers:
-                watcher.begins(request)
+            for observer in observers:
+                observer.on_start(request)
             response = await handler(request)
             status = response.status
         except UnibusError as error:
-            status, refused = error.status, error
+            status, failure = error.status, error
             if status >= 500:
-                failures.note(error, request, began)
-            _check_nothing_is_out(request)
+                failures.log_expected(error, request, started_at)
+            _abort_if_started(request)
             return problem_response(error)
         except web.HTTPException as error:
             status = error.status
             error.__traceback__ = None  # break the cycle: request -> routing error -> traceback -> request
-            _check_nothing_is_out(request)
+            _abort_if_started(request)
             return _from_http_exception(error)
         except ClientConnectionResetError:
-            status = LEFT
+            status = CLIENT_CLOSED_REQUEST
         except Exception:  # noqa: BLE001 - every request gets a response
-            return failures.broken(request, began)
+            return failures.handle_unexpected(request, started_at)
         else:
             return response
         finally:
-            seconds = clock() - began
-            for watcher in reversed(watchers):
-                watcher.ends(request, status, refused, seconds)
-            refused = None  # break the cycle between this frame and the error's traceback
+            seconds = clock() - started_at
+            for observer in reversed(observers):
+                observer.on_finish(request, status, failure, seconds)
+            failure = None  # break the cycle between this frame and the error's traceback
         # The client left. Raising inside the except block would chain the original error, and aiohttp's reference cycle
         # would then keep the unsent data in memory.
         raise ConnectionAbortedError
@@ -130,43 +130,43 @@ def error_middleware(
     return middleware
 
 
-class _Failures:
+class _FailureLog:
     """Logs server errors at a limited rate."""
 
-    def __init__(self, log: structlog.stdlib.BoundLogger, incident: Callable[[], str]) -> None:
+    def __init__(self, log: structlog.stdlib.BoundLogger, new_incident_id: Callable[[], str]) -> None:
         self._log = log
-        self._incident = incident
-        self._allowed: defaultdict[str, Allowance] = defaultdict(lambda: Allowance(FAILED_AT_ONCE))
+        self._new_incident_id = new_incident_id
+        self._throttles: defaultdict[str, LogBudget] = defaultdict(lambda: LogBudget(FAILURE_LOG_LIMIT))
 
-    def note(self, error: UnibusError, request: web.Request, now: float) -> None:
+    def log_expected(self, error: UnibusError, request: web.Request, now: float) -> None:
         """Log an expected error, unless there were too many of the same kind."""
         if isinstance(error, TooManyConnectionsError):
             return  # anyone can cause this, so it is only counted in /metrics
-        left_out = self._allowed[error.code].note(now)
-        if left_out is not None:
-            told = {"method": request.method, "path": request.path, "error": error.message}
-            self._log.warning("request failed", **told, suppressed=left_out)
+        suppressed = self._throttles[error.code].register(now)
+        if suppressed is not None:
+            fields = {"method": request.method, "path": request.path, "error": error.message}
+            self._log.warning("request failed", **fields, suppressed=suppressed)
 
-    def broken(self, request: web.Request, now: float) -> web.Response:
+    def handle_unexpected(self, request: web.Request, now: float) -> web.Response:
         """Log the exception being handled and return a 500 response."""
-        left_out = self._allowed[UnibusError.code].note(now)
-        if left_out is None:  # a client that can trigger the bug must not fill the disk
-            _check_nothing_is_out(request)
+        suppressed = self._throttles[UnibusError.code].register(now)
+        if suppressed is None:  # a client that can trigger the bug must not fill the disk
+            _abort_if_started(request)
             return problem_response(UnibusError("internal server error; the server log has earlier occurrences"))
-        number = self._incident()
-        told = {"method": request.method, "path": request.path}
-        self._log.exception("unhandled error", incident=number, **told, suppressed=left_out)
-        _check_nothing_is_out(request)
-        message = f"internal server error; ask the operator to look up incident {number} in the log"
-        return problem_response(UnibusError(message, incident=number))
+        incident_id = self._new_incident_id()
+        fields = {"method": request.method, "path": request.path}
+        self._log.exception("unhandled error", incident=incident_id, **fields, suppressed=suppressed)
+        _abort_if_started(request)
+        message = f"internal server error; ask the operator to look up incident {incident_id} in the log"
+        return problem_response(UnibusError(message, incident=incident_id))
 
 
-def _check_nothing_is_out(request: web.Request) -> None:
+def _abort_if_started(request: web.Request) -> None:
     """Abort the connection if the response has started, since nothing else can signal the failure."""
     if request.writer.output_size > 0:
         raise ConnectionAbortedError from None
 
 
-def _answer(status: int, members: Mapping[str, object], headers: Mapping[str, str]) -> web.Response:
-    own = {hdrs.CONTENT_TYPE: CONTENT_TYPE, hdrs.CACHE_CONTROL: "no-store", **headers}
-    return web.Response(body=json.dumps(members).encode(), status=status, headers=own)
+def _response(status: int, problem: Mapping[str, object], headers: Mapping[str, str]) -> web.Response:
+    all_headers = {hdrs.CONTENT_TYPE: CONTENT_TYPE, hdrs.CACHE_CONTROL: "no-store", **headers}
+    return web.Response(body=json.dumps(problem).encode(), status=status, headers=all_headers)

@@ -10,7 +10,7 @@ import socket
 import ssl
 from abc import abstractmethod
 
-HANDSHAKE_SECONDS = 5.0
+HANDSHAKE_TIMEOUT = 5.0
 
 
 class PendingConnection(asyncio.Protocol):
@@ -34,39 +34,39 @@ class PendingConnection(asyncio.Protocol):
 class TlsAcceptor(asyncio.Protocol):
     """Hands a new TCP socket to a TLS handshake for `connection`, and tracks the task in `handshakes`."""
 
-    def __init__(self, guest: PendingConnection, tls: ssl.SSLContext, shaking: set[asyncio.Task[None]]) -> None:
-        self._guest, self._tls, self._shaking = guest, tls, shaking
+    def __init__(self, connection: PendingConnection, tls: ssl.SSLContext, handshakes: set[asyncio.Task[None]]) -> None:
+        self._connection, self._tls, self._handshakes = connection, tls, handshakes
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the handshake if the connection is accepted."""
-        held = _second(transport.get_extra_info("socket")) if self._guest.accept(transport) else None
-        if held is not None:
-            handshake = asyncio.create_task(self._shake_hands(held), name="handshake")
-            self._shaking.add(handshake)
-            handshake.add_done_callback(self._shaking.discard)
-            self._guest.handshaking(handshake)
+        sock = _duplicate_socket(transport.get_extra_info("socket")) if self._connection.accept(transport) else None
+        if sock is not None:
+            handshake = asyncio.create_task(self._handshake(sock), name="handshake")
+            self._handshakes.add(handshake)
+            handshake.add_done_callback(self._handshakes.discard)
+            self._connection.handshaking(handshake)
         else:
-            self._guest.release()
+            self._connection.release()
         transport.close()  # the duplicate keeps the socket open
 
-    async def _shake_hands(self, held: socket.socket) -> None:
+    async def _handshake(self, sock: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         try:
             await loop.connect_accepted_socket(
-                lambda: self._guest, held, ssl=self._tls, ssl_handshake_timeout=HANDSHAKE_SECONDS
+                lambda: self._connection, sock, ssl=self._tls, ssl_handshake_timeout=HANDSHAKE_TIMEOUT
             )
         except OSError:
-            self._guest.release()  # failed handshakes are not logged
+            self._connection.release()  # failed handshakes are not logged
         except BaseException:
-            self._guest.release()
+            self._connection.release()
             raise
 
 
-def _second(held: socket.socket) -> socket.socket | None:
+def _duplicate_socket(sock: socket.socket) -> socket.socket | None:
     """Duplicate the socket, or return None if no file descriptor is free."""
     try:
-        second = socket.socket(fileno=os.dup(held.fileno()))
+        duplicate = socket.socket(fileno=os.dup(sock.fileno()))
     except OSError:
         return None
-    second.setblocking(False)
-    return second
+    duplicate.setblocking(False)
+    return duplicate

@@ -13,11 +13,11 @@ from contextvars import ContextVar
 from typing import Literal, NamedTuple
 
 from unibus.crypto.encoding import load_json
-from unibus.crypto.httpsig import WINDOW
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import InvalidInputError, StorageUnavailableError, UnibusError
-from unibus.model.damage import Damage
-from unibus.model.wire import AuditEntry
-from unibus.server.services.log_throttle import Refusals
+from unibus.model.api.damage import Damage
+from unibus.model.api.schemas import AuditEntry
+from unibus.server.services.log_throttle import LogThrottle
 from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Append, Store
 
@@ -27,23 +27,23 @@ ORIGIN: ContextVar[str] = ContextVar("unibus_origin", default="-")
 ACTOR: ContextVar[str] = ContextVar("unibus_actor", default="-")
 """The public nkey of the current user, once authenticated."""
 
-NOBODY = "-"
+ANONYMOUS = "-"
 """The actor recorded when there is no authenticated user."""
 
-WAITING = 10_000
+MAX_PENDING_REJECTIONS = 10_000
 
 Outcome = Literal["ok", "refused"]
 
 
-class _Line(NamedTuple):
+class _PendingEntry(NamedTuple):
     """An unwritten entry, with its throttle key and the number of suppressed rejections that it reports."""
 
     entry: Append
-    counted: str | None
-    left_out: int
+    throttle_key: str | None
+    suppressed: int
 
 
-class Audit:
+class AuditLog:
     """One node's audit log. `clock` returns Unix seconds."""
 
     def __init__(
@@ -53,38 +53,38 @@ class Audit:
         self._store = store
         self._log = f"audit/{node}"
         self._clock = clock
-        self._allowed = Refusals()
-        self._waiting: set[asyncio.Task[None]] = set()
-        self._grown: asyncio.Event | None = None
+        self._throttle = LogThrottle()
+        self._write_tasks: set[asyncio.Task[None]] = set()
+        self._appended: asyncio.Event | None = None
         """Set when an entry is written. Only created if a reader is waiting."""
 
     async def close(self) -> None:
         """Wait for pending entries to be written."""
-        await asyncio.gather(*self._waiting, return_exceptions=True)
+        await asyncio.gather(*self._write_tasks, return_exceptions=True)
 
-    async def done(self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None) -> None:
+    async def record(self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None) -> None:
         """Record a successful action durably.
 
         Raises:
             StorageUnavailableError: The entry cannot be written.
         """
-        with self.entry(action, actor=actor, target=target, **facts) as entry:
+        with self.prepare_entry(action, actor=actor, target=target, **facts) as entry:
             await self._store.append(entry)
 
-    def entry(
+    def prepare_entry(
         self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None
     ) -> contextlib.AbstractContextManager[Append]:
         """Prepare an entry for the caller to store, inside the `with` block, atomically with the change itself."""
-        return self._pending(self._line("ok", action, actor, target, facts, _counted(actor)))
+        return self._track_write(self._build_entry("ok", action, actor, target, facts, _throttle_key(actor)))
 
-    def refused(
+    def record_rejection(
         self,
         action: str,
         error: UnibusError,
         *,
         actor: str,
         target: str | None = None,
-        stranger: bool = False,
+        unknown_client: bool = False,
         **facts: str | int | None,
     ) -> None:
         """Record a rejection in the background, at most once per error and subject to rate limiting.
@@ -97,57 +97,59 @@ class Audit:
             unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
             **facts: Further fields. None values are omitted.
         """
-        if error.noted:
+        if error.audited:
             return
-        error.noted = True
-        counted = None if stranger else _counted(actor)
-        if len(self._waiting) >= WAITING or not self._allowed.take(counted, self._clock()):
+        error.audited = True
+        throttle_key = None if unknown_client else _throttle_key(actor)
+        if len(self._write_tasks) >= MAX_PENDING_REJECTIONS or not self._throttle.try_acquire(
+            throttle_key, self._clock()
+        ):
             return
         reason = {"code": error.code, "reason": error.message[:200]}
-        line = self._line("refused", action, actor, target, facts | reason, counted)
-        task = asyncio.create_task(self._try_to_write(line), name="audit")
-        self._waiting.add(task)
-        task.add_done_callback(self._waiting.discard)
+        pending = self._build_entry("refused", action, actor, target, facts | reason, throttle_key)
+        task = asyncio.create_task(self._try_write(pending), name="audit")
+        self._write_tasks.add(task)
+        task.add_done_callback(self._write_tasks.discard)
 
     async def read(self, after: int, limit: int) -> list[AuditEntry]:
         """Return up to `limit` entries with numbers above `after`."""
-        found = await self._store.entries(self._log, after, limit)
+        entries = await self._store.entries(self._log, after, limit)
         try:
-            return [read_entry(entry.position, entry.value) for entry in found]
+            return [read_entry(entry.position, entry.value) for entry in entries]
         except (InvalidInputError, ValueError) as error:
             self._damage.report(Damage(kind="log", name=self._log, detail="an entry cannot be parsed"))
             raise StorageUnavailableError("the audit log is damaged: run `unibus verify`") from error
 
-    async def wait(self, after: int, seconds: float) -> None:
+    async def wait(self, after: int, timeout: float) -> None:
         """Wait up to `timeout` seconds for an entry with a number above `after`."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout):
                 while True:
-                    grown = self._grown = self._grown or asyncio.Event()
+                    appended = self._appended = self._appended or asyncio.Event()
                     if await self._store.entries(self._log, after, 1):
                         return
-                    await grown.wait()
+                    await appended.wait()
 
-    async def end_now(self) -> None:
+    async def record_clock_correction(self) -> None:
         """Append an entry if the last one is dated in the future. Call this only when the clock is trusted.
 
         A restore requires the clock to be past the last entry, so a future entry on an idle node would block restores.
         """
         last = await self._store.last(self._log)
         ahead = read_entry(last.position, last.value).at - self._clock() if last is not None else 0.0
-        if ahead > WINDOW:
-            await self.done("clock.back", actor=NOBODY, ahead=round(ahead))
+        if ahead > MAX_CLOCK_SKEW:
+            await self.record("clock.back", actor=ANONYMOUS, ahead=round(ahead))
 
-    def _line(
+    def _build_entry(
         self,
         outcome: Outcome,
         action: str,
         actor: str,
         target: str | None,
         facts: Mapping[str, str | int | None],
-        counted: str | None,
-    ) -> _Line:
-        left_out = self._allowed.left_out(counted)
+        throttle_key: str | None,
+    ) -> _PendingEntry:
+        suppressed = self._throttle.pop_suppressed(throttle_key)
         entry: dict[str, object] = {
             "at": round(self._clock(), 3),
             "actor": actor,
@@ -157,32 +159,32 @@ class Audit:
             "outcome": outcome,
             "facts": {name: value for name, value in facts.items() if value is not None},
         }
-        if left_out:
-            entry["left_out"] = left_out
+        if suppressed:
+            entry["left_out"] = suppressed
         # Facts keep their order for display. Text from a request may contain lone surrogates.
         encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
-        return _Line(Append(self._log, None, encoded), counted, left_out)
+        return _PendingEntry(Append(self._log, None, encoded), throttle_key, suppressed)
 
     @contextlib.contextmanager
-    def _pending(self, line: _Line) -> Iterator[Append]:
+    def _track_write(self, pending: _PendingEntry) -> Iterator[Append]:
         """Wake readers if the block succeeds; otherwise carry the suppressed count over to the next entry."""
         try:
-            yield line.entry
+            yield pending.entry
         except BaseException:
-            self._allowed.give_back(line.counted, line.left_out)
+            self._throttle.restore_suppressed(pending.throttle_key, pending.suppressed)
             raise
-        if self._grown is not None:
-            self._grown.set()
-            self._grown = None
+        if self._appended is not None:
+            self._appended.set()
+            self._appended = None
 
-    async def _try_to_write(self, line: _Line) -> None:
+    async def _try_write(self, pending: _PendingEntry) -> None:
         # Best effort: only successful actions are guaranteed an entry.
-        with contextlib.suppress(StorageUnavailableError), self._pending(line) as entry:
+        with contextlib.suppress(StorageUnavailableError), self._track_write(pending) as entry:
             await self._store.append(entry)
 
 
-def _counted(actor: str) -> str | None:
-    return None if actor == NOBODY else actor
+def _throttle_key(actor: str) -> str | None:
+    return None if actor == ANONYMOUS else actor
 
 
 def read_entry(position: int, value: bytes) -> AuditEntry:
@@ -192,6 +194,6 @@ def read_entry(position: int, value: bytes) -> AuditEntry:
         InvalidInputError: The value is not valid JSON.
         ValueError: The value does not match the schema.
     """
-    found = load_json(value)
+    fields = load_json(value)
     # An entry's number is its position in the log.
-    return AuditEntry.model_validate({"number": position, **found} if isinstance(found, dict) else found)
+    return AuditEntry.model_validate({"number": position, **fields} if isinstance(fields, dict) else fields)

@@ -7,15 +7,15 @@ from collections import Counter
 from dataclasses import dataclass
 
 from unibus.errors import QuotaExceededError, TooLargeError, UploadConflictError
-from unibus.server.store.blobs.interface import Place
+from unibus.server.store.blobs.interface import BlobKey
 
-OVERHEAD = 3 * 16_384
+BLOB_OVERHEAD = 3 * 16_384
 """Bytes charged per blob on top of its size, so that tiny blobs cannot exhaust inodes.
 
 Each blob is a directory and two files, and most file systems have one inode per 16 KiB.
 """
 
-OTHERS = 8
+MAX_PEERS = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,29 +27,29 @@ class BlobLimits:
     total: int = 100 << 30
 
 
-class Ledger:
+class QuotaLedger:
     """Tracks the quota usage of each blob and upload."""
 
     def __init__(self, limits: BlobLimits) -> None:
         self._limits = limits
-        self._sizes: dict[Place, int] = {}
+        self._sizes: dict[BlobKey, int] = {}
         self._by_owner: Counter[str] = Counter()
         self.total = 0
-        self._begun: Counter[str] = Counter()  # bytes reserved on this node since the last recount, by owner
+        self._recent: Counter[str] = Counter()  # bytes reserved on this node since the last recount, by owner
 
-    def places(self) -> set[Place]:
+    def tracked_keys(self) -> set[BlobKey]:
         """Return the keys of all tracked blobs and uploads."""
         return set(self._sizes)
 
-    def note(self, place: Place, size: int) -> None:
+    def track(self, key: BlobKey, size: int) -> None:
         """Track existing data, even if it exceeds a quota."""
-        self.release(place)
-        cost = size + OVERHEAD
-        self._sizes[place] = cost
-        self._by_owner[place.owner] += cost
+        self.release(key)
+        cost = size + BLOB_OVERHEAD
+        self._sizes[key] = cost
+        self._by_owner[key.owner] += cost
         self.total += cost
 
-    def reserve(self, place: Place, size: int) -> bool:
+    def reserve(self, key: BlobKey, size: int) -> bool:
         """Reserve space for an upload.
 
         Returns:
@@ -64,38 +64,38 @@ class Ledger:
             raise TooLargeError(
                 f"the blob exceeds this bus's limit of {self._limits.blob} bytes", limit=self._limits.blob
             )
-        cost = size + OVERHEAD
-        if place in self._sizes:
-            if self._sizes[place] != cost:
+        cost = size + BLOB_OVERHEAD
+        if key in self._sizes:
+            if self._sizes[key] != cost:
                 raise UploadConflictError("this upload was started with another size: abort it first", offset=0)
             return False
-        if self._by_owner[place.owner] + cost > self._limits.user:
-            left = max(0, self._limits.user - self._by_owner[place.owner])
+        if self._by_owner[key.owner] + cost > self._limits.user:
+            remaining = max(0, self._limits.user - self._by_owner[key.owner])
             raise QuotaExceededError(
-                f"blob quota exceeded ({left} bytes left): delete some of your blobs", remaining=left
+                f"blob quota exceeded ({remaining} bytes left): delete some of your blobs", remaining=remaining
             )
         if self.total + cost > self._limits.total:
             raise QuotaExceededError("the bus's blob quota is exceeded: delete blobs, or ask the operator to raise it")
-        self.note(place, size)
+        self.track(key, size)
         return True
 
-    def counting(self) -> None:
+    def start_recount(self) -> None:
         """Reset the local reservation counters before a cluster-wide recount."""
-        self._begun.clear()
+        self._recent.clear()
 
-    def unsure(self, place: Place) -> bool:
+    def needs_recount(self, key: BlobKey) -> bool:
         """Count a new local upload and return whether a cluster-wide recount is due.
 
         It is due if a quota would be exceeded had every other node accepted as much since the last recount.
         """
-        self._begun[place.owner] += self._sizes[place]
-        left = self._limits.user - self._by_owner[place.owner], self._limits.total - self.total
-        return self._begun[place.owner] * OTHERS > left[0] or self._begun.total() * OTHERS > left[1]
+        self._recent[key.owner] += self._sizes[key]
+        remaining = self._limits.user - self._by_owner[key.owner], self._limits.total - self.total
+        return self._recent[key.owner] * MAX_PEERS > remaining[0] or self._recent.total() * MAX_PEERS > remaining[1]
 
-    def release(self, place: Place) -> None:
+    def release(self, key: BlobKey) -> None:
         """Release a blob's or upload's space. Idempotent."""
-        cost = self._sizes.pop(place, 0)
+        cost = self._sizes.pop(key, 0)
         self.total -= cost
-        self._by_owner[place.owner] -= cost
-        if not self._by_owner[place.owner]:
-            del self._by_owner[place.owner]
+        self._by_owner[key.owner] -= cost
+        if not self._by_owner[key.owner]:
+            del self._by_owner[key.owner]

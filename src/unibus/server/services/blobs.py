@@ -23,20 +23,20 @@ from unibus.errors import (
     TooLargeError,
     UnibusError,
 )
-from unibus.model.blobs import MAX_MANIFEST, check_blob_id, manifest_purpose
-from unibus.model.room import Room
-from unibus.server.services.audit import Audit
+from unibus.model.blobs import MAX_MANIFEST_BYTES, check_blob_id, manifest_purpose
+from unibus.model.room import VerifiedRoom
+from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.blob_quota import BlobLimits, Ledger
+from unibus.server.services.blob_quota import BlobLimits, QuotaLedger
 from unibus.server.services.state_cache import StateCache
-from unibus.server.store.blobs.interface import BlobStore, Held, Place, Upload
+from unibus.server.store.blobs.interface import BlobInfo, BlobKey, BlobStore, Upload
 
-GRACE = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms
+GRACE_PERIOD = 24 * 3600.0  # seconds to keep idle uploads and the blobs of unknown rooms
 
 log = structlog.stdlib.get_logger("unibus.blobs")
 
 
-class Blobs:
+class BlobService:
     """Stores and serves the blobs of all rooms. Call `recount` before any other method.
 
     `clock` returns Unix seconds, and `shared` means that other nodes write to the same store. Methods that take an
@@ -45,23 +45,23 @@ class Blobs:
 
     def __init__(
         self,
-        books: StateCache,
-        gate: Authorizer,
+        cache: StateCache,
+        authorizer: Authorizer,
         store: BlobStore,
-        audit: Audit,
+        audit: AuditLog,
         clock: Callable[[], float],
         limits: BlobLimits | None = None,
         *,
         shared: bool = False,
     ) -> None:
-        self._books = books
-        self._gate = gate
+        self._cache = cache
+        self._authorizer = authorizer
         self._store = store
         self._audit = audit
         self._clock = clock
-        self._ledger = Ledger(limits or BlobLimits())
+        self._ledger = QuotaLedger(limits or BlobLimits())
         self._shared = shared
-        self._locks: WeakValueDictionary[Place, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[BlobKey, asyncio.Lock] = WeakValueDictionary()
 
     @property
     def stored_bytes(self) -> int:
@@ -70,15 +70,15 @@ class Blobs:
 
     async def recount(self) -> None:
         """Reload quota usage from the store. Call this at startup, and periodically if the store is shared."""
-        self._ledger.counting()
-        known = self._ledger.places()
-        there = await self._store.sizes()
-        for place in known - there.keys():
-            self._ledger.release(place)
-        for place, size in there.items():
-            self._ledger.note(place, size)
+        self._ledger.start_recount()
+        tracked = self._ledger.tracked_keys()
+        sizes = await self._store.sizes()
+        for key in tracked - sizes.keys():
+            self._ledger.release(key)
+        for key, size in sizes.items():
+            self._ledger.track(key, size)
 
-    async def begin(self, actor: str, room: str, blob: str, size: int) -> Upload | Held:
+    async def begin(self, actor: str, room: str, blob: str, size: int) -> Upload | BlobInfo:
         """Start or resume an upload of `size` encrypted bytes.
 
         Returns:
@@ -89,70 +89,70 @@ class Blobs:
             QuotaExceededError: A quota would be exceeded.
             UploadConflictError: The upload was started with a different size.
         """
-        place = await self._writable(actor, room, blob)
-        async with self._counting(place):
-            held = await self._store.find(room, blob)
-            if held is not None:
-                return held
-            new = self._ledger.reserve(place, size)
+        key = await self._authorize_upload(actor, room, blob)
+        async with self._lock_keys(key):
+            info = await self._store.find(room, blob)
+            if info is not None:
+                return info
+            is_new = self._ledger.reserve(key, size)
             try:
-                upload = await self._store.begin(place, size)
-                if new and self._shared and self._ledger.unsure(place):
-                    await self._reserve_again(place, size)
+                upload = await self._store.begin_upload(key, size)
+                if is_new and self._shared and self._ledger.needs_recount(key):
+                    await self._recheck_quota(key, size)
             except UnibusError:
-                await self._count(place)
+                await self._sync_ledger(key)
                 raise
-            held = await self._store.find(room, blob)
-            if held is not None:  # another node just completed it under another upload ID; see `_finish`
-                await self._store.abandon(place)
-                await self._count(place)
-                return held
-            self._ledger.note(place, upload.size)  # `recount` may have missed it
+            info = await self._store.find(room, blob)
+            if info is not None:  # another node just completed it under another upload ID; see `_finish`
+                await self._store.abort_upload(key)
+                await self._sync_ledger(key)
+                return info
+            self._ledger.track(key, upload.size)  # `recount` may have missed it
             return upload
 
-    async def _reserve_again(self, place: Place, size: int) -> None:
+    async def _recheck_quota(self, key: BlobKey, size: int) -> None:
         """Recheck a started upload against cluster-wide usage.
 
         If two nodes do this concurrently, at least one sees the other's upload.
         """
         await self.recount()
-        self._ledger.release(place)
+        self._ledger.release(key)
         try:
-            self._ledger.reserve(place, size)
+            self._ledger.reserve(key, size)
         except QuotaExceededError:
-            await self._store.abandon(place)
+            await self._store.abort_upload(key)
             raise
 
-    async def upload(self, actor: str, room: str, blob: str) -> Upload | Held:
+    async def upload_status(self, actor: str, room: str, blob: str) -> Upload | BlobInfo:
         """Return the actor's upload, or the blob if it already exists.
 
         Raises:
             NotFoundError: Neither exists.
         """
-        place = await self._writable(actor, room, blob)
-        found = await self._store.find(room, blob) or await self._store.upload(place)
-        if found is None:
+        key = await self._authorize_upload(actor, room, blob)
+        existing = await self._store.find(room, blob) or await self._store.get_upload(key)
+        if existing is None:
             raise NotFoundError("no such upload: start it first")
-        return found
+        return existing
 
     async def receive(
         self, actor: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
     ) -> Upload:
         """Store the upload part that starts at `offset`. See `BlobStore.receive` for arguments and errors."""
-        place = await self._writable(actor, room, blob)
+        key = await self._authorize_upload(actor, room, blob)
 
         async def while_writable() -> AsyncIterator[bytes]:
             async for block in blocks:
                 yield block
-            await self._writable(actor, room, blob)  # queueing and receiving the part can take minutes
+            await self._authorize_upload(actor, room, blob)  # queueing and receiving the part can take minutes
 
         try:
-            return await self._store.receive(place, offset, while_writable(), through)
+            return await self._store.write_part(key, offset, while_writable(), through)
         except UnibusError:
-            await self._recount(place)
+            await self._lock_and_sync_ledger(key)
             raise
 
-    async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> Held:
+    async def complete(self, actor: str, room: str, upload: str, manifest: bytes, blob: str | None = None) -> BlobInfo:
         """Turn a fully received upload into a blob.
 
         Args:
@@ -171,160 +171,160 @@ class Blobs:
             UploadConflictError: The upload is incomplete.
             DigestMismatchError: The data does not match the blob ID.
         """
-        place = await self._writable(actor, room, upload)
-        final = place if blob is None else Place(room, check_blob_id(blob), actor)
-        async with self._counting(place, final):
-            held = await self._store.find(room, final.blob)
-            if held is not None:
-                await self._store.abandon(place)
-                await self._count(place)
+        key = await self._authorize_upload(actor, room, upload)
+        blob_key = key if blob is None else BlobKey(room, check_blob_id(blob), actor)
+        async with self._lock_keys(key, blob_key):
+            info = await self._store.find(room, blob_key.blob)
+            if info is not None:
+                await self._store.abort_upload(key)
+                await self._sync_ledger(key)
             else:
-                _check_manifest(await self._gate.room(actor, room), actor, final.blob, manifest)
-                held = await self._finish(place, final, manifest)
-        if held.place == final:  # audit retries too: the first entry may have failed on a full disk
-            await self._audit.done("blob.store", actor=actor, target=final.blob, room=room, size=held.size)
-        return held
+                _check_manifest(await self._authorizer.require_member(actor, room), actor, blob_key.blob, manifest)
+                info = await self._finish(key, blob_key, manifest)
+        if info.key == blob_key:  # audit retries too: the first entry may have failed on a full disk
+            await self._audit.record("blob.store", actor=actor, target=blob_key.blob, room=room, size=info.size)
+        return info
 
-    async def _finish(self, place: Place, final: Place, manifest: bytes) -> Held:
+    async def _finish(self, key: BlobKey, blob_key: BlobKey, manifest: bytes) -> BlobInfo:
         try:
-            held = await self._store.finish(place, manifest, int(self._clock()), final.blob)
+            info = await self._store.finish_upload(key, manifest, int(self._clock()), blob_key.blob)
         except UnibusError:
-            await self._count(place)
-            await self._count(final)
+            await self._sync_ledger(key)
+            await self._sync_ledger(blob_key)
             raise
-        self._ledger.release(place)
-        if held.place == final:
-            self._ledger.note(final, held.size)
-            if place != final:
+        self._ledger.release(key)
+        if info.key == blob_key:
+            self._ledger.track(blob_key, info.size)
+            if key != blob_key:
                 # An upload under the blob's own ID would now share its ledger entry and escape the quota.
-                await self._store.abandon(final)
-        return held
+                await self._store.abort_upload(blob_key)
+        return info
 
-    async def abandon(self, actor: str, room: str, blob: str) -> None:
+    async def abort(self, actor: str, room: str, blob: str) -> None:
         """Abort an upload.
 
         Raises:
             NotFoundError: The actor has no such upload.
         """
-        place = await self._writable(actor, room, blob)
-        if not await self._drop_upload(place):
+        key = await self._authorize_upload(actor, room, blob)
+        if not await self._drop_upload(key):
             raise NotFoundError("no such upload")
 
-    async def find(self, actor: str, room: str, blob: str) -> Held:
+    async def find(self, actor: str, room: str, blob: str) -> BlobInfo:
         """Return a blob's metadata.
 
         Raises:
             NotFoundError: The blob does not exist.
         """
-        await self._gate.room(actor, room)
-        held = await self._store.find(room, check_blob_id(blob))
-        if held is None:
+        await self._authorizer.require_member(actor, room)
+        info = await self._store.find(room, check_blob_id(blob))
+        if info is None:
             raise NotFoundError("no such blob in this room")
-        return held
+        return info
 
-    async def page(self, actor: str, room: str, after: str, limit: int) -> Sequence[Held]:
+    async def list_blobs(self, actor: str, room: str, after: str, limit: int) -> Sequence[BlobInfo]:
         """Return up to `limit` of a room's blobs whose IDs sort after `after`."""
-        await self._gate.room(actor, room)
-        return await self._store.page(room, after, limit)
+        await self._authorizer.require_member(actor, room)
+        return await self._store.list_blobs(room, after, limit)
 
-    async def read(self, actor: str, held: Held, start: int, stop: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, actor: str, info: BlobInfo, start: int, stop: int) -> AsyncGenerator[bytes, None]:
         """Stream the bytes from `start` up to `stop`, failing as soon as the actor stops being a member."""
-        async with aclosing(self._store.read(held.place.scope, held.place.blob, start, stop)) as blocks:
+        async with aclosing(self._store.read(info.key.scope, info.key.blob, start, stop)) as blocks:
             async for block in blocks:
-                await self._gate.room(actor, held.place.scope)
+                await self._authorizer.require_member(actor, info.key.scope)
                 yield block
 
-    async def delete(self, actor: str, room: str, blob: str) -> Held:
+    async def delete(self, actor: str, room: str, blob: str) -> BlobInfo:
         """Delete a blob and return its metadata.
 
         Raises:
             NotFoundError: The blob does not exist.
             ForbiddenError: The actor is neither the uploader nor a room owner.
         """
-        state = await self._gate.room(actor, room)
-        held = await self.find(actor, room, blob)
-        if actor != held.place.owner and state.role(actor, self._books.directory) != "owner":
+        state = await self._authorizer.require_member(actor, room)
+        info = await self.find(actor, room, blob)
+        if actor != info.key.owner and state.role(actor, self._cache.directory) != "owner":
             raise ForbiddenError("only the uploader or a room owner can delete a blob")
-        if await self._drop_blob(held.place):
-            await self._audit.done("blob.delete", actor=actor, target=blob, room=room, size=held.size)
-        return held
+        if await self._drop_blob(info.key):
+            await self._audit.record("blob.delete", actor=actor, target=blob, room=room, size=info.size)
+        return info
 
     async def sweep(self) -> int:
         """Delete idle uploads and the blobs of unknown rooms, and return their number."""
-        self._books.check_current()  # on a stale node, existing rooms would look unknown
-        before, dropped = self._clock() - GRACE, 0
-        uploads, held = await self._store.survey()
+        self._cache.check_current()  # on a stale node, existing rooms would look unknown
+        cutoff, dropped = self._clock() - GRACE_PERIOD, 0
+        uploads, blobs = await self._store.scan()
         for upload in uploads:
-            if upload.touched < before and await self._drop_upload(upload.place):
+            if upload.updated_at < cutoff and await self._drop_upload(upload.key):
                 dropped += 1
-        for scope in {found.place.scope for found in held}:
-            if await self._books.has(scope):
+        for scope in {info.key.scope for info in blobs}:
+            if await self._cache.room_exists(scope):
                 continue
-            for found in held:
-                if found.place.scope == scope and found.stored_at < before and await self._drop_blob(found.place):
+            for info in blobs:
+                if info.key.scope == scope and info.stored_at < cutoff and await self._drop_blob(info.key):
                     dropped += 1
         if dropped:
             log.info("deleted orphaned blobs and uploads", dropped=dropped)
         return dropped
 
-    async def drop(self, rooms: Collection[str]) -> Counter[str]:
+    async def purge_rooms(self, rooms: Collection[str]) -> Counter[str]:
         """Delete all blobs and uploads of abandoned `rooms`, and return the bytes freed per room."""
         freed: Counter[str] = Counter()
-        uploads, held = await self._store.survey()
+        uploads, blobs = await self._store.scan()
         for upload in uploads:
-            if upload.place.scope in rooms and await self._drop_upload(upload.place):
-                freed[upload.place.scope] += upload.size
-        for found in held:
-            if found.place.scope in rooms and await self._drop_blob(found.place):
-                freed[found.place.scope] += found.size
+            if upload.key.scope in rooms and await self._drop_upload(upload.key):
+                freed[upload.key.scope] += upload.size
+        for info in blobs:
+            if info.key.scope in rooms and await self._drop_blob(info.key):
+                freed[info.key.scope] += info.size
         return freed
 
-    async def _writable(self, actor: str, room: str, blob: str) -> Place:
-        state = await self._gate.room(actor, room)
-        if not state.may_write(actor, self._books.directory):
+    async def _authorize_upload(self, actor: str, room: str, blob: str) -> BlobKey:
+        state = await self._authorizer.require_member(actor, room)
+        if not state.may_write(actor, self._cache.directory):
             raise ForbiddenError("cannot upload blobs: this room is read-only for you")
-        return Place(room, check_blob_id(blob), actor)
+        return BlobKey(room, check_blob_id(blob), actor)
 
     @asynccontextmanager
-    async def _counting(self, *places: Place) -> AsyncIterator[None]:
+    async def _lock_keys(self, *keys: BlobKey) -> AsyncIterator[None]:
         """Lock `keys`, to keep the store and the ledger consistent."""
         async with AsyncExitStack() as stack:
-            for place in sorted(set(places)):  # a fixed order prevents deadlock
-                await stack.enter_async_context(self._locks.setdefault(place, asyncio.Lock()))
+            for key in sorted(set(keys)):  # a fixed order prevents deadlock
+                await stack.enter_async_context(self._locks.setdefault(key, asyncio.Lock()))
             yield
 
-    async def _drop_upload(self, place: Place) -> bool:
-        async with self._counting(place):
-            dropped = await self._store.abandon(place)
-            await self._count(place)
+    async def _drop_upload(self, key: BlobKey) -> bool:
+        async with self._lock_keys(key):
+            dropped = await self._store.abort_upload(key)
+            await self._sync_ledger(key)
         return dropped
 
-    async def _drop_blob(self, place: Place) -> bool:
-        async with self._counting(place):
-            dropped = await self._store.remove(place.scope, place.blob)
+    async def _drop_blob(self, key: BlobKey) -> bool:
+        async with self._lock_keys(key):
+            dropped = await self._store.remove(key.scope, key.blob)
             if dropped is not None:
-                self._ledger.release(place)
+                self._ledger.release(key)
         return dropped is not None
 
-    async def _recount(self, place: Place) -> None:
-        async with self._counting(place):
-            await self._count(place)
+    async def _lock_and_sync_ledger(self, key: BlobKey) -> None:
+        async with self._lock_keys(key):
+            await self._sync_ledger(key)
 
-    async def _count(self, place: Place) -> None:
+    async def _sync_ledger(self, key: BlobKey) -> None:
         # In this order, an upload that completes concurrently is seen by at least one lookup.
-        upload = await self._store.upload(place)
-        held = await self._store.find(place.scope, place.blob)
-        if held is not None and held.place == place:
-            self._ledger.note(place, held.size)
+        upload = await self._store.get_upload(key)
+        info = await self._store.find(key.scope, key.blob)
+        if info is not None and info.key == key:
+            self._ledger.track(key, info.size)
         elif upload is not None:
-            self._ledger.note(place, upload.size)
+            self._ledger.track(key, upload.size)
         else:
-            self._ledger.release(place)
+            self._ledger.release(key)
 
 
-def _check_manifest(room: Room, actor: str, blob: str, manifest: bytes) -> None:
-    if len(manifest) > MAX_MANIFEST:
-        raise TooLargeError(f"a manifest may be at most {MAX_MANIFEST} bytes", limit=MAX_MANIFEST)
+def _check_manifest(room: VerifiedRoom, actor: str, blob: str, manifest: bytes) -> None:
+    if len(manifest) > MAX_MANIFEST_BYTES:
+        raise TooLargeError(f"a manifest may be at most {MAX_MANIFEST_BYTES} bytes", limit=MAX_MANIFEST_BYTES)
     try:
         envelope = read_envelope(manifest)
         if envelope.epoch != room.epoch.number:

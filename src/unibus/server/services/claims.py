@@ -6,7 +6,7 @@ from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
 
 
-class Claims:
+class ClaimService:
     """Takes claims in the store. Afterwards the local directory is always at least as recent as the claim.
 
     `check_clock` raises `StorageUnavailableError` while this node's clock is untrusted. A `standalone` node skips
@@ -14,21 +14,26 @@ class Claims:
     """
 
     def __init__(
-        self, store: Store, books: StateCache, check_clock: Callable[[], None] = lambda: None, *, alone: bool = False
+        self,
+        store: Store,
+        cache: StateCache,
+        check_clock: Callable[[], None] = lambda: None,
+        *,
+        standalone: bool = False,
     ) -> None:
         self._store = store
-        self._books = books
+        self._cache = cache
         self._check_clock = check_clock
-        self._alone = alone
+        self._standalone = standalone
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """See `Store.claim`."""
         self._check_clock()
         claimed = await self._store.claim(name, expires_at)
-        await self._books.refresh()
+        await self._cache.refresh()
         return claimed
 
-    async def turn(self, what: str, every: float, now: float) -> bool:
+    async def claim_job(self, job: str, interval: float, now: float) -> bool:
         """Elect one node to run a periodic job.
 
         Args:
@@ -42,13 +47,13 @@ class Claims:
         Raises:
             StorageUnavailableError: The claim cannot be written.
         """
-        if self._alone:
+        if self._standalone:
             return True
-        span = int(now // every)
+        period = int(now // interval)
         # The store rejects claims that expire before its pruning horizon, which is in the future if the clock was set
         # back.
-        until = max(int((span + 2) * every), await self._store.forgotten() + 1)
-        return await self.claim(f"upkeep/{what}/{span}", until)
+        expires_at = max(int((period + 2) * interval), await self._store.pruned_until() + 1)
+        return await self.claim(f"upkeep/{job}/{period}", expires_at)
 
     async def catch_up(self) -> None:
         """Update the directory to include everything that any node has acknowledged.
@@ -59,7 +64,7 @@ class Claims:
             StorageUnavailableError: The store or the clock is unusable.
         """
         self._check_clock()
-        self._books.check_read()
-        if not self._alone:
+        self._cache.check_loaded()
+        if not self._standalone:
             await self._store.sync()
-        await self._books.refresh()
+        await self._cache.refresh()

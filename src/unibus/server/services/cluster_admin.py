@@ -6,12 +6,12 @@ A running node must never be removed, because it would keep serving without rece
 from collections.abc import Awaitable, Callable, Mapping
 
 from unibus.errors import ConstraintError, NotFoundError
-from unibus.server.services.audit import Audit
+from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.interfaces import ClusterPlace
+from unibus.server.services.interfaces import ClusterControl
 
 
-class Nodes:
+class ClusterAdminService:
     """Authorizes and audits cluster changes.
 
     `cluster` is None on a single node. `liveness` maps each node to whether it is up, and `forget` deletes a node's
@@ -20,19 +20,19 @@ class Nodes:
 
     def __init__(
         self,
-        gate: Authorizer,
-        audit: Audit,
-        place: ClusterPlace | None,
-        known: Callable[[], Mapping[str, bool]],
+        authorizer: Authorizer,
+        audit: AuditLog,
+        cluster: ClusterControl | None,
+        liveness: Callable[[], Mapping[str, bool]],
         forget: Callable[[str], Awaitable[None]],
     ) -> None:
-        self._gate = gate
+        self._authorizer = authorizer
         self._audit = audit
-        self._place = place
-        self._known = known
+        self._cluster = cluster
+        self._liveness = liveness
         self._forget = forget
 
-    async def keep_on(self, actor: str, replicas: int) -> None:
+    async def set_replicas(self, actor: str, replicas: int) -> None:
         """Set the replica count for all data.
 
         Raises:
@@ -40,8 +40,8 @@ class Nodes:
             ConstraintError: There is no cluster, or it cannot use that count.
             BrokerUnavailableError: nats-server does not respond.
         """
-        await self._checked(actor).keep_on(replicas)
-        await self._audit.done("cluster.scale", actor=actor, replicas=replicas)
+        await self._authorize(actor).set_replicas(replicas)
+        await self._audit.record("cluster.scale", actor=actor, replicas=replicas)
 
     async def remove(self, actor: str, node: str) -> None:
         """Permanently remove a dead node.
@@ -52,18 +52,18 @@ class Nodes:
             ConstraintError: There is no cluster, or the node is still running.
             BrokerUnavailableError: nats-server does not respond.
         """
-        place = self._checked(actor)
-        alive = self._known().get(node)
+        cluster = self._authorize(actor)
+        alive = self._liveness().get(node)
         if alive is None:
             raise NotFoundError(f"this cluster has no node named {node}: see /healthz for the list")
         if alive:
             raise ConstraintError(f"{node} is still running: stop it permanently, then retry after a few seconds")
-        await place.give_up(node)
+        await cluster.remove_peer(node)
         await self._forget(node)
-        await self._audit.done("cluster.remove", actor=actor, node=node)
+        await self._audit.record("cluster.remove", actor=actor, node=node)
 
-    def _checked(self, actor: str) -> ClusterPlace:
-        self._gate.admin(actor)
-        if self._place is None:
+    def _authorize(self, actor: str) -> ClusterControl:
+        self._authorizer.require_admin(actor)
+        if self._cluster is None:
             raise ConstraintError("this node is not part of a cluster")
-        return self._place
+        return self._cluster

@@ -9,19 +9,19 @@ from dataclasses import dataclass
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomRetention, RoomSetRole, UserRevoke
 from unibus.model.directory import Directory
 from unibus.model.records import Record
-from unibus.model.room import Room
-from unibus.server.services.interfaces import BusEffects, Taken
+from unibus.model.room import VerifiedRoom
+from unibus.server.services.interfaces import BrokerEffects, RevokedAccess
 
 
 @dataclass(frozen=True, slots=True)
-class Cut:
+class Disconnect:
     """Close all connections and deliveries of `user`."""
 
     user: str
 
 
 @dataclass(frozen=True, slots=True)
-class Withdraw:
+class RevokeRoom:
     """Revoke a user's access to one room."""
 
     user: str
@@ -38,7 +38,7 @@ class Announce:
 
 
 @dataclass(frozen=True, slots=True)
-class Retain:
+class ApplyRetention:
     """Delete the messages that exceed a room's retention limits."""
 
     room: str
@@ -46,33 +46,35 @@ class Retain:
     size: int | None
 
 
-Action = Retain | Cut | Withdraw | Announce
+Action = ApplyRetention | Disconnect | RevokeRoom | Announce
 
 
-def after_directory(record: Record, directory: Directory) -> Sequence[Action]:
+def directory_actions(record: Record, directory: Directory) -> Sequence[Action]:
     """Return the actions for a record that `directory` has just applied."""
     announce = Announce(frozenset(directory.users).difference(directory.revoked), record, {})
     if isinstance(record.body, UserRevoke):
-        return (Cut(record.body.user), announce)
+        return (Disconnect(record.body.user), announce)
     return (announce,)
 
 
-def after_room(record: Record, room: Room, directory: Directory, sealed: Mapping[str, bytes]) -> Sequence[Action]:
+def room_actions(
+    record: Record, room: VerifiedRoom, directory: Directory, sealed: Mapping[str, bytes]
+) -> Sequence[Action]:
     """Return the actions for a record that `room` has just applied."""
     members = frozenset(room.roles).difference(directory.revoked)
-    poorer = _who_may_less(record, members)
+    restricted = _users_losing_access(record, members)
     # Notify removed users too, so that their clients close the room.
-    announce = Announce(members | poorer, record, sealed)
-    return (*(Withdraw(user, room.id) for user in sorted(poorer)), announce, *_retain(record, room))
+    announce = Announce(members | restricted, record, sealed)
+    return (*(RevokeRoom(user, room.id) for user in sorted(restricted)), announce, *_retention_actions(record, room))
 
 
-def _retain(record: Record, room: Room) -> Sequence[Action]:
+def _retention_actions(record: Record, room: VerifiedRoom) -> Sequence[Action]:
     if isinstance(record.body, RoomRetention):
-        return (Retain(room.id, record.body.seconds, record.body.bytes),)
+        return (ApplyRetention(room.id, record.body.seconds, record.body.bytes),)
     return ()
 
 
-def _who_may_less(record: Record, members: frozenset[str]) -> frozenset[str]:
+def _users_losing_access(record: Record, members: frozenset[str]) -> frozenset[str]:
     match record.body:
         case RoomRemove(user=user):
             return frozenset({user})
@@ -86,21 +88,21 @@ def _who_may_less(record: Record, members: frozenset[str]) -> frozenset[str]:
             return frozenset()
 
 
-def taken_by(actions: Sequence[Action]) -> list[Taken]:
+def revoked_access(actions: Sequence[Action]) -> list[RevokedAccess]:
     """List the access that `actions` revoke."""
-    cut: list[Taken] = [(action.user, None) for action in actions if isinstance(action, Cut)]
-    return cut + [(action.user, action.room) for action in actions if isinstance(action, Withdraw)]
+    disconnects: list[RevokedAccess] = [(action.user, None) for action in actions if isinstance(action, Disconnect)]
+    return disconnects + [(action.user, action.room) for action in actions if isinstance(action, RevokeRoom)]
 
 
-async def perform(actions: Sequence[Action], effects: BusEffects) -> None:
+async def perform(actions: Sequence[Action], effects: BrokerEffects) -> None:
     """Run `actions` in order."""
     for action in actions:
         match action:
             case Announce(users, record, sealed):
                 await effects.announce(users, record, sealed)
-            case Cut(user):
-                await effects.cut(user)
-            case Withdraw(user, room):
-                await effects.withdraw(user, room)
-            case Retain(room, seconds, size):
-                await effects.retain(room, seconds, size)
+            case Disconnect(user):
+                await effects.disconnect(user)
+            case RevokeRoom(user, room):
+                await effects.revoke_room(user, room)
+            case ApplyRetention(room, seconds, size):
+                await effects.apply_retention(room, seconds, size)

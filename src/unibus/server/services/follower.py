@@ -13,150 +13,158 @@ import structlog
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.errors import InvalidInputError, StorageUnavailableError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRemove, RoomSetRole, UserRevoke
-from unibus.model.records import DIRECTORY, ROOM_PREFIX, TYPES, Record, read_record
-from unibus.server.services.effects import Action, Cut, Withdraw, after_directory, after_room, perform
-from unibus.server.services.interfaces import BusEffects
-from unibus.server.services.migration_log import LOG as MIGRATION_LOG
+from unibus.model.records import DIRECTORY, RECORD_TYPES, ROOM_PREFIX, Record, read_record
+from unibus.server.services.effects import Action, Disconnect, RevokeRoom, directory_actions, perform, room_actions
+from unibus.server.services.interfaces import BrokerEffects
+from unibus.server.services.migration_log import MIGRATION_LOG
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Store
 
-AGAIN = 0.5  # seconds
-MOST = 10_000
+RETRY_INTERVAL = 0.5  # seconds
+MAX_TRACKED_RECORDS = 10_000
 """Enough history, because peers request confirmation within seconds."""
-UNTOLD = 1.0
+REPORT_TIMEOUT = 1.0
 """Seconds within which the store must report a stored record. It normally takes milliseconds."""
 
-_TAKES_AWAY = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
+_REVOKING_TYPES = (UserRevoke, RoomRemove, RoomLeave, RoomSetRole, RoomArchive)
 # Payload suffixes of non-revoking records, as `write_record` encodes them. A suffix cannot be spoofed: the end of a
 # JSON text belongs to the outermost object, duplicate keys are rejected, and if the quote after the comma closed a
 # string instead of opening a key, the rest would be invalid JSON.
-_TAKES_NOTHING = tuple(f',"type":"{kind}","v":1}}'.encode() for kind, body in TYPES.items() if body not in _TAKES_AWAY)
+_NON_REVOKING_SUFFIXES = tuple(
+    f',"type":"{kind}","v":1}}'.encode() for kind, body in RECORD_TYPES.items() if body not in _REVOKING_TYPES
+)
 
 log = structlog.stdlib.get_logger("unibus.follower")
 
 
-class Followed:
+class RevocationTracker:
     """Tracks which revoking records have taken effect on this node, because other nodes wait for that.
 
     Records from before this process started are already in effect.
     """
 
-    def __init__(self, store: Store, untold: float = UNTOLD, most: int = MOST) -> None:
+    def __init__(
+        self, store: Store, report_timeout: float = REPORT_TIMEOUT, max_records: int = MAX_TRACKED_RECORDS
+    ) -> None:
         self._store = store
-        self._untold = untold
-        self._most = most
-        self._begun: set[tuple[str, int]] = set()
-        self._done: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
+        self._report_timeout = report_timeout
+        self._max_records = max_records
+        self._pending: set[tuple[str, int]] = set()
+        self._events: OrderedDict[tuple[str, int], asyncio.Event] = OrderedDict()
 
-    def begin(self, log: str, position: int) -> None:
+    def mark_pending(self, log: str, position: int) -> None:
         """Mark a record as reported by the store but not yet enforced."""
-        self._begun.add((log, position))
+        self._pending.add((log, position))
 
-    def end(self, log: str, position: int) -> None:
+    def mark_enforced(self, log: str, position: int) -> None:
         """Mark a pending record as enforced. Call this only after all affected users are disconnected."""
-        if (log, position) in self._begun:
-            self._begun.discard((log, position))
+        if (log, position) in self._pending:
+            self._pending.discard((log, position))
             self._event(log, position).set()
 
-    async def until(self, log: str, position: int) -> None:
+    async def wait_enforced(self, log: str, position: int) -> None:
         """Wait until a record is enforced on this node. The caller must apply a timeout."""
         while not (event := self._event(log, position)).is_set():
             try:
-                async with asyncio.timeout(self._untold):
+                async with asyncio.timeout(self._report_timeout):
                     await event.wait()
             except TimeoutError:
                 # Stored but never reported: it was part of the state loaded at startup.
-                if (log, position) not in self._begun and await self._stored(log, position):
+                if (log, position) not in self._pending and await self._is_stored(log, position):
                     event.set()
 
-    async def _stored(self, log: str, position: int) -> bool:
+    async def _is_stored(self, log: str, position: int) -> bool:
         try:
             last = await self._store.last(log)
         except StorageUnavailableError:
             return False
-        return last is not None and last.position >= position and (log, position) not in self._begun
+        return last is not None and last.position >= position and (log, position) not in self._pending
 
     def _event(self, log: str, position: int) -> asyncio.Event:
-        event = self._done.setdefault((log, position), asyncio.Event())
-        if len(self._done) > self._most:
-            self._done.popitem(last=False)
+        event = self._events.setdefault((log, position), asyncio.Event())
+        if len(self._events) > self._max_records:
+            self._events.popitem(last=False)
         return event
 
 
-class Following:
+class RecordFollower:
     """Follows the store's records. Register `on_record` with the store and start `run`.
 
     `reload` reloads the node's whole state after a migration. `tracker` is updated for each revoking record.
     """
 
     def __init__(
-        self, books: StateCache, effects: BusEffects, take_up: Callable[[], Awaitable[None]], followed: Followed
+        self,
+        cache: StateCache,
+        effects: BrokerEffects,
+        reload: Callable[[], Awaitable[None]],
+        tracker: RevocationTracker,
     ) -> None:
-        self._take_up = take_up
-        self._books = books
+        self._reload = reload
+        self._cache = cache
         self._effects = effects
-        self._followed = followed
+        self._tracker = tracker
         # the value is None unless the record revokes access
-        self._waiting: deque[tuple[str, int, bytes | None]] = deque()
-        self._more = asyncio.Event()
+        self._queue: deque[tuple[str, int, bytes | None]] = deque()
+        self._wakeup = asyncio.Event()
 
-    def heard(self, log: str, position: int, value: bytes) -> None:
+    def on_record(self, log: str, position: int, value: bytes) -> None:
         """Handle a record that has become readable on this node, without blocking."""
         if log in {DIRECTORY, MIGRATION_LOG} or log.startswith(ROOM_PREFIX):
-            self._books.heard(log, position)
+            self._cache.on_record(log, position)
             # Most records revoke nothing, so their rooms can be updated lazily.
-            taking = takes_away(value)
-            if taking:
-                self._followed.begin(log, position)
-            if taking or log in {DIRECTORY, MIGRATION_LOG}:
-                self._waiting.append((log, position, value if taking else None))
-                self._more.set()
+            revokes = may_revoke_access(value)
+            if revokes:
+                self._tracker.mark_pending(log, position)
+            if revokes or log in {DIRECTORY, MIGRATION_LOG}:
+                self._queue.append((log, position, value if revokes else None))
+                self._wakeup.set()
 
     async def run(self) -> None:
         """Apply the records in order, until cancelled."""
         while True:
-            await self._more.wait()
-            self._more.clear()
-            while self._waiting:
-                name, position, taking = self._waiting[0]
+            await self._wakeup.wait()
+            self._wakeup.clear()
+            while self._queue:
+                name, position, revocation = self._queue[0]
                 try:
-                    await self._follow(name, taking)
+                    await self._apply(name, revocation)
                 except StorageUnavailableError as error:
                     # A revocation must never be skipped, so retry until it succeeds.
                     log.warning("cannot apply a replicated record, retrying", reason=error.message)
-                    await asyncio.sleep(AGAIN)
+                    await asyncio.sleep(RETRY_INTERVAL)
                 else:
-                    self._waiting.popleft()
-                    self._followed.end(name, position)
+                    self._queue.popleft()
+                    self._tracker.mark_enforced(name, position)
 
-    async def _follow(self, name: str, taking: bytes | None) -> None:
+    async def _apply(self, name: str, revocation: bytes | None) -> None:
         if name == MIGRATION_LOG:
-            await self._take_up()
-        if name == MIGRATION_LOG or self._books.moving:
+            await self._reload()
+        if name == MIGRATION_LOG or self._cache.migrating:
             return  # no users are connected during a migration
-        await self._books.refresh()
-        if taking is not None:
-            actions = await self._after(read_record(taking))
-            await perform([action for action in actions if isinstance(action, Cut | Withdraw)], self._effects)
+        await self._cache.refresh()
+        if revocation is not None:
+            actions = await self._actions_for(read_record(revocation))
+            await perform([action for action in actions if isinstance(action, Disconnect | RevokeRoom)], self._effects)
 
-    async def _after(self, record: Record) -> Sequence[Action]:
-        directory = self._books.directory
+    async def _actions_for(self, record: Record) -> Sequence[Action]:
+        directory = self._cache.directory
         if record.log == DIRECTORY:
-            return after_directory(record, directory)
-        return after_room(record, await self._books.room(record.log.removeprefix(ROOM_PREFIX)), directory, {})
+            return directory_actions(record, directory)
+        return room_actions(record, await self._cache.room(record.log.removeprefix(ROOM_PREFIX)), directory, {})
 
 
-def takes_away(raw: bytes) -> bool:
+def may_revoke_access(raw: bytes) -> bool:
     """Return whether a record may revoke access. Unparseable records count as revoking.
 
     This is a fast filter that verifies nothing.
     """
     try:
         text = unb64u(raw.split(b".")[1])
-        if text.endswith(_TAKES_NOTHING):
+        if text.endswith(_NON_REVOKING_SUFFIXES):
             return False
         payload = load_json(text)
     except (InvalidInputError, IndexError):
         return True
     kind = payload.get("type") if isinstance(payload, dict) else None
-    return not isinstance(kind, str) or kind not in TYPES or TYPES[kind] in _TAKES_AWAY
+    return not isinstance(kind, str) or kind not in RECORD_TYPES or RECORD_TYPES[kind] in _REVOKING_TYPES

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Protocol
 
 from unibus.errors import UnibusError
+from unibus.model.api.replicas import ReplicaStatus
 from unibus.model.numbering import NO_JUMPS, Numbering
 from unibus.model.records import Record
-from unibus.model.replicas import ReplicaStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,27 +27,27 @@ class Grants:
     read: tuple[str, ...] = ()
 
 
-Decided = Callable[[str, str, UnibusError | None], None]
+LoginHook = Callable[[str, str, UnibusError | None], None]
 """Called for each NATS login with the claimed user, the address, and the error if it was rejected.
 
 During the call, `server.services.audit.ACTOR` holds the authenticated user.
 """
 
-Undelivered = Callable[[str, str | None, UnibusError], None]
+DeliveryRejectedHook = Callable[[str, str | None, UnibusError], None]
 """Called for each rejected delivery request with the user, the room if known, and the error."""
 
-Scaled = Callable[[str, str, str, int], Awaitable[None]]
+ScaleHook = Callable[[str, str, str, int], Awaitable[None]]
 """Called with operator, address, stream and count before an operator's NATS tool raises a replica count.
 
 Raising `StorageUnavailableError` prevents the change.
 """
 
 
-Taken = tuple[str, str | None]
+RevokedAccess = tuple[str, str | None]
 """A user and the room that they lost access to, or None for the whole bus."""
 
 
-class BusPolicy(Protocol):
+class AccessPolicy(Protocol):
     """Authorization decisions that the services provide to the broker."""
 
     def bus_id(self) -> str:
@@ -58,7 +58,7 @@ class BusPolicy(Protocol):
             UnknownUserError: The bus has not been created yet.
         """
 
-    async def admit(self, user: str, rooms: Sequence[str] | None) -> Grants:
+    async def authorize_connection(self, user: str, rooms: Sequence[str] | None) -> Grants:
         """Compute the permissions of a new connection.
 
         Args:
@@ -83,7 +83,7 @@ class BusPolicy(Protocol):
             StorageUnavailableError: The room cannot be loaded.
         """
 
-    async def may_read(self, user: str, room: str) -> None:
+    async def require_read(self, user: str, room: str) -> None:
         """Check that `user` may currently read `room`.
 
         Raises:
@@ -92,7 +92,7 @@ class BusPolicy(Protocol):
         """
 
 
-class BusEffects(Protocol):
+class BrokerEffects(Protocol):
     """Broker operations that follow an append. None of them fails because a client has disconnected."""
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
@@ -104,13 +104,13 @@ class BusEffects(Protocol):
             sealed: Sealed keys by user. Each recipient gets only their own.
         """
 
-    async def withdraw(self, user: str, room: str) -> None:
+    async def revoke_room(self, user: str, room: str) -> None:
         """Close the user's deliveries for `room` and all their connections that can access it."""
 
-    async def cut(self, user: str) -> None:
+    async def disconnect(self, user: str) -> None:
         """Close all the user's deliveries and connections, including those still being opened."""
 
-    async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
+    async def confirm_revocation(self, log: str, position: int, revoked: Collection[RevokedAccess]) -> None:
         """Wait a few seconds at most for all live nodes to enforce a revoking record.
 
         Args:
@@ -120,7 +120,7 @@ class BusEffects(Protocol):
                 consumers.
         """
 
-    async def retain(self, room: str, seconds: int | None, size: int | None) -> None:
+    async def apply_retention(self, room: str, seconds: int | None, size: int | None) -> None:
         """Delete a room's oldest messages on a best-effort basis. A later call deletes what this one could not.
 
         Args:
@@ -141,10 +141,10 @@ class StreamState:
     numbering: Numbering = NO_JUMPS
 
 
-class MessageDrop(Protocol):
+class MessagePurger(Protocol):
     """The broker operation for purging abandoned rooms."""
 
-    async def drop(self, room: str) -> int:
+    async def purge_room(self, room: str) -> int:
         """Delete all messages of `room`.
 
         Returns:
@@ -155,7 +155,7 @@ class MessageDrop(Protocol):
         """
 
 
-class MessageCopies(Protocol):
+class MessageExporter(Protocol):
     """The broker operation for exporting messages."""
 
     async def snapshot(self, path: Path) -> StreamState:
@@ -170,7 +170,7 @@ class MessageCopies(Protocol):
         """
 
 
-class VerifiableMessages(MessageCopies, Protocol):
+class VerifiableMessages(MessageExporter, Protocol):
     """A running stream whose snapshots can be tested."""
 
     async def verify_replicas(self) -> list[ReplicaStatus]:
@@ -194,10 +194,10 @@ class VerifiableMessages(MessageCopies, Protocol):
         """
 
 
-class ClusterPlace(Protocol):
+class ClusterControl(Protocol):
     """Broker operations for cluster administration."""
 
-    async def keep_on(self, replicas: int) -> None:
+    async def set_replicas(self, replicas: int) -> None:
         """Set the replica count of every stream.
 
         Raises:
@@ -205,7 +205,7 @@ class ClusterPlace(Protocol):
             BrokerUnavailableError: nats-server does not respond.
         """
 
-    async def give_up(self, node: str) -> None:
+    async def remove_peer(self, node: str) -> None:
         """Permanently remove `node` from the cluster.
 
         Raises:
@@ -213,17 +213,17 @@ class ClusterPlace(Protocol):
         """
 
 
-class MessagesPlace(Protocol):
+class MessageImporter(Protocol):
     """Broker operations for the target of a migration."""
 
-    async def holds(self, state: StreamState) -> bool:
+    async def matches(self, state: StreamState) -> bool:
         """Return whether the message stream matches `state`.
 
         Raises:
             BrokerUnavailableError: nats-server does not respond.
         """
 
-    async def take_in(self, path: Path, state: StreamState) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState) -> None:
         """Import a stream snapshot, preserving its sequence numbers. Idempotent.
 
         Args:

@@ -6,84 +6,84 @@ because keys are free to generate. Memory use is bounded.
 
 from collections import OrderedDict
 
-ACTOR_AT_ONCE, USERS_AT_ONCE, STRANGERS_AT_ONCE = 60, 600, 120
-WITHIN = 3600.0
+ACTOR_BURST, ALL_USERS_BURST, UNKNOWN_CLIENTS_BURST = 60, 600, 120
+REFILL_INTERVAL = 3600.0
 """Seconds to refill a budget. This caps daily disk use at about 1 MB for unknown clients and 5 MB for users."""
-REMEMBERED = 4096  # the least recently seen is evicted first
+MAX_ACTORS = 4096  # the least recently seen is evicted first
 
 
-class Allowance:
+class LogBudget:
     """A token bucket of size `burst` that refills in `REFILL_INTERVAL`. Tolerates a clock that goes back."""
 
-    __slots__ = ("_at", "_left", "_most", "left_out")
+    __slots__ = ("_burst", "_tokens", "_updated_at", "suppressed")
 
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._left = float(most)
-        self._at = 0.0
-        self.left_out = 0
+    def __init__(self, burst: int) -> None:
+        self._burst = burst
+        self._tokens = float(burst)
+        self._updated_at = 0.0
+        self.suppressed = 0
 
-    def take(self, now: float) -> bool:
+    def try_acquire(self, now: float) -> bool:
         """Take a token, and return whether one was available."""
-        self._left = min(self._most, self._left + max(0.0, now - self._at) * self._most / WITHIN)
-        self._at = now
-        if self._left < 1:
+        self._tokens = min(self._burst, self._tokens + max(0.0, now - self._updated_at) * self._burst / REFILL_INTERVAL)
+        self._updated_at = now
+        if self._tokens < 1:
             return False
-        self._left -= 1
+        self._tokens -= 1
         return True
 
-    def note(self, now: float) -> int | None:
+    def register(self, now: float) -> int | None:
         """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
-        if not self.take(now):
-            self.left_out += 1
+        if not self.try_acquire(now):
+            self.suppressed += 1
             return None
-        left_out, self.left_out = self.left_out, 0
-        return left_out
+        suppressed, self.suppressed = self.suppressed, 0
+        return suppressed
 
 
-class Refusals:
+class LogThrottle:
     """Log budgets per user, for all users together, and for unknown clients, whose `actor` is None."""
 
     def __init__(self) -> None:
-        self._each: OrderedDict[str, Allowance] = OrderedDict()
-        self._users = Allowance(USERS_AT_ONCE)
-        self._strangers = Allowance(STRANGERS_AT_ONCE)
+        self._by_actor: OrderedDict[str, LogBudget] = OrderedDict()
+        self._users = LogBudget(ALL_USERS_BURST)
+        self._unknown_clients = LogBudget(UNKNOWN_CLIENTS_BURST)
 
     def __len__(self) -> int:
-        return len(self._each)
+        return len(self._by_actor)
 
-    def take(self, actor: str | None, now: float) -> bool:
+    def try_acquire(self, actor: str | None, now: float) -> bool:
         """Return whether an event from `actor` may be logged. If not, count it as suppressed."""
-        allowance = self._of(actor)
+        budget = self._budget_for(actor)
         # Check the actor's budget first, so that their excess does not drain the shared one.
-        noted = allowance.take(now) and (actor is None or self._users.take(now))
-        if not noted:
-            allowance.left_out += 1
-        return noted
+        allowed = budget.try_acquire(now) and (actor is None or self._users.try_acquire(now))
+        if not allowed:
+            budget.suppressed += 1
+        return allowed
 
-    def note(self, actor: str | None, now: float) -> int | None:
+    def register(self, actor: str | None, now: float) -> int | None:
         """Register an event. Return None to suppress it, or else the number suppressed since the last one logged."""
-        return self.left_out(actor) if self.take(actor, now) else None
+        return self.pop_suppressed(actor) if self.try_acquire(actor, now) else None
 
-    def left_out(self, actor: str | None) -> int:
+    def pop_suppressed(self, actor: str | None) -> int:
         """Return and reset the actor's count of suppressed events."""
-        allowance = self._strangers if actor is None else self._each.get(actor)
-        if allowance is None:
+        budget = self._unknown_clients if actor is None else self._by_actor.get(actor)
+        if budget is None:
             return 0
-        number, allowance.left_out = allowance.left_out, 0
-        return number
+        count, budget.suppressed = budget.suppressed, 0
+        return count
 
-    def give_back(self, actor: str | None, number: int) -> None:
+    def restore_suppressed(self, actor: str | None, count: int) -> None:
         """Add a suppressed count back after the entry that reported it could not be written."""
-        if number:
-            self._of(actor).left_out += number
+        if count:
+            self._budget_for(actor).suppressed += count
 
-    def _of(self, actor: str | None) -> Allowance:
+    def _budget_for(self, actor: str | None) -> LogBudget:
         if actor is None:
-            return self._strangers
-        allowance = self._each.setdefault(actor, Allowance(ACTOR_AT_ONCE))
-        self._each.move_to_end(actor)
-        if len(self._each) > REMEMBERED:
-            _, forgotten = self._each.popitem(last=False)
-            self._strangers.left_out += forgotten.left_out  # so that the count is still reported
-        return allowance
+            return self._unknown_clients
+        budget = self._by_actor.setdefault(actor, LogBudget(ACTOR_BURST))
+        self._by_actor.move_to_end(actor)
+        if len(self._by_actor) > MAX_ACTORS:
+            _, evicted = self._by_actor.popitem(last=False)
+            self._unknown_clients.suppressed += evicted.suppressed  # so that the count is still reported
+        return budget

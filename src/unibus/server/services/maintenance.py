@@ -11,87 +11,89 @@ import structlog
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError
 from unibus.model.bodies import RoomRetention
 from unibus.model.records import DIRECTORY, ROOM_PREFIX
-from unibus.server.services.authorizer import retention_mark
-from unibus.server.services.blobs import Blobs
-from unibus.server.services.claims import Claims
-from unibus.server.services.interfaces import BusEffects
+from unibus.server.services.authorizer import retention_index_key
+from unibus.server.services.blobs import BlobService
+from unibus.server.services.claims import ClaimService
+from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.store.interface import Store
 
-EVERY = 60.0  # seconds
-PAGE = 500
-SWEEP_EVERY = 3600.0  # seconds
-SWEEP_AGAIN = 15.0
+DEFAULT_INTERVAL = 60.0  # seconds
+PAGE_SIZE = 500
+SWEEP_INTERVAL = 3600.0  # seconds
+SWEEP_RETRY_INTERVAL = 15.0
 """Initial delay in seconds before retrying a failed sweep. It doubles after each failure."""
-LEFT_OVER = 86_400.0
+INCOMPLETE_WRITE_TIMEOUT = 86_400.0
 """Seconds after which an unfinished write counts as abandoned."""
 
 log = structlog.stdlib.get_logger("unibus.maintenance")
 
 
-async def repeat(work: Callable[[], Awaitable[object]], undone: str, every: float = EVERY) -> None:
+async def run_periodically(
+    work: Callable[[], Awaitable[object]], failure_event: str, interval: float = DEFAULT_INTERVAL
+) -> None:
     """Call `work` every `interval` seconds, logging `failure_event` if the store is unavailable."""
     while True:
-        await asyncio.sleep(every)
+        await asyncio.sleep(interval)
         try:
             await work()
         except StorageUnavailableError as error:
-            log.warning(undone, reason=error.message)
+            log.warning(failure_event, reason=error.message)
 
 
 async def sweep(
-    claims: Claims,
-    what: str,
+    claims: ClaimService,
+    job: str,
     work: Callable[[], Awaitable[object]],
     clock: Callable[[], float],
-    ready: Callable[[], None],
-    every: float = SWEEP_EVERY,
+    check_ready: Callable[[], None],
+    interval: float = SWEEP_INTERVAL,
 ) -> None:
     """Call `work` as soon as `check_ready` passes, and then every `interval` seconds.
 
     In a cluster, one node claims `job` for each period and retries until it succeeds.
     """
-    ours, pause = False, SWEEP_AGAIN
+    claimed, backoff = False, SWEEP_RETRY_INTERVAL
     while True:
         try:
-            ready()
+            check_ready()
         except (StorageUnavailableError, BrokerUnavailableError):  # `/readyz` says why
-            await asyncio.sleep(min(every, SWEEP_AGAIN))
+            await asyncio.sleep(min(interval, SWEEP_RETRY_INTERVAL))
             continue
         try:
-            ours = ours or await claims.turn(what, every, clock())
-            if ours:
+            claimed = claimed or await claims.claim_job(job, interval, clock())
+            if claimed:
                 await work()
-            ours, pause = False, SWEEP_AGAIN
-            await asyncio.sleep(every)
+            claimed, backoff = False, SWEEP_RETRY_INTERVAL
+            await asyncio.sleep(interval)
         except (StorageUnavailableError, BrokerUnavailableError) as error:
-            log.warning("sweep failed", job=what, reason=error.message)
-            await asyncio.sleep(min(every, pause))
-            pause = min(SWEEP_EVERY, 2 * pause)
+            log.warning("sweep failed", job=job, reason=error.message)
+            await asyncio.sleep(min(interval, backoff))
+            backoff = min(SWEEP_INTERVAL, 2 * backoff)
 
 
 async def sweep_parts(
-    claims: Claims,
+    claims: ClaimService,
     drop: Callable[[float], Awaitable[int]],
     clock: Callable[[], float],
-    ready: Callable[[], None],
-    every: float = SWEEP_EVERY,
+    check_ready: Callable[[], None],
+    interval: float = SWEEP_INTERVAL,
 ) -> None:
     """Sweep incomplete records. `drop` deletes those older than a Unix time and returns their number."""
 
     async def work() -> None:
-        if dropped := await drop(clock() - LEFT_OVER):
+        if dropped := await drop(clock() - INCOMPLETE_WRITE_TIMEOUT):
             log.info("deleted incomplete records", records=dropped)
 
-    await sweep(claims, "parts", work, clock, ready, every)
+    await sweep(claims, "parts", work, clock, check_ready, interval)
 
 
-async def drop_old_messages(
+async def enforce_retention(
     store: Store,
-    claims: Claims,
-    effects: BusEffects,
+    claims: ClaimService,
+    effects: BrokerEffects,
     clock: Callable[[], float],
-    ready: Callable[[], None],
-    every: float = EVERY,
+    check_ready: Callable[[], None],
+    interval: float = DEFAULT_INTERVAL,
 ) -> None:
     """Apply every room's retention policy periodically, while `check_ready` passes.
 
@@ -100,21 +102,21 @@ async def drop_old_messages(
     failing: set[str] = set()
 
     async def drop() -> None:
-        ready()
-        if await claims.turn("messages", every, clock()):
+        check_ready()
+        if await claims.claim_job("messages", interval, clock()):
             after = ""
-            while page := await store.marks(retention_mark(), after, PAGE):
-                for after, kept in page:
-                    await _retain(effects, after.removeprefix(retention_mark()), kept, failing)
+            while page := await store.index_entries(retention_index_key(), after, PAGE_SIZE):
+                for after, policy in page:
+                    await _apply_retention(effects, after.removeprefix(retention_index_key()), policy, failing)
 
-    await repeat(drop, "retention sweep failed", every)
+    await run_periodically(drop, "retention sweep failed", interval)
 
 
-async def _retain(effects: BusEffects, room: str, kept: bytes, failing: set[str]) -> None:
+async def _apply_retention(effects: BrokerEffects, room: str, policy: bytes, failing: set[str]) -> None:
     """Apply one room's policy without raising. Log a failure once, tracking it in `failing` until it recovers."""
     try:
-        limits = RoomRetention.model_validate_json(kept)
-        await effects.retain(room, limits.seconds, limits.bytes)
+        limits = RoomRetention.model_validate_json(policy)
+        await effects.apply_retention(room, limits.seconds, limits.bytes)
     except Exception:  # member-controlled data must never crash the node
         if room not in failing:
             log.exception("cannot apply room retention", room=room)
@@ -123,7 +125,9 @@ async def _retain(effects: BusEffects, room: str, kept: bytes, failing: set[str]
         failing.discard(room)
 
 
-async def measure(store: Store, blobs: Blobs, report: Callable[[str, float], None], every: float = EVERY / 4) -> None:
+async def report_usage(
+    store: Store, blobs: BlobService, report: Callable[[str, float], None], interval: float = DEFAULT_INTERVAL / 4
+) -> None:
     """Report the `rooms`, `records` and `blob_bytes` gauges every `interval` seconds."""
     while True:
         try:
@@ -133,10 +137,10 @@ async def measure(store: Store, blobs: Blobs, report: Callable[[str, float], Non
         except StorageUnavailableError as error:
             log.warning("cannot collect store metrics", reason=error.message)
         report("blob_bytes", blobs.stored_bytes)
-        await asyncio.sleep(every)
+        await asyncio.sleep(interval)
 
 
-async def watch_loop(report: Callable[[float], object]) -> None:
+async def report_loop_lag(report: Callable[[float], object]) -> None:
     """Report the event loop's lag in seconds, once per second."""
     loop = asyncio.get_running_loop()
     while True:

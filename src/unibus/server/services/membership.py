@@ -41,27 +41,27 @@ from unibus.model.bodies import (
     UserRename,
 )
 from unibus.model.directory import Directory
-from unibus.model.directory_rules import open_invite
-from unibus.model.rates import Rates
+from unibus.model.directory.rules import get_usable_invite
+from unibus.model.rate_limit import TokenBuckets
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_record, room_log
-from unibus.model.room import Room, check_sealed
-from unibus.server.services.audit import NOBODY, Audit
-from unibus.server.services.authorizer import check_invite_of_restored, member_mark, retention_mark
-from unibus.server.services.effects import Action, after_directory, after_room, perform, taken_by
-from unibus.server.services.follower import takes_away
-from unibus.server.services.interfaces import BusEffects
+from unibus.model.room import VerifiedRoom, check_recipients
+from unibus.server.services.audit import ANONYMOUS, AuditLog
+from unibus.server.services.authorizer import check_invite_after_restore, member_index_key, retention_index_key
+from unibus.server.services.effects import Action, directory_actions, perform, revoked_access, room_actions
+from unibus.server.services.follower import may_revoke_access
+from unibus.server.services.interfaces import BrokerEffects
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Append, Store
-from unibus.tasks import look_at
+from unibus.tasks import retrieve_exception
 
 NO_KEYS: Mapping[str, bytes] = MappingProxyType({})
-OWN_A_SECOND, OWN_AT_ONCE = 1, 10
+UNPRIVILEGED_RATE, UNPRIVILEGED_BURST = 1, 10
 """Records per second, and burst, that a user may append to one log without being an admin or owner."""
-_PACED = 10_000
+_MAX_RATE_LIMIT_KEYS = 10_000
 CLOCK_TOLERANCE = 300  # seconds between a record's `at` and this node's clock
 
 
-class Membership:
+class MembershipService:
     """Appends records to the directory and to room logs.
 
     `clock` returns Unix seconds. `bootstrap` returns the bootstrap token, or None once the bus exists. `on_created` is
@@ -70,26 +70,26 @@ class Membership:
 
     def __init__(
         self,
-        books: StateCache,
+        cache: StateCache,
         store: Store,
-        effects: BusEffects,
+        effects: BrokerEffects,
         clock: Callable[[], float],
         *,
-        audit: Audit,
+        audit: AuditLog,
         bootstrap: Callable[[], str | None],
-        founded: Callable[[], None],
+        on_created: Callable[[], None],
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._books = books
+        self._cache = cache
         self._store = store
         self._effects = effects
         self._clock = clock
         self._audit = audit
         self._bootstrap = bootstrap
-        self._founded = founded
+        self._on_created = on_created
         self._monotonic = monotonic
-        self._own = Rates(OWN_A_SECOND, OWN_AT_ONCE, _PACED)
-        self._running: set[asyncio.Task[Head]] = set()
+        self._rate_limit = TokenBuckets(UNPRIVILEGED_RATE, UNPRIVILEGED_BURST, _MAX_RATE_LIMIT_KEYS)
+        self._tasks: set[asyncio.Task[Head]] = set()
 
     def check_token(self, token: str) -> None:
         """Check that `token` authorizes creating the bus.
@@ -98,10 +98,10 @@ class Membership:
             BootstrapTokenError: The token is wrong or already used.
             StorageUnavailableError: This node's state may be stale.
         """
-        self._books.check_current()
+        self._cache.check_current()
         check_bootstrap(token, self._bootstrap(), self._audit, "bus.create")
 
-    async def found(self, token: str, raw: bytes) -> Head:
+    async def create_bus(self, token: str, raw: bytes) -> Head:
         """Append the bus's first record and return the new head.
 
         Raises:
@@ -109,7 +109,7 @@ class Membership:
         """
         self.check_token(token)
         record = read_record(raw)
-        return await asyncio.shield(self._audited(record, self._append_genesis(record)))
+        return await asyncio.shield(self._spawn_audited(record, self._append_genesis(record)))
 
     async def append_directory(self, actor: str, raw: bytes, sealed: Mapping[str, bytes] = NO_KEYS) -> Head:
         """Append a directory record and return the new head. `sealed` must be empty.
@@ -118,7 +118,7 @@ class Membership:
             ForbiddenError: `actor` did not sign the record.
             UnibusError: `Directory.check` rejects the record.
         """
-        return await asyncio.shield(self._begin(self._read(actor, raw, sealed, DIRECTORY), sealed))
+        return await asyncio.shield(self._start_append(self._parse_record(actor, raw, sealed, DIRECTORY), sealed))
 
     async def join(self, invite: str, raw: bytes) -> Head:
         """Append an invitee's `user.join` record and return the new head.
@@ -130,8 +130,8 @@ class Membership:
         record = read_record(raw)
         if not isinstance(record.body, UserJoin) or record.body.invite != invite:
             raise ForbiddenError("an invite key can only submit the user.join record for that invite")
-        check_invite_of_restored(self._books, invite)
-        return await asyncio.shield(self._audited(record, self._append_directory(record)))
+        check_invite_after_restore(self._cache, invite)
+        return await asyncio.shield(self._spawn_audited(record, self._append_directory(record)))
 
     async def append_room(self, actor: str, room: str, raw: bytes, sealed: Mapping[str, bytes]) -> Head:
         """Append a room record and its sealed keys atomically.
@@ -149,9 +149,9 @@ class Membership:
             ConstraintError: The sealed keys do not match the record.
             UnibusError: `VerifiedRoom.check` rejects the record.
         """
-        return await asyncio.shield(self._begin(self._read(actor, raw, sealed, room_log(room)), sealed))
+        return await asyncio.shield(self._start_append(self._parse_record(actor, raw, sealed, room_log(room)), sealed))
 
-    def _read(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
+    def _parse_record(self, actor: str, raw: bytes, sealed: Mapping[str, bytes], log: str) -> Record:
         record = read_record(raw)
         if record.signer != actor:
             raise ForbiddenError("the record and the request must have the same signer")
@@ -164,68 +164,73 @@ class Membership:
                 raise ConstraintError("this bus already exists")
         return record
 
-    def _begin(self, record: Record, sealed: Mapping[str, bytes]) -> asyncio.Task[Head]:
+    def _start_append(self, record: Record, sealed: Mapping[str, bytes]) -> asyncio.Task[Head]:
         """Start appending `record`. The caller must shield the task from cancellation."""
         if record.log == DIRECTORY:
-            return self._audited(record, self._append_directory(record))
-        return self._audited(record, self._append_room(record, record.log.removeprefix(ROOM_PREFIX), sealed))
+            return self._spawn_audited(record, self._append_directory(record))
+        return self._spawn_audited(record, self._append_room(record, record.log.removeprefix(ROOM_PREFIX), sealed))
 
-    def _audited(self, record: Record, work: Coroutine[Any, Any, Head]) -> asyncio.Task[Head]:
+    def _spawn_audited(self, record: Record, work: Coroutine[Any, Any, Head]) -> asyncio.Task[Head]:
         # Audit inside the task, so that a client cannot hide a rejection by disconnecting.
-        task = asyncio.create_task(self._audit_work(record, work))
-        self._running.add(task)
-        task.add_done_callback(self._running.discard)
-        task.add_done_callback(look_at)
+        task = asyncio.create_task(self._audit_rejection(record, work))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(retrieve_exception)
         return task
 
-    async def _audit_work(self, record: Record, work: Coroutine[Any, Any, Head]) -> Head:
+    async def _audit_rejection(self, record: Record, work: Coroutine[Any, Any, Head]) -> Head:
         try:
             return await work
         except UnibusError as error:
             # Keys are free to generate, so non-users get no audit budget of their own.
             actor = record.signer
-            stranger = not self._books.directory.active(actor)
-            self._audit.refused(
-                record.type, error, actor=actor, target=_target(record), stranger=stranger, log=record.log
+            unknown_client = not self._cache.directory.is_active(actor)
+            self._audit.record_rejection(
+                record.type,
+                error,
+                actor=actor,
+                target=_audit_target(record),
+                unknown_client=unknown_client,
+                log=record.log,
             )
             raise
 
     def _audit_entry(self, record: Record) -> AbstractContextManager[Append]:
-        return self._audit.entry(
-            record.type, actor=record.signer, target=_target(record), log=record.log, sequence=record.sequence
+        return self._audit.prepare_entry(
+            record.type, actor=record.signer, target=_audit_target(record), log=record.log, sequence=record.sequence
         )
 
     async def close(self) -> None:
         """Wait for in-flight appends to finish."""
-        if self._running:
-            await asyncio.wait(self._running)
+        if self._tasks:
+            await asyncio.wait(self._tasks)
 
     async def _append_genesis(self, record: Record) -> Head:
         head = await self._append_directory(record)
-        self._founded()
+        self._on_created()
         return head
 
     async def _append_directory(self, record: Record) -> Head:
-        books = self._books
-        async with books.lock(DIRECTORY):
-            if await self._is_repeat(record, books.directory.head):
+        cache = self._cache
+        async with cache.lock(DIRECTORY):
+            if await self._is_duplicate(record, cache.directory.head):
                 actions: Sequence[Action] = ()
             else:
                 self._check_time(record)
                 if isinstance(record.body, UserJoin):
                     # Use this node's clock: the invitee could backdate the record by five minutes.
-                    open_invite(books.directory, record.body.invite, int(self._clock()))
-                books.directory.check(record)
-                self._pace(record, entitled=books.directory.is_admin(record.signer))
+                    get_usable_invite(cache.directory, record.body.invite, int(self._clock()))
+                cache.directory.check(record)
+                self._limit_unprivileged(record, privileged=cache.directory.is_admin(record.signer))
                 with self._audit_entry(record) as entry:
-                    await books.extend(record, None, beside=(entry,))
-                actions = after_directory(record, books.directory)
-        await self._follow(record, actions)
+                    await cache.append(record, None, extra_appends=(entry,))
+                actions = directory_actions(record, cache.directory)
+        await self._apply_effects(record, actions)
         return record.head
 
     async def _append_room(self, record: Record, room: str, sealed: Mapping[str, bytes]) -> Head:
-        books = self._books
-        async with books.lock(record.log):
+        cache = self._cache
+        async with cache.lock(record.log):
             state = await self._room_for(record, room)
             try:
                 actions = await self._extend_room(record, state, sealed)
@@ -234,52 +239,52 @@ class Membership:
                     raise
                 # The room already exists. Check again with its real state, so that the creator's retry succeeds and
                 # non-members get NotFoundError.
-                actions = await self._extend_room(record, await books.room(room), sealed)
-        await self._follow(record, actions)
+                actions = await self._extend_room(record, await cache.room(room), sealed)
+        await self._apply_effects(record, actions)
         return record.head
 
-    async def _extend_room(self, record: Record, state: Room, sealed: Mapping[str, bytes]) -> Sequence[Action]:
+    async def _extend_room(self, record: Record, state: VerifiedRoom, sealed: Mapping[str, bytes]) -> Sequence[Action]:
         """Append `record` and return the resulting actions, or none if it is a duplicate."""
-        books = self._books
-        if await self._is_repeat(record, state.head):
+        cache = self._cache
+        if await self._is_duplicate(record, state.head):
             return ()
         self._check_member(record, state)
         self._check_time(record)
         self._check_rules(record, state)
-        check_sealed_keys(state, record, sealed, books.directory)
-        self._pace(record, entitled=state.roles.get(record.signer) == "owner")
-        marks = marks_of(record, state)
+        check_sealed_keys(state, record, sealed, cache.directory)
+        self._limit_unprivileged(record, privileged=state.roles.get(record.signer) == "owner")
+        index_entries = index_changes(record, state)
         with self._audit_entry(record) as entry:
-            await books.extend(record, state, attachments=sealed, marks=marks, beside=(entry,))
-        return after_room(record, state, books.directory, sealed)
+            await cache.append(record, state, attachments=sealed, index_entries=index_entries, extra_appends=(entry,))
+        return room_actions(record, state, cache.directory, sealed)
 
-    async def _room_for(self, record: Record, room: str) -> Room:
-        bus = self._books.directory.bus
+    async def _room_for(self, record: Record, room: str) -> VerifiedRoom:
+        bus = self._cache.directory.bus
         if bus is None:
             raise ConstraintError("this bus has no users yet")
-        if isinstance(record.body, RoomCreate) and not self._books.holds(room):
-            return Room(bus, room)  # saves a read: the append conflicts if the room exists
-        return await self._books.room(room)
+        if isinstance(record.body, RoomCreate) and not self._cache.is_cached(room):
+            return VerifiedRoom(bus, room)  # saves a read: the append conflicts if the room exists
+        return await self._cache.room(room)
 
-    async def _is_repeat(self, record: Record, head: Head) -> bool:
+    async def _is_duplicate(self, record: Record, head: Head) -> bool:
         # Duplicates get no second audit entry, which would let anyone fill the disk.
         if record.sequence > head.sequence:
             return False
-        found = await self._store.entries(record.log, record.sequence - 1, 1)
-        return bool(found) and found[0].value == record.raw
+        entries = await self._store.entries(record.log, record.sequence - 1, 1)
+        return bool(entries) and entries[0].value == record.raw
 
-    def _pace(self, record: Record, *, entitled: bool) -> None:
+    def _limit_unprivileged(self, record: Record, *, privileged: bool) -> None:
         """Limit the rate and size of records that need no special role.
 
         Every append forces concurrent writers to sign again, so a user who renamed themselves constantly could keep an
         admin from revoking them. Padded records are rejected because every connected client would download them.
         """
-        if not entitled and isinstance(record.body, UserRename | RoomRotate):
+        if not privileged and isinstance(record.body, UserRename | RoomRotate):
             if record.padded:
                 raise InvalidInputError("this record is padded: encode its JSON without whitespace")
-            wait = self._own.wait(f"{record.log} {record.signer}", self._monotonic())
-            if wait:
-                raise RateLimitedError("too many changes: retry in a second", retry_after=round(wait, 3))
+            delay = self._rate_limit.acquire_or_delay(f"{record.log} {record.signer}", self._monotonic())
+            if delay:
+                raise RateLimitedError("too many changes: retry in a second", retry_after=round(delay, 3))
 
     def _check_time(self, record: Record) -> None:
         if abs(record.at - self._clock()) > CLOCK_TOLERANCE:
@@ -287,40 +292,40 @@ class Membership:
                 "the record's time differs from this node's clock by over five minutes: synchronize the clocks"
             )
 
-    def _check_member(self, record: Record, state: Room) -> None:
-        if not self._books.directory.active(record.signer):
+    def _check_member(self, record: Record, state: VerifiedRoom) -> None:
+        if not self._cache.directory.is_active(record.signer):
             raise UnknownUserError
         # Check membership first, because a head conflict would reveal the room's head to a non-member.
         if state.head.sequence and record.signer not in state.roles:
             raise NotFoundError("no such room, or you are not a member")
 
-    def _check_rules(self, record: Record, state: Room) -> None:
-        directory = self._books.directory
+    def _check_rules(self, record: Record, state: VerifiedRoom) -> None:
+        directory = self._cache.directory
         try:
             state.check(record, directory)
         except LogForkedError as error:
             # LogForkedError blames the server. Here it is the client that referenced an unknown head.
-            raise _directory_moved(directory) from error
+            raise _directory_conflict(directory) from error
         # The record must reflect every revocation, or it could seal the new key to a revoked user.
         if record.directory is None or record.directory.sequence < directory.last_revocation:
-            raise _directory_moved(directory)
+            raise _directory_conflict(directory)
 
-    async def _follow(self, record: Record, actions: Sequence[Action]) -> None:
+    async def _apply_effects(self, record: Record, actions: Sequence[Action]) -> None:
         await perform(actions, self._effects)
-        taken = taken_by(actions)
+        revoked = revoked_access(actions)
         # Wait for duplicates too: the node that took the original may have crashed before its peers enforced it.
-        if taken or (not actions and takes_away(record.raw)):
-            await self._effects.took_effect(record.log, record.sequence, taken)
+        if revoked or (not actions and may_revoke_access(record.raw)):
+            await self._effects.confirm_revocation(record.log, record.sequence, revoked)
 
 
-def _target(record: Record) -> str | None:
+def _audit_target(record: Record) -> str | None:
     target: str | None = getattr(record.body, "user", None) or getattr(record.body, "invite", None)
     if target is None and record.card is not None and record.card.user != record.signer:
         return record.card.user  # the user being added
     return target
 
 
-def _directory_moved(directory: Directory) -> HeadConflictError:
+def _directory_conflict(directory: Directory) -> HeadConflictError:
     head = directory.head
     return HeadConflictError(
         "the directory has changed: fetch the new records and sign again",
@@ -330,49 +335,49 @@ def _directory_moved(directory: Directory) -> HeadConflictError:
     )
 
 
-def check_bootstrap(token: str, wanted: str | None, audit: Audit, action: str) -> None:
+def check_bootstrap(token: str, expected: str | None, audit: AuditLog, action: str) -> None:
     """Compare `token` with the bootstrap token in constant time, and audit a mismatch.
 
     Raises:
         BootstrapTokenError: The tokens differ or `expected` is None.
     """
     # Invalid UTF-8 in a header arrives as surrogates, which need "surrogatepass".
-    given = token.encode("utf-8", "surrogatepass")
-    if wanted is None or not hmac.compare_digest(given, wanted.encode()):
-        refusal = BootstrapTokenError()
-        audit.refused(action, refusal, actor=NOBODY)
-        raise refusal
+    token_bytes = token.encode("utf-8", "surrogatepass")
+    if expected is None or not hmac.compare_digest(token_bytes, expected.encode()):
+        error = BootstrapTokenError()
+        audit.record_rejection(action, error, actor=ANONYMOUS)
+        raise error
 
 
-def check_sealed_keys(state: Room, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
+def check_sealed_keys(state: VerifiedRoom, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
     """Check the sealed keys of a record that has not been applied to `state` yet.
 
     Raises:
         ConstraintError: They do not match the record's recipients or digest.
         InvalidInputError: A key has the wrong size.
     """
-    check_sealed(state, record, sealed, directory)
+    check_recipients(state, record, sealed, directory)
     if any(len(key) != SEALED_BYTES for key in sealed.values()):
         raise InvalidInputError(f"a sealed key must be {SEALED_BYTES} bytes")
-    committed = getattr(record.body, "sealed", None)
-    if committed is not None and sealed_digest(sealed) != unb64u(committed):
+    expected_digest = getattr(record.body, "sealed", None)
+    if expected_digest is not None and sealed_digest(sealed) != unb64u(expected_digest):
         raise ConstraintError("the sealed keys do not match the digest in the record")
 
 
-def marks_of(record: Record, state: Room) -> dict[str, bytes | None]:
+def index_changes(record: Record, state: VerifiedRoom) -> dict[str, bytes | None]:
     """Return the index entries that a room record changes. None deletes an entry."""
     match record.body:
         case RoomCreate():
-            return {member_mark(record.signer, state.id): b"owner"}
+            return {member_index_key(record.signer, state.id): b"owner"}
         case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
-            return {member_mark(user, state.id): role.encode()}
+            return {member_index_key(user, state.id): role.encode()}
         case RoomRemove(user=user):
-            return {member_mark(user, state.id): None}
+            return {member_index_key(user, state.id): None}
         case RoomRetention() as body:
-            kept = body.model_dump_json().encode() if body.seconds or body.bytes else None
-            return {retention_mark(state.id): kept}
+            policy = body.model_dump_json().encode() if body.seconds or body.bytes else None
+            return {retention_index_key(state.id): policy}
         case RoomLeave(successor=successor):
-            left: dict[str, bytes | None] = {member_mark(record.signer, state.id): None}
-            return left | ({member_mark(successor, state.id): b"owner"} if successor else {})
+            removal: dict[str, bytes | None] = {member_index_key(record.signer, state.id): None}
+            return removal | ({member_index_key(successor, state.id): b"owner"} if successor else {})
         case _:
             return {}

@@ -9,15 +9,15 @@ from typing import Literal
 from pydantic import ValidationError
 
 from unibus.crypto.encoding import dump_json
-from unibus.crypto.httpsig import WINDOW
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import StorageUnavailableError
-from unibus.model.bodies import Digest, Strict
+from unibus.model.bodies import Digest, StrictModel
 from unibus.server.store.interface import Append, Store
 
-LOG = "moves"
+MIGRATION_LOG = "moves"
 
 
-class Move(Strict):
+class MigrationEntry(StrictModel):
     """One entry of the migration log.
 
     Attributes:
@@ -32,26 +32,26 @@ class Move(Strict):
     at: int
 
     @property
-    def floor(self) -> int:
+    def replay_cutoff(self) -> int:
         """The Unix time up to which signed requests are rejected."""
-        return self.at + WINDOW if self.stage == "finished" else 0
+        return self.at + MAX_CLOCK_SKEW if self.stage == "finished" else 0
 
 
-async def last_move(store: Store) -> tuple[int, Move | None]:
+async def last_migration(store: Store) -> tuple[int, MigrationEntry | None]:
     """Return the log's length and its last entry.
 
     Raises:
         StorageUnavailableError: The log is unreadable or damaged.
     """
-    last = await store.last(LOG)
+    last = await store.last(MIGRATION_LOG)
     if last is None:
         return 0, None
     try:
-        return last.position, Move.model_validate_json(last.value)
+        return last.position, MigrationEntry.model_validate_json(last.value)
     except ValidationError as error:
         raise StorageUnavailableError("the migration log is damaged: restore from a backup") from error
 
 
-async def note_move(store: Store, after: int, move: Move) -> None:
+async def record_migration(store: Store, after: int, entry: MigrationEntry) -> None:
     """Append an entry at position `after + 1`. See `Store.append` for the errors."""
-    await store.append(Append(LOG, after + 1, dump_json(move.model_dump())))
+    await store.append(Append(MIGRATION_LOG, after + 1, dump_json(entry.model_dump())))

@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from unibus.crypto.heads import Head
 from unibus.model.directory import Invite
-from unibus.model.directory_rules import open_invite
+from unibus.model.directory.rules import get_usable_invite
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.services.authorizer import Authorizer, check_invite_of_restored
+from unibus.server.services.authorizer import Authorizer, check_invite_after_restore
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Entry, Store
 
@@ -19,24 +19,24 @@ class LogPage(NamedTuple):
     head: Head
 
 
-class Reading:
+class QueryService:
     """Serves reads after checking them with the `Authorizer`."""
 
-    def __init__(self, books: StateCache, store: Store, gate: Authorizer) -> None:
-        self._books = books
+    def __init__(self, cache: StateCache, store: Store, authorizer: Authorizer) -> None:
+        self._cache = cache
         self._store = store
-        self._gate = gate
+        self._authorizer = authorizer
         self._genesis: tuple[str, bytes] | None = None
         """The cached bus ID and first record, which never change."""
 
     async def directory(self, actor: str, after: int, limit: int) -> LogPage:
         """Return a page of the directory. Requires an active user."""
-        self._gate.user(actor)
-        return await self._page(DIRECTORY, after, limit, self._books.directory.head)
+        self._authorizer.require_user(actor)
+        return await self._page(DIRECTORY, after, limit, self._cache.directory.head)
 
     async def room(self, actor: str, room: str, after: int, limit: int) -> LogPage:
         """Return a page of a room's log. Former members can read up to their departure."""
-        return await self._page(room_log(room), after, limit, await self._gate.room_head(actor, room))
+        return await self._page(room_log(room), after, limit, await self._authorizer.room_head(actor, room))
 
     async def _page(self, log: str, after: int, limit: int, head: Head) -> LogPage:
         if after >= head.sequence:  # the common case: the client is up to date
@@ -46,19 +46,19 @@ class Reading:
 
     async def keys(self, actor: str, room: str, after: int, limit: int) -> list[Entry]:
         """Return the keys sealed to `actor` in a room, ordered by record sequence. Requires membership."""
-        await self._gate.room(actor, room)
+        await self._authorizer.require_member(actor, room)
         return await self._store.attachments(room_log(room), actor, after, limit)
 
     def is_invite(self, key: str) -> bool:
         """Return whether `key` is an invite of this bus, usable or not."""
-        return key in self._books.directory.invites
+        return key in self._cache.directory.invites
 
-    def invitation(self, invite: str, now: int) -> tuple[Invite, Head]:
+    def get_invite(self, invite: str, now: int) -> tuple[Invite, Head]:
         """Return an invite and the directory head to join at. See `get_usable_invite` for the errors."""
-        directory = self._books.directory
-        found = open_invite(directory, invite, now)
-        check_invite_of_restored(self._books, invite)
-        return found, directory.head
+        directory = self._cache.directory
+        entry = get_usable_invite(directory, invite, now)
+        check_invite_after_restore(self._cache, invite)
+        return entry, directory.head
 
     def bus_id(self) -> str | None:
         """Return the bus ID, or None if the bus has not been created.
@@ -66,18 +66,18 @@ class Reading:
         Raises:
             StorageUnavailableError: This node's state may be stale.
         """
-        self._books.check_current()
-        return self._books.directory.bus
+        self._cache.check_current()
+        return self._cache.directory.bus
 
     async def genesis(self) -> bytes | None:
         """Return the bus's first record, which is public, or None if the bus has not been created."""
-        bus = self._books.directory.bus
+        bus = self._cache.directory.bus
         if self._genesis is not None and self._genesis[0] == bus:
             return self._genesis[1]
         if bus is None:
             # Another node may have just created the bus, so sync before reporting that there is none.
             await self._store.sync()
-            await self._books.refresh()
+            await self._cache.refresh()
         first = await self._store.entries(DIRECTORY, 0, 1)
         if not first:
             return None

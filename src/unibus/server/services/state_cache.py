@@ -9,23 +9,22 @@ from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from weakref import WeakValueDictionary
 
-from unibus.crypto.heads import EMPTY, Head, digest
+from unibus.crypto.heads import EMPTY_HEAD, Head, digest
 from unibus.errors import HeadConflictError, NotFoundError, StorageUnavailableError, UnibusError
-from unibus.model.damage import Damage
+from unibus.model.api.damage import Damage
 from unibus.model.directory import Directory
-from unibus.model.migration import BEING_MOVED
+from unibus.model.migration import MIGRATION_IN_PROGRESS
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, Record, read_records, room_log
-from unibus.model.room import Room
-from unibus.server.services.migration_log import LOG as MIGRATION_LOG
-from unibus.server.services.migration_log import Move, last_move
+from unibus.model.room import VerifiedRoom
+from unibus.server.services.migration_log import MIGRATION_LOG, MigrationEntry, last_migration
 from unibus.server.store.damage import DamageTracker
-from unibus.server.store.interface import Append, PositionTaken, Store
-from unibus.tasks import spread
+from unibus.server.store.interface import Append, PositionConflictError, Store
+from unibus.tasks import map_in_threads
 
-PAGE = 500
-ROOMS_KEPT = 2048
-BEGUN_KEPT = 64
-_READING = "this node is still loading the bus's records: try again"
+PAGE_SIZE = 500
+MAX_CACHED_ROOMS = 2048
+MAX_PARTIAL_ROOMS = 64
+_STILL_LOADING = "this node is still loading the bus's records: try again"
 
 
 class StateCache:
@@ -36,34 +35,34 @@ class StateCache:
         self._store = store
         self._loaded = False
         self.directory = Directory()
-        self.restored = 0
+        self.restore_cutoff = 0
         """Requests and invites dated up to this Unix time may predate the last restore. 0 if there was none."""
-        self._move: Move | None = None
-        self._moves_read = self._moves_heard = 0
-        self._rooms: OrderedDict[str, Room] = OrderedDict()
-        self._loading: Counter[str] = Counter()
-        self._begun: dict[str, Room] = {}
+        self._migration: MigrationEntry | None = None
+        self._migrations_read = self._migrations_reported = 0
+        self._rooms: OrderedDict[str, VerifiedRoom] = OrderedDict()
+        self._watchers: Counter[str] = Counter()
+        self._partial_rooms: dict[str, VerifiedRoom] = {}
         """Rooms whose loading was cancelled, kept so that the next caller can resume."""
-        self._heard: dict[str, int] = {}
+        self._latest_positions: dict[str, int] = {}
         """The newest known position of the directory and of each room that is cached or in use."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._load_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def lock(self, log: str) -> asyncio.Lock:
         """Return a log's lock. Hold it from the first check until the change is applied."""
         return self._locks.setdefault(log, asyncio.Lock())
 
-    def heard(self, log: str, position: int) -> None:
+    def on_record(self, log: str, position: int) -> None:
         """Register that the store has a new record, so that later reads catch up to it."""
         room = log.removeprefix(ROOM_PREFIX)
         if log == MIGRATION_LOG:
-            self._moves_heard = position
-        elif log == DIRECTORY or room in self._rooms or room in self._loading:
-            self._heard[log] = position
+            self._migrations_reported = position
+        elif log == DIRECTORY or room in self._rooms or room in self._watchers:
+            self._latest_positions[log] = position
 
     async def refresh(self) -> None:
         """Call `load` if the directory is known to have new records."""
-        if self._heard.get(DIRECTORY, 0) > self.directory.head.sequence:
+        if self._latest_positions.get(DIRECTORY, 0) > self.directory.head.sequence:
             await self.load()
 
     async def load(self) -> None:
@@ -73,25 +72,25 @@ class StateCache:
             StorageUnavailableError: The store is unavailable or contains an invalid record.
         """
         while True:
-            before, _ = await last_move(self._store)
-            await self._read_on(DIRECTORY, self.directory)
-            self._moves_read, self._move = await last_move(self._store)
-            if self._moves_read == before:  # otherwise this may have read a partly migrated directory
+            before, _ = await last_migration(self._store)
+            await self._catch_up(DIRECTORY, self.directory)
+            self._migrations_read, self._migration = await last_migration(self._store)
+            if self._migrations_read == before:  # otherwise this may have read a partly migrated directory
                 break
         self._loaded = True
 
     @property
-    def moving(self) -> bool:
+    def migrating(self) -> bool:
         """Whether a migration into this store is in progress."""
-        begun = self._move is not None and self._move.stage == "begun"
-        return begun or self._moves_heard > self._moves_read
+        started = self._migration is not None and self._migration.stage == "begun"
+        return started or self._migrations_reported > self._migrations_read
 
     @property
-    def floor(self) -> int:
+    def replay_cutoff(self) -> int:
         """The Unix time up to which signed requests are rejected, as they may predate a restore or migration."""
-        return max(self.restored, self._move.floor if self._move is not None else 0)
+        return max(self.restore_cutoff, self._migration.replay_cutoff if self._migration is not None else 0)
 
-    def check_read(self) -> None:
+    def check_loaded(self) -> None:
         """Check that the store is up to date and has been loaded.
 
         Raises:
@@ -99,7 +98,7 @@ class StateCache:
         """
         self._store.check_current()
         if not self._loaded:
-            raise StorageUnavailableError(_READING)
+            raise StorageUnavailableError(_STILL_LOADING)
 
     def check_current(self) -> None:
         """Check that the state can be used for authorization. A stale directory could include revoked users.
@@ -107,23 +106,23 @@ class StateCache:
         Raises:
             StorageUnavailableError: The state is stale, loading or being migrated.
         """
-        self.check_read()
-        self.check_moved()
+        self.check_loaded()
+        self.check_not_migrating()
 
-    def check_moved(self) -> None:
+    def check_not_migrating(self) -> None:
         """Raise `StorageUnavailableError` if a migration is in progress."""
-        if self.moving:
-            raise StorageUnavailableError(BEING_MOVED)
+        if self.migrating:
+            raise StorageUnavailableError(MIGRATION_IN_PROGRESS)
 
-    def holds(self, room: str) -> bool:
+    def is_cached(self, room: str) -> bool:
         """Return whether the room's state is in memory."""
         return room in self._rooms
 
-    async def has(self, room: str) -> bool:
+    async def room_exists(self, room: str) -> bool:
         """Return whether the room exists, without loading it."""
         return await self._store.last(room_log(room)) is not None
 
-    async def room(self, room: str) -> Room:
+    async def room(self, room: str) -> VerifiedRoom:
         """Return a room's current state, loading it if necessary.
 
         Raises:
@@ -135,71 +134,71 @@ class StateCache:
             await self._load_room(room)
         state = self._rooms[room]
         self._rooms.move_to_end(room)
-        if self._heard.get(log, 0) > state.head.sequence:
-            await self._read_on(log, state)
+        if self._latest_positions.get(log, 0) > state.head.sequence:
+            await self._catch_up(log, state)
         return state
 
     async def _load_room(self, room: str) -> None:
         if not self._loaded:
-            raise StorageUnavailableError(_READING)  # a peer's removal can arrive before the first load
+            raise StorageUnavailableError(_STILL_LOADING)  # a peer's removal can arrive before the first load
         if self.directory.bus is None:
             raise NotFoundError("this bus has no users yet")
         # One loader at a time, each resuming where the last was cancelled. A large room takes longer to load than the
         # login timeout, and after a restart all its members connect at once, so independent loads would never finish.
-        async with self._turns.setdefault(room, asyncio.Lock()):
+        async with self._load_locks.setdefault(room, asyncio.Lock()):
             if room in self._rooms:
                 return
-            state = self._begun.pop(room, None) or Room(self.directory.bus, room)
-            self._begin_hearing(room)
+            state = self._partial_rooms.pop(room, None) or VerifiedRoom(self.directory.bus, room)
+            self._watch(room)
             try:
-                await self._read_on(room_log(room), state)
+                await self._catch_up(room_log(room), state)
                 if state.head.sequence == 0:
                     raise NotFoundError("no such room, or you are not a member")
-                self._keep(state)
+                self._cache_room(state)
             except asyncio.CancelledError:
-                self._begun[room] = state
-                if len(self._begun) > BEGUN_KEPT:
-                    del self._begun[next(iter(self._begun))]
+                self._partial_rooms[room] = state
+                if len(self._partial_rooms) > MAX_PARTIAL_ROOMS:
+                    del self._partial_rooms[next(iter(self._partial_rooms))]
                 raise
             finally:
-                self._end_hearing(room)
+                self._unwatch(room)
 
-    def _begin_hearing(self, room: str) -> None:
+    def _watch(self, room: str) -> None:
         """Track the room's new records until `_unwatch`, even while it is not cached."""
-        self._loading[room] += 1
+        self._watchers[room] += 1
 
-    def _end_hearing(self, room: str) -> None:
-        self._loading[room] -= 1
-        if not self._loading[room]:
-            del self._loading[room]
-        self._forget(room)
+    def _unwatch(self, room: str) -> None:
+        self._watchers[room] -= 1
+        if not self._watchers[room]:
+            del self._watchers[room]
+        self._drop_position(room)
 
-    def _forget(self, room: str) -> None:
-        if room not in self._rooms and room not in self._loading:
-            self._heard.pop(room_log(room), None)
+    def _drop_position(self, room: str) -> None:
+        if room not in self._rooms and room not in self._watchers:
+            self._latest_positions.pop(room_log(room), None)
 
-    def _keep(self, state: Room) -> None:
+    def _cache_room(self, state: VerifiedRoom) -> None:
         # A writer and a reader may each have built a state. Keep the newer one.
-        known = self._rooms.get(state.id)
-        if known is None or known.head.sequence < state.head.sequence:
+        cached = self._rooms.get(state.id)
+        if cached is None or cached.head.sequence < state.head.sequence:
             self._rooms[state.id] = state
-        while len(self._rooms) > ROOMS_KEPT:
+        while len(self._rooms) > MAX_CACHED_ROOMS:
             evicted, _ = self._rooms.popitem(last=False)
-            self._forget(evicted)
+            self._drop_position(evicted)
 
-    async def _read_on(self, log: str, state: Directory | Room) -> None:
+    async def _catch_up(self, log: str, state: Directory | VerifiedRoom) -> None:
         """Apply the records that `state` does not have yet. Concurrent calls apply each record only once."""
-        while page := await self._store.entries(log, state.head.sequence, PAGE):
-            records = await spread(read_records, [entry.value for entry in page])
+        while page := await self._store.entries(log, state.head.sequence, PAGE_SIZE):
+            records = await map_in_threads(read_records, [entry.value for entry in page])
             for position, record in enumerate(records, page[0].position):
                 if isinstance(record, UnibusError):
-                    raise self._damaged(log, record) from record
-                if state is not self.directory and _names(record) > self.directory.head.sequence:
+                    raise self._report_damage(log, record) from record
+                if state is not self.directory and _directory_sequence(record) > self.directory.head.sequence:
                     await self.load()
                 if position == state.head.sequence + 1:
-                    self._take(log, record, state if isinstance(state, Room) else None)
+                    self._check_and_apply(log, record, state if isinstance(state, VerifiedRoom) else None)
 
-    def _take(self, log: str, record: Record, room: Room | None) -> None:
+    def _check_and_apply(self, log: str, record: Record, room: VerifiedRoom | None) -> None:
         try:
             if room is None:
                 self.directory.check(record)
@@ -207,20 +206,20 @@ class StateCache:
                 room.check(record, self.directory)
             self._apply(record, room)
         except UnibusError as error:
-            raise self._damaged(log, error) from error
+            raise self._report_damage(log, error) from error
 
-    def _damaged(self, log: str, error: UnibusError) -> StorageUnavailableError:
+    def _report_damage(self, log: str, error: UnibusError) -> StorageUnavailableError:
         self._damage.report(Damage(kind="log", name=log, detail=error.message))
         return StorageUnavailableError(f"a stored record is invalid: {error}; restore from a backup")
 
-    async def extend(
+    async def append(
         self,
         record: Record,
-        room: Room | None,
+        room: VerifiedRoom | None,
         *,
         attachments: Mapping[str, bytes] | None = None,
-        marks: Mapping[str, bytes | None] | None = None,
-        beside: Sequence[Append] = (),
+        index_entries: Mapping[str, bytes | None] | None = None,
+        extra_appends: Sequence[Append] = (),
     ) -> None:
         """Store a checked record and apply it. The caller holds the log's lock and shields this from cancellation.
 
@@ -235,38 +234,40 @@ class StateCache:
             HeadConflictError: Another writer appended first. Its records have been applied.
         """
         if room is not None:
-            self._begin_hearing(room.id)  # another node may append right after this record
+            self._watch(room.id)  # another node may append right after this record
         try:
             await self._store.append(
-                Append(record.log, record.sequence, record.raw, attachments or {}, marks or {}), *beside
+                Append(record.log, record.sequence, record.raw, attachments or {}, index_entries or {}), *extra_appends
             )
             # A store notification may have applied this record already.
             state = self.directory if room is None else room
             if state.head.sequence < record.sequence:
                 self._apply(record, room)
             if room is not None:
-                self._keep(room)
-        except PositionTaken as taken:
-            raise await self._conflict(record.log, room, taken) from taken
+                self._cache_room(room)
+        except PositionConflictError as conflict:
+            raise await self._conflict(record.log, room, conflict) from conflict
         finally:
             if room is not None:
-                self._end_hearing(room.id)
+                self._unwatch(room.id)
 
-    async def _conflict(self, log: str, room: Room | None, taken: PositionTaken) -> HeadConflictError:
-        await self._read_on(log, self.directory if room is None else room)
+    async def _conflict(
+        self, log: str, room: VerifiedRoom | None, conflict: PositionConflictError
+    ) -> HeadConflictError:
+        await self._catch_up(log, self.directory if room is None else room)
         last = await self._store.last(log)
         return HeadConflictError(
-            f"the log's head is record {taken.length}: fetch the new records and sign again",
+            f"the log's head is record {conflict.length}: fetch the new records and sign again",
             sequence=last.position if last else 0,
-            hash=(Head(last.position, digest(last.value)) if last else EMPTY).hash,
+            hash=(Head(last.position, digest(last.value)) if last else EMPTY_HEAD).hash,
         )
 
-    def _apply(self, record: Record, room: Room | None) -> None:
+    def _apply(self, record: Record, room: VerifiedRoom | None) -> None:
         if room is None:
             self.directory.apply(record)
         else:
             room.apply(record, self.directory)
 
 
-def _names(record: Record) -> int:
+def _directory_sequence(record: Record) -> int:
     return record.directory.sequence if record.directory else 0

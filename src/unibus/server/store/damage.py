@@ -9,9 +9,9 @@ from pathlib import Path
 import structlog
 from pydantic import TypeAdapter, ValidationError
 
-from unibus.errors import reason_of
+from unibus.errors import describe_os_error
 from unibus.files import replace
-from unibus.model.damage import Damage
+from unibus.model.api.damage import Damage
 
 DAMAGE_FILE = "damage.json"
 _COUNTS = TypeAdapter(dict[str, int])
@@ -79,7 +79,7 @@ class DamageTracker:
             else:
                 self._path.unlink(missing_ok=True)
         except OSError as error:
-            log.warning("cannot save the damage summary", reason=reason_of(error))
+            log.warning("cannot save the damage summary", reason=describe_os_error(error))
 
 
 def _load(path: Path) -> Counter[str]:

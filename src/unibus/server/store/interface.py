@@ -10,7 +10,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
-from unibus.model.health import StoreStatus
+from unibus.model.api.health import StoreStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Append(NamedTuple):
     position: int | None
     value: bytes
     attachments: Mapping[str, bytes] = MappingProxyType({})
-    marks: Mapping[str, bytes | None] = MappingProxyType({})
+    index_updates: Mapping[str, bytes | None] = MappingProxyType({})
 
     @property
     def size(self) -> int:
@@ -45,19 +45,19 @@ class Append(NamedTuple):
         return len(self.value) + sum(map(len, self.attachments.values()))
 
 
-class Counts(NamedTuple):
+class LogCounts(NamedTuple):
     """Numbers of logs and entries."""
 
     logs: int
     entries: int
 
 
-NO_TEXT = "a name must be valid unicode text"
+INVALID_UNICODE = "a name must be valid unicode text"
 PAGE_BYTES = 2**20
 """To bound memory, a page ends with the entry that reaches this size."""
 
 
-class PositionTaken(Exception):
+class PositionConflictError(Exception):
     """The position is not the next one in its log. `length` is the log's current length."""
 
     def __init__(self, log: str, length: int) -> None:
@@ -103,7 +103,7 @@ class Store(Protocol):
     async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
         """Return up to `limit` attachments called `name` at positions greater than `after`, in order."""
 
-    async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
+    async def index_entries(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
         """Return up to `limit` index entries whose names start with `prefix` and follow `after`, in byte order."""
 
     async def claim(self, name: str, expires_at: int) -> bool:
@@ -118,10 +118,10 @@ class Store(Protocol):
                 clock back cannot make a pruned name claimable again.
         """
 
-    async def forget_claims(self, now: int) -> int:
+    async def prune_claims(self, now: int) -> int:
         """Delete the claims that expired before the Unix time `now` and return the count."""
 
-    async def forgotten(self) -> int:
+    async def pruned_until(self) -> int:
         """Return the Unix time up to which claims may have been pruned, or 0 if none were."""
 
     async def sync(self) -> None:
@@ -134,7 +134,7 @@ class Store(Protocol):
             StorageUnavailableError: It may be stale. A `NoQuorumError` if the cluster has no quorum.
         """
 
-    def current(self) -> str | None:
+    def stale_reason(self) -> str | None:
         """Return why this store may be stale, or None if it is provably at most a few seconds behind.
 
         While it may be stale, reads and writes fail with this reason.
@@ -147,7 +147,7 @@ class Store(Protocol):
             path: The file to create, for `read_snapshot` or `SqliteStore.open`. It is not synced to disk.
         """
 
-    async def counts(self, prefix: str) -> Counts:
+    async def counts(self, prefix: str) -> LogCounts:
         """Count the logs whose names start with `prefix`, and their entries."""
 
     async def posture(self) -> StoreStatus:

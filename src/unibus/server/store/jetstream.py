@@ -48,7 +48,7 @@ class Publication(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class StreamMessage:
     """A stored message. `timestamp` is when the stream leader accepted it, in Unix seconds."""
 
     subject: str
@@ -75,7 +75,7 @@ class Message:
         return "KV-Operation" in self.headers
 
 
-class Listing(NamedTuple):
+class SubjectListing(NamedTuple):
     """Message counts by subject. The counts include every write up to the sequence `last`."""
 
     counts: Mapping[str, int]
@@ -134,7 +134,7 @@ class JetStream:
         response = await self.request(f"STREAM.PURGE.{stream}", {"filter": subject, "seq": before})
         return int(response["purged"])
 
-    async def list_subjects(self, stream: str, pattern: str) -> Listing:
+    async def list_subjects(self, stream: str, pattern: str) -> SubjectListing:
         """Count the messages on each subject that matches `pattern`. A new leader may be behind: check `last`."""
         # nats.js reads only the first page.
         counts: dict[str, int] = {}
@@ -145,7 +145,7 @@ class JetStream:
             subjects = page["state"].get("subjects") or {}
             counts |= subjects
             if not subjects or len(counts) >= page.get("total", 0):
-                return Listing(counts, min(last_sequences))
+                return SubjectListing(counts, min(last_sequences))
 
     async def publish(self, messages: Sequence[Publication]) -> int:
         """Store all of `messages` or none (NATS ADR-50), and return the last one's sequence."""
@@ -153,7 +153,7 @@ class JetStream:
 
     async def get_message(
         self, stream: str, *, subject: str | None = None, sequence: int | None = None
-    ) -> Message | None:
+    ) -> StreamMessage | None:
         """Read one message from the stream leader.
 
         Args:
@@ -165,15 +165,15 @@ class JetStream:
             The message, or None if there is no match.
         """
         search = subject is not None and sequence is not None
-        stored = await self._run(
+        raw = await self._run(
             lambda: _ignoring(self._context.get_msg(stream, sequence, subject, next=search), _MESSAGE_NOT_FOUND)
         )
-        if stored is None:
+        if raw is None:
             return None
-        timestamp = stored.time.timestamp() if stored.time else 0.0
-        return Message(stored.subject or "", stored.seq or 0, stored.data or b"", stored.headers or {}, timestamp)
+        timestamp = raw.time.timestamp() if raw.time else 0.0
+        return StreamMessage(raw.subject or "", raw.seq or 0, raw.data or b"", raw.headers or {}, timestamp)
 
-    async def direct_get(self, stream: str, query: Mapping[str, object]) -> AsyncGenerator[Message, None]:
+    async def direct_get(self, stream: str, query: Mapping[str, object]) -> AsyncGenerator[StreamMessage, None]:
         """Yield the messages that match `query` from the nearest replica (NATS ADR-31), which may be behind."""
         # nats.js has no batched direct get.
         inbox = self.client.new_inbox()
@@ -184,7 +184,7 @@ class JetStream:
                 msg = await subscription.next_msg(timeout=_DIRECT_GET_IDLE_TIMEOUT)
                 if "Status" in (msg.headers or {}):  # end of batch, no match or no responders
                     return
-                yield Message.from_msg(msg)
+                yield StreamMessage.from_msg(msg)
         finally:
             with contextlib.suppress(nats.errors.Error, OSError):
                 await subscription.unsubscribe()

@@ -8,115 +8,115 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import UNIBUS, Person
-from tests.integration.deploy.example import NAMES, NODES, place
+from tests.support.cli import UNIBUS, CliUser
+from tests.support.example_cluster import NAMES, NODES, create_deploy_dir
 from tests.support.paths import ROOT
-from unibus.deploy.layout import pieces
+from unibus.deploy.layout import node_files
 
-MADE = {piece.local for name in NAMES for piece in pieces(name)}
+GENERATED_FILES = {file.local for name in NAMES for file in node_files(name)}
 LOOPBACK = "".join(f"NODE=n{n} 127.0.1.{n} 127.0.2.{n} root /opt/unibus\n" for n in range(1, 4))
 
 
 @pytest.fixture
-def operator(tmp_path: Path) -> Person:
-    person = Person(tmp_path / "home")
-    place(person.home / "deploy")
-    return person
+def operator(tmp_path: Path) -> CliUser:
+    cli_user = CliUser(tmp_path / "home")
+    create_deploy_dir(cli_user.home / "deploy")
+    return cli_user
 
 
-def test_every_tool_refuses_the_shipped_file_and_names_each_placeholder(operator: Person) -> None:
+def test_commands_reject_placeholders(operator: CliUser) -> None:
     shutil.copy(ROOT / "deploy/cluster/nodes.env", operator.home / "deploy/cluster/nodes.env")
     for command in (["nodes"], ["certs"], ["certs", "--check"], ["env"], ["deploy"], ["deploy", "--yes"], ["roll"]):
-        said = operator.refused("cluster", *command)
+        output = operator.run_error("cluster", *command)
         placeholders = ("<MAGNUS_PUBLIC_ADDRESS>", *(f"<{name.upper()}_WIREGUARD_ADDRESS>" for name in NAMES))
-        assert all(name in said for name in placeholders)
+        assert all(name in output for name in placeholders)
     assert [path.name for path in (operator.home / "deploy/cluster").iterdir()] == ["nodes.env"]
 
 
-def test_a_file_that_is_not_there_is_named(operator: Person) -> None:
-    assert "cannot read elsewhere/cluster/nodes.env" in operator.refused("cluster", "--dir", "elsewhere", "nodes")
+def test_missing_nodes_file(operator: CliUser) -> None:
+    assert "cannot read elsewhere/cluster/nodes.env" in operator.run_error("cluster", "--dir", "elsewhere", "nodes")
 
 
-def test_the_nodes_are_shown(operator: Person) -> None:
-    assert operator.does("cluster", "nodes").splitlines()[1].split() == [
+def test_nodes_lists_cluster(operator: CliUser) -> None:
+    assert operator.run_ok("cluster", "nodes").splitlines()[1].split() == [
         *("magnus", "192.0.2.1", "10.9.0.1", "root", "/opt/unibus")
     ]
-    told = operator.values("cluster", "nodes")[0]
-    assert (told["cluster"], told["http"], told["replicas"], told["nodes"][1]["wireguard"]) == (
+    payload = operator.run_json("cluster", "nodes")[0]
+    assert (payload["cluster"], payload["http"], payload["replicas"], payload["nodes"][1]["wireguard"]) == (
         *("example", 8470, 3),
         "fd00::9:2",
     )
 
 
-def test_warnings_go_beside_the_result(operator: Person) -> None:
+def test_warnings_go_to_stderr(operator: CliUser) -> None:
     (operator.home / "deploy/cluster/nodes.env").write_text(NODES.replace("KV_REPLICAS=3", "KV_REPLICAS=1"))
-    ran = operator.run("cluster", "env")
-    assert ran.status == 0
-    assert ran.err.startswith("warning: with KV_REPLICAS=1 ")
+    result = operator.run("cluster", "env")
+    assert result.status == 0
+    assert result.err.startswith("warning: with KV_REPLICAS=1 ")
 
 
-def test_material_is_made_once_checked_and_renewed(operator: Person) -> None:
+def test_generate_check_and_renew(operator: CliUser) -> None:
     deploy = operator.home / "deploy"
-    amiss = operator.run("cluster", "certs", "--check")
-    assert amiss.status == 1
-    assert "is missing" in amiss.out
-    assert amiss.out.endswith(" a CA is missing\n")
+    result = operator.run("cluster", "certs", "--check")
+    assert result.status == 1
+    assert "is missing" in result.out
+    assert result.out.endswith(" a CA is missing\n")
     assert not (deploy / "tls").exists()
-    assert len(operator.values("cluster", "certs")[0]["written"]) == 16
-    assert len(operator.values("cluster", "env")[0]["written"]) == 4
-    assert all((deploy / name).exists() for name in MADE)
-    secret = [deploy / piece.local for name in NAMES for piece in pieces(name) if piece.secret]
+    assert len(operator.run_json("cluster", "certs")[0]["written"]) == 16
+    assert len(operator.run_json("cluster", "env")[0]["written"]) == 4
+    assert all((deploy / name).exists() for name in GENERATED_FILES)
+    secret = [deploy / file.local for name in NAMES for file in node_files(name) if file.secret]
     assert {stat.S_IMODE(path.stat().st_mode) for path in secret} == {0o600}
 
-    before = {name: (deploy / name).read_bytes() for name in MADE}
-    assert operator.does("cluster", "certs") == operator.does("cluster", "env") == "up to date; nothing to do\n"
-    assert {name: (deploy / name).read_bytes() for name in MADE} == before
+    before = {name: (deploy / name).read_bytes() for name in GENERATED_FILES}
+    assert operator.run_ok("cluster", "certs") == operator.run_ok("cluster", "env") == "up to date; nothing to do\n"
+    assert {name: (deploy / name).read_bytes() for name in GENERATED_FILES} == before
 
-    table = operator.does("cluster", "certs", "--check").splitlines()
+    table = operator.run_ok("cluster", "certs", "--check").splitlines()
     assert len(table) == 10
     assert all(line.endswith(" ok") for line in table[1:])
     assert table[-1].startswith("distinct CA keys ")
 
-    assert len(operator.values("cluster", "certs", "--renew")[0]["written"]) == 6
-    assert operator.values("cluster", "env", "--new-secret")[0]["written"] == ["deploy/cluster/secrets/cluster.pass"]
+    assert len(operator.run_json("cluster", "certs", "--renew")[0]["written"]) == 6
+    assert operator.run_json("cluster", "env", "--new-secret")[0]["written"] == ["deploy/cluster/secrets/cluster.pass"]
     assert (deploy / "cluster/secrets/cluster.pass").read_bytes() != before["cluster/secrets/cluster.pass"]
 
 
-def test_no_output_shows_a_secret(operator: Person) -> None:
-    said = "".join(
-        operator.does(*flag, "cluster", *command)
+def test_output_contains_no_secrets(operator: CliUser) -> None:
+    output = "".join(
+        operator.run_ok(*flag, "cluster", *command)
         for command in (["certs"], ["env"], ["certs", "--check"], ["nodes"])
         for flag in ([], ["--json"])
     )
-    assert (operator.home / "deploy/cluster/secrets/cluster.pass").read_text().strip() not in said
-    assert "PRIVATE" not in said
+    assert (operator.home / "deploy/cluster/secrets/cluster.pass").read_text().strip() not in output
+    assert "PRIVATE" not in output
 
 
-def test_what_excludes_each_other_is_wrong_usage(operator: Person) -> None:
-    assert "mutually exclusive" in operator.refused("cluster", "certs", "--renew", "--force", status=2)
-    assert "no node nobody" in operator.refused("cluster", "deploy", "--node", "nobody", status=2)
+def test_usage_errors(operator: CliUser) -> None:
+    assert "mutually exclusive" in operator.run_error("cluster", "certs", "--renew", "--force", status=2)
+    assert "no node nobody" in operator.run_error("cluster", "deploy", "--node", "nobody", status=2)
 
 
-def test_a_bundle_without_network_blames_no_package(operator: Person) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        registry = f"http://127.0.0.1:{taken.getsockname()[1]}/simple"
+def test_bundle_reports_unreachable_registry(operator: CliUser) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        registry = f"http://127.0.0.1:{listener.getsockname()[1]}/simple"
     operator.environment |= {"PIP_INDEX_URL": registry, "PIP_RETRIES": "0"}
-    ran = operator.run("cluster", "bundle", "--checkout", str(ROOT))
-    assert ran.status == 1
-    assert ran.err.splitlines()[-1].startswith("unibus: pip cannot reach the package registry")
+    result = operator.run("cluster", "bundle", "--checkout", str(ROOT))
+    assert result.status == 1
+    assert result.err.splitlines()[-1].startswith("unibus: pip cannot reach the package registry")
 
 
 @pytest.mark.system
-def test_a_roll_without_hosts_goes_nowhere(operator: Person) -> None:
+def test_roll_reports_unreachable_hosts(operator: CliUser) -> None:
     (operator.home / "deploy/cluster/nodes.env").write_text("CLUSTER_NAME=trial\n" + LOOPBACK)
     config = operator.write("ssh_config", "Host *\n  ProxyCommand false\n")
-    said = operator.refused("cluster", "roll", "--yes", "--ssh-config", str(config))
-    assert all(f"n{n}: ssh failed" in said for n in range(1, 4))
+    output = operator.run_error("cluster", "roll", "--yes", "--ssh-config", str(config))
+    assert all(f"n{n}: ssh failed" in output for n in range(1, 4))
 
 
-def test_the_scripts_use_the_directory_that_they_stand_in(operator: Person, tmp_path: Path) -> None:
+def test_scripts_use_their_own_directory(operator: CliUser, tmp_path: Path) -> None:
     checkout = tmp_path / "a checkout"
-    place(checkout / "deploy")
+    create_deploy_dir(checkout / "deploy")
     for name in ("generate-cluster-certs", "generate-cluster-env", "deploy-cluster"):
         shutil.copy(ROOT / "deploy/cluster" / name, checkout / "deploy/cluster" / name)
 
@@ -132,6 +132,6 @@ def test_the_scripts_use_the_directory_that_they_stand_in(operator: Person, tmp_
     (checkout / ".venv/bin").mkdir(parents=True)
     (checkout / ".venv/bin/unibus").symlink_to(UNIBUS)
     assert run("generate-cluster-certs").returncode == run("generate-cluster-env").returncode == 0
-    assert all((checkout / "deploy" / name).exists() for name in MADE)
+    assert all((checkout / "deploy" / name).exists() for name in GENERATED_FILES)
     assert run("generate-cluster-certs", "--check").returncode == 0
     assert "Usage: unibus cluster deploy" in run("deploy-cluster", "--help").stdout

@@ -2,34 +2,36 @@
 
 import re
 
-from tests.integration.cli.commands import Person, interrupt
-from tests.integration.cli.conftest import Newcomer
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import CliUser, interrupt
 
 
-def test_what_was_done_and_refused_stands_in_lines(ada: Person, newcomer: Newcomer) -> None:
-    gus = newcomer("gus")
-    since = str(ada.values("audit")[-1]["number"])
-    assert gus.refused("audit") == "only an admin may do this"
-    ada.does("user", "revoke", "gus")
-    refused, done = ada.does("audit", "--since", since).splitlines()
+def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactory) -> None:
+    gus = add_user("gus")
+    since = str(ada.run_json("audit")[-1]["number"])
+    assert gus.run_error("audit") == "only an admin may do this"
+    ada.run_ok("user", "revoke", "gus")
+    rejected_line, accepted_line = ada.run_ok("audit", "--since", since).splitlines()
     stamp = r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:]{8}"
     assert re.fullmatch(
-        rf" *[0-9]+  {stamp}  refused  gus           GET /v1/audit  code forbidden, .* from 127\.0\.0\.1", refused
+        rf" *[0-9]+  {stamp}  refused  gus           GET /v1/audit  code forbidden, .* from 127\.0\.0\.1", rejected_line
     )
-    assert re.fullmatch(rf" *[0-9]+  {stamp}  ok       ada           user\.revoke gus  .* from 127\.0\.0\.1", done)
-    (entry, _) = ada.values("audit", "--since", since)
+    assert re.fullmatch(
+        rf" *[0-9]+  {stamp}  ok       ada           user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
+    )
+    (entry, _) = ada.run_json("audit", "--since", since)
     assert (entry["outcome"], entry["facts"]["code"]) == ("refused", "forbidden")
 
 
-def test_what_comes_is_shown_until_it_is_ended(ada: Person, newcomer: Newcomer) -> None:
-    since = str(ada.values("audit")[-1]["number"])
-    following = ada.start("audit", "--follow", "--since", since)
-    assert following.stdout is not None
+def test_follow_prints_entries_until_interrupted(ada: CliUser, add_user: UserFactory) -> None:
+    since = str(ada.run_json("audit")[-1]["number"])
+    follower = ada.start("audit", "--follow", "--since", since)
+    assert follower.stdout is not None
     for name in ("followed", "followed again"):
-        ada.does("room", "create", name)
-        assert "room.create" in following.stdout.readline().decode()
-    newcomer("ida")
-    assert "user.admit ida " in following.stdout.readline().decode()
-    interrupt(following)
-    ended = ada.end(following)
-    assert (ended.status, ended.err) == (130, "\n")
+        ada.run_ok("room", "create", name)
+        assert "room.create" in follower.stdout.readline().decode()
+    add_user("ida")
+    assert "user.admit ida " in follower.stdout.readline().decode()
+    interrupt(follower)
+    result = ada.finish(follower)
+    assert (result.status, result.err) == (130, "\n")

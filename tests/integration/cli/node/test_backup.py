@@ -10,151 +10,151 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import UNIBUS, Person, Town
-from tests.integration.cli.conftest import Newcomer
-from tests.integration.client.hostile import serving
-from tests.integration.client.world import with_history
-from tests.support.builders import flipped, identity
-from unibus.client.identities.identity_file import keep_identity
+from tests.integration.cli.conftest import UserFactory
+from tests.integration.client.fake_control_plane import serve_control_plane
+from tests.support.builders import identity, with_flipped_bit
+from tests.support.cli import UNIBUS, CliDaemon, CliUser
+from tests.support.world import world_with_history
+from unibus.client.identities.identity_file import save_identity
 from unibus.model.records import DIRECTORY
 
 
-def names(directory: Path) -> list[str]:
+def list_names(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
 
 
-def with_a_disk_of(size: int, person: Person, *arguments: str) -> str:
+def run_with_file_limit(size: int, cli_user: CliUser, *arguments: str) -> str:
     """Run a command that must fail under a file size limit, and return its error line."""
     hard = resource.getrlimit(resource.RLIMIT_FSIZE)[1]
-    ran = subprocess.run(
+    result = subprocess.run(
         [UNIBUS, *arguments],
-        cwd=person.home,
-        env=person.environment,
+        cwd=cli_user.home,
+        env=cli_user.environment,
         capture_output=True,
         text=True,
         check=False,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard)),
     )
-    assert (ran.returncode, ran.stdout) == (1, ""), ran
-    (line,) = ran.stderr.splitlines()
+    assert (result.returncode, result.stdout) == (1, ""), result
+    (line,) = result.stderr.splitlines()
     return line
 
 
 @pytest.fixture
-def large_blob(ada: Person, room: str) -> None:
+def large_blob(ada: CliUser, room: str) -> None:
     """Store a 1 MiB blob."""
     ada.write("noise", os.urandom(2**20))
-    ada.does("blob", "put", room, "noise")
+    ada.run_ok("blob", "put", room, "noise")
 
 
 @pytest.mark.usefixtures("large_blob")
-def test_a_bus_goes_into_a_file_and_out_again(ada: Person, tmp_path: Path) -> None:
-    (facts,) = ada.values("backup", "bus.backup")
-    assert facts["bytes"] == (ada.home / "bus.backup").stat().st_size > 2**20
+def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
+    (backup,) = ada.run_json("backup", "bus.backup")
+    assert backup["bytes"] == (ada.home / "bus.backup").stat().st_size > 2**20
     assert (ada.home / "bus.backup").stat().st_mode & 0o777 == 0o600
-    assert "already" in ada.refused("backup", "bus.backup")
-    said = ada.does("restore", "bus.backup", "--data-dir", "again").splitlines()
-    assert said[0] == f"restored bus {facts['bus']}"
-    assert "by ada" in said[1]
-    assert "unibus-membershipd --data-dir again" in said[-1]
-    assert names(ada.home / "again") == ["blobs", "lock", "nats", "unibus.sqlite3"]
-    assert "already contains a bus" in ada.refused("restore", "bus.backup", "--data-dir", "again")
-    (again,) = ada.values("restore", "bus.backup", "--data-dir", str(tmp_path / "third"))
-    assert (again["bus"], again["handle"]) == (facts["bus"], "ada")
-    assert "--data-dir" in ada.refused("restore", "bus.backup", status=2)
+    assert "already" in ada.run_error("backup", "bus.backup")
+    output = ada.run_ok("restore", "bus.backup", "--data-dir", "again").splitlines()
+    assert output[0] == f"restored bus {backup['bus']}"
+    assert "by ada" in output[1]
+    assert "unibus-membershipd --data-dir again" in output[-1]
+    assert list_names(ada.home / "again") == ["blobs", "lock", "nats", "unibus.sqlite3"]
+    assert "already contains a bus" in ada.run_error("restore", "bus.backup", "--data-dir", "again")
+    (restored,) = ada.run_json("restore", "bus.backup", "--data-dir", str(tmp_path / "third"))
+    assert (restored["bus"], restored["handle"]) == (backup["bus"], "ada")
+    assert "--data-dir" in ada.run_error("restore", "bus.backup", status=2)
 
 
-def test_verify_lists_damage_in_a_node_and_in_a_file(town: Town, ada: Person, room: str) -> None:
+def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: CliUser, room: str) -> None:
     ada.write("small", os.urandom(1000))
-    ada.does("blob", "put", room, "small")
-    ada.does("backup", "checked.backup")
-    assert ada.does("verify", "checked.backup") == "no damage found\n"
-    path = next(town.data_dir.glob("blobs/held/*/*/data"))
+    ada.run_ok("blob", "put", room, "small")
+    ada.run_ok("backup", "checked.backup")
+    assert ada.run_ok("verify", "checked.backup") == "no damage found\n"
+    path = next(daemon.data_dir.glob("blobs/held/*/*/data"))
     intact = path.read_bytes()
-    ada.write("checked.backup", (ada.home / "checked.backup").read_bytes().replace(intact, flipped(intact, 0)))
+    ada.write("checked.backup", (ada.home / "checked.backup").read_bytes().replace(intact, with_flipped_bit(intact, 0)))
     result = ada.run("--json", "verify", "checked.backup")
     assert (result.status, [item["kind"] for item in result.json[0]["damage"]]) == (1, ["blob", "archive"])
-    path.write_bytes(flipped(intact, 0))
+    path.write_bytes(with_flipped_bit(intact, 0))
     try:
         result = ada.run("verify")
         assert result.status == 1
         assert path.parent.name in result.out
-        assert "stored data is damaged" in ada.refused("backup", "damaged.backup")
+        assert "stored data is damaged" in ada.run_error("backup", "damaged.backup")
     finally:
         path.write_bytes(intact)
-    assert ada.values("verify") == [{"ok": True, "damage": []}]
+    assert ada.run_json("verify") == [{"ok": True, "damage": []}]
 
 
-def test_only_admins_make_one(newcomer: Newcomer, room: str) -> None:
-    bob = newcomer("bob-of-" + room)
-    assert "only an admin" in bob.refused("verify")
-    assert "only an admin" in bob.refused("backup", "bus.backup")
-    assert not [name for name in names(bob.home) if "bus.backup" in name]
+def test_requires_admin(add_user: UserFactory, room: str) -> None:
+    bob = add_user("bob-of-" + room)
+    assert "only an admin" in bob.run_error("verify")
+    assert "only an admin" in bob.run_error("backup", "bus.backup")
+    assert not [name for name in list_names(bob.home) if "bus.backup" in name]
 
 
 @pytest.mark.usefixtures("large_blob")
-def test_what_is_no_backup_is_refused_in_a_line(ada: Person) -> None:
-    ada.does("backup", "true.backup")
-    true = (ada.home / "true.backup").read_bytes()
-    ada.write("cut.backup", true[:-5000])
-    assert "cut.backup is not a valid backup: the file is truncated" in ada.refused(
+def test_restore_rejects_truncated_or_missing_file(ada: CliUser) -> None:
+    ada.run_ok("backup", "true.backup")
+    intact = (ada.home / "true.backup").read_bytes()
+    ada.write("cut.backup", intact[:-5000])
+    assert "cut.backup is not a valid backup: the file is truncated" in ada.run_error(
         "restore", "cut.backup", "--data-dir", "nowhere"
     )
-    assert "nowhere" not in names(ada.home)
-    missing = ada.refused("restore", "no.backup", "--data-dir", "nowhere", status=2)
-    assert "no.backup" in missing
+    assert "nowhere" not in list_names(ada.home)
+    error = ada.run_error("restore", "no.backup", "--data-dir", "nowhere", status=2)
+    assert "no.backup" in error
 
 
 @pytest.mark.usefixtures("large_blob")
-def test_a_restore_that_was_killed_can_be_done_again(ada: Person) -> None:
-    ada.does("backup", "killed.backup")
-    killed = ada.start("restore", "killed.backup", "--data-dir", "killed")
+def test_killed_restore_can_be_retried(ada: CliUser) -> None:
+    ada.run_ok("backup", "killed.backup")
+    process = ada.start("restore", "killed.backup", "--data-dir", "killed")
     while not (ada.home / "killed" / "restoring" / "blobs").exists():
-        assert killed.poll() is None
+        assert process.poll() is None
         time.sleep(0.001)
-    killed.kill()
-    ada.end(killed)
-    assert set(names(ada.home / "killed")) <= {"lock", "restoring"}
-    ada.does("restore", "killed.backup", "--data-dir", "killed")
-    assert names(ada.home / "killed") == ["blobs", "lock", "nats", "unibus.sqlite3"]
+    process.kill()
+    ada.finish(process)
+    assert set(list_names(ada.home / "killed")) <= {"lock", "restoring"}
+    ada.run_ok("restore", "killed.backup", "--data-dir", "killed")
+    assert list_names(ada.home / "killed") == ["blobs", "lock", "nats", "unibus.sqlite3"]
 
 
 @pytest.mark.usefixtures("large_blob")
-def test_a_full_disk_is_named_and_leaves_nothing(town: Town, ada: Person) -> None:
-    line = with_a_disk_of(500_000, ada, "backup", "full.backup")
+def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser) -> None:
+    line = run_with_file_limit(500_000, ada, "backup", "full.backup")
     assert line == "unibus: cannot write full.backup: file too large"
-    assert not [name for name in names(ada.home) if "full" in name]
-    assert "backup" not in names(town.data_dir)
-    ada.does("backup", "whole.backup")
-    line = with_a_disk_of(500_000, ada, "restore", "whole.backup", "--data-dir", "full")
+    assert not [name for name in list_names(ada.home) if "full" in name]
+    assert "backup" not in list_names(daemon.data_dir)
+    ada.run_ok("backup", "whole.backup")
+    line = run_with_file_limit(500_000, ada, "restore", "whole.backup", "--data-dir", "full")
     assert "the disk is full" in line
-    assert "full" not in names(ada.home)
+    assert "full" not in list_names(ada.home)
 
 
-def test_a_full_disk_of_the_node_is_named_and_leaves_nothing(town: Town, ada: Person, room: str) -> None:
+def test_full_node_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: str) -> None:
     lines = "\n".join(json.dumps(os.urandom(30_000).hex()) for _ in range(100))
-    ada.does("send", room, stdin=lines.encode())
-    limits = resource.prlimit(town.pid, resource.RLIMIT_FSIZE)
-    size = sum(path.stat().st_size for path in town.data_dir.glob("unibus.sqlite3*"))
-    resource.prlimit(town.pid, resource.RLIMIT_FSIZE, (max(size, 2_000_000), limits[1]))
+    ada.run_ok("send", room, stdin=lines.encode())
+    limits = resource.prlimit(daemon.pid, resource.RLIMIT_FSIZE)
+    size = sum(path.stat().st_size for path in daemon.data_dir.glob("unibus.sqlite3*"))
+    resource.prlimit(daemon.pid, resource.RLIMIT_FSIZE, (max(size, 2_000_000), limits[1]))
     try:
-        said = ada.refused("backup", "full.backup")
+        output = ada.run_error("backup", "full.backup")
     finally:
-        resource.prlimit(town.pid, resource.RLIMIT_FSIZE, limits)
-    assert "the disk is full" in said
-    assert "backup" not in names(town.data_dir)
-    assert not [name for name in names(ada.home) if "full.backup" in name]
-    ada.does("backup", "after.backup")
+        resource.prlimit(daemon.pid, resource.RLIMIT_FSIZE, limits)
+    assert "the disk is full" in output
+    assert "backup" not in list_names(daemon.data_dir)
+    assert not [name for name in list_names(ada.home) if "full.backup" in name]
+    ada.run_ok("backup", "after.backup")
 
 
-async def test_who_saw_more_than_a_restored_bus_has_is_told_how_to_go_on(tmp_path: Path) -> None:
-    bob = Person(tmp_path / "bob")
-    keep_identity(identity("bob"), bob.identity)
-    async with serving(with_history()) as bus:
-        bob.environment["UNIBUS_URL"] = bus.url
-        await asyncio.to_thread(bob.does, "user", "list")
-        bus.world.logs[DIRECTORY].pop()
-        said = await asyncio.to_thread(bob.refused, "user", "list")
-        assert f"move {bob.identity}.state aside and retry" in said
+async def test_rollback_error_explains_recovery(tmp_path: Path) -> None:
+    bob = CliUser(tmp_path / "bob")
+    save_identity(identity("bob"), bob.identity)
+    async with serve_control_plane(world_with_history()) as server:
+        bob.environment["UNIBUS_URL"] = server.url
+        await asyncio.to_thread(bob.run_ok, "user", "list")
+        server.world.logs[DIRECTORY].pop()
+        output = await asyncio.to_thread(bob.run_error, "user", "list")
+        assert f"move {bob.identity}.state aside and retry" in output
         bob.identity.with_name("identity.nk.state").unlink()
-        await asyncio.to_thread(bob.does, "user", "list")
+        await asyncio.to_thread(bob.run_ok, "user", "list")

@@ -4,30 +4,30 @@ import json
 import subprocess
 from pathlib import Path
 
-from tests.integration.cli.commands import Person
+from tests.support.cli import CliUser
 from unibus.server.broker.process import binary
 
 
-def test_it_prints_what_a_server_takes_and_keeps_the_secrets(tmp_path: Path) -> None:
-    person = Person(tmp_path / "home")
+def test_output_is_valid_and_contains_no_secrets(tmp_path: Path) -> None:
+    cli_user = CliUser(tmp_path / "home")
     data_dir = tmp_path / "data"
-    printed = person.does("nats-config", "--data-dir", str(data_dir))
-    assert person.does("nats-config", "--data-dir", str(data_dir)) == printed
-    assert person.values("nats-config", "--data-dir", str(data_dir)) == [{"config": printed}]
-    kept = json.loads((data_dir / "bus-keys").read_text())
+    config = cli_user.run_ok("nats-config", "--data-dir", str(data_dir))
+    assert cli_user.run_ok("nats-config", "--data-dir", str(data_dir)) == config
+    assert cli_user.run_json("nats-config", "--data-dir", str(data_dir)) == [{"config": config}]
+    keys = json.loads((data_dir / "bus-keys").read_text())
     assert data_dir.stat().st_mode & 0o777 == 0o700
-    assert all(secret not in printed for secret in kept.values())
-    block, server = person.write("unibus.conf", printed), person.write("server.conf", 'include "unibus.conf"\n')
-    tried = subprocess.run([binary.find(None), "-t", "-c", server], capture_output=True, text=True, check=False)
-    assert tried.returncode == 0, tried.stderr
+    assert all(secret not in config for secret in keys.values())
+    block, server = cli_user.write("unibus.conf", config), cli_user.write("server.conf", 'include "unibus.conf"\n')
+    result = subprocess.run([binary.find(None), "-t", "-c", server], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
     assert "sync_interval: always" in block.read_text()
 
 
-def test_keys_that_others_can_read_and_directories_that_others_write_are_refused(tmp_path: Path) -> None:
-    person = Person(tmp_path / "home")
+def test_rejects_unsafe_permissions(tmp_path: Path) -> None:
+    cli_user = CliUser(tmp_path / "home")
     data_dir = tmp_path / "data"
-    person.does("nats-config", "--data-dir", str(data_dir))
+    cli_user.run_ok("nats-config", "--data-dir", str(data_dir))
     (data_dir / "bus-keys").chmod(0o644)
-    assert "can be read by others: chmod 600" in person.refused("nats-config", "--data-dir", str(data_dir))
+    assert "can be read by others: chmod 600" in cli_user.run_error("nats-config", "--data-dir", str(data_dir))
     data_dir.chmod(0o777)
-    assert "writable by other users" in person.refused("nats-config", "--data-dir", str(data_dir))
+    assert "writable by other users" in cli_user.run_error("nats-config", "--data-dir", str(data_dir))

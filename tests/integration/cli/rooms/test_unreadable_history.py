@@ -3,19 +3,19 @@
 import asyncio
 import io
 
-from tests.integration.cli.commands import Person, Town
-from tests.integration.cli.conftest import Newcomer
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import CliDaemon, CliUser
 from tests.support.internals import context_of
 from unibus import RejectedFrame, connect, load_identity
 from unibus.errors import HistoryUnreadableError
 
 
-async def break_history(url: str, owner: Person, attacker: Person, name: str) -> None:
+async def break_history(url: str, owner: CliUser, attacker: CliUser, name: str) -> None:
     async with (
-        connect(url, load_identity(owner.identity)) as bus,
+        connect(url, load_identity(owner.identity)) as client,
         connect(url, load_identity(attacker.identity)) as evil,
     ):
-        room = await bus.room(name)
+        room = await client.room(name)
         await room.add("link-breaker")
         await room.send("one")
         await room.send("two")
@@ -28,20 +28,22 @@ async def break_history(url: str, owner: Person, attacker: Person, name: str) ->
         await room.send("three")
 
 
-async def read_history(url: str, reader: Person, name: str) -> tuple[list[str], list[RejectedFrame]]:
+async def read_history(url: str, reader: CliUser, name: str) -> tuple[list[str], list[RejectedFrame]]:
     rejected: list[RejectedFrame] = []
-    async with connect(url, load_identity(reader.identity)) as bus:
-        room = await bus.room(name)
+    async with connect(url, load_identity(reader.identity)) as client:
+        room = await client.room(name)
         texts = [message.text async for message in room.messages("start", follow=False, on_rejected=rejected.append)]
     return texts, rejected
 
 
-def test_library_and_cli_name_the_signer_once(town: Town, ada: Person, newcomer: Newcomer, room: str) -> None:
-    attacker, reader = newcomer("link-breaker"), newcomer("late-reader")
-    asyncio.run(break_history(town.url, ada, attacker, room))
+def test_library_and_cli_name_the_signer_once(
+    daemon: CliDaemon, ada: CliUser, add_user: UserFactory, room: str
+) -> None:
+    attacker, reader = add_user("link-breaker"), add_user("late-reader")
+    asyncio.run(break_history(daemon.url, ada, attacker, room))
 
-    assert asyncio.run(read_history(town.url, ada, room)) == (["one", "two", "three"], [])
-    texts, (rejected,) = asyncio.run(read_history(town.url, reader, room))
+    assert asyncio.run(read_history(daemon.url, ada, room)) == (["one", "two", "three"], [])
+    texts, (rejected,) = asyncio.run(read_history(daemon.url, reader, room))
     assert texts == ["three"]
     assert isinstance(rejected.error, HistoryUnreadableError)
     assert rejected.error.extra == {"epoch": 2, "signer": load_identity(attacker.identity).user}

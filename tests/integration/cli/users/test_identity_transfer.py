@@ -7,68 +7,68 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import UNIBUS, Person
-from tests.integration.cli.conftest import Newcomer
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import UNIBUS, CliUser
 from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.identity import Identity
 
-PHRASE = "correct horse battery"
+PASSPHRASE = "correct horse battery"
 
 
 @pytest.fixture
-def person(tmp_path: Path) -> Person:
-    person = Person(tmp_path / "home")
-    person.does("identity", "new")
-    person.write("phrase", PHRASE + "\n")
-    return person
+def cli_user(tmp_path: Path) -> CliUser:
+    cli_user = CliUser(tmp_path / "home")
+    cli_user.run_ok("identity", "new")
+    cli_user.write("phrase", PASSPHRASE + "\n")
+    return cli_user
 
 
-def typed(person: Person, arguments: list[str], answers: list[str]) -> tuple[int, str]:
+def run_interactive(cli_user: CliUser, arguments: list[str], inputs: list[str]) -> tuple[int, str]:
     """Run a command on a pseudo-terminal with one input per prompt, and return its status and output."""
     pid, terminal = pty.fork()
     if pid == 0:
-        os.chdir(person.home)
-        os.execve(UNIBUS, [str(UNIBUS), *arguments], person.environment)  # noqa: S606 - the command under test
-    shown = b""
-    waiting = list(answers)
+        os.chdir(cli_user.home)
+        os.execve(UNIBUS, [str(UNIBUS), *arguments], cli_user.environment)  # noqa: S606 - the command under test
+    screen = b""
+    pending = list(inputs)
     try:
         while chunk := os.read(terminal, 4096):
-            shown += chunk
-            if waiting and shown.rstrip(b" ").endswith(b":"):
-                os.write(terminal, waiting.pop(0).encode() + b"\n")
+            screen += chunk
+            if pending and screen.rstrip(b" ").endswith(b":"):
+                os.write(terminal, pending.pop(0).encode() + b"\n")
     except OSError:
         pass  # EIO: the program has exited
     finally:
         os.close(terminal)
-    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), shown.decode()
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), screen.decode()
 
 
-def test_there_and_back(person: Person) -> None:
-    user = person.values("identity", "show")[0]["user"]
-    said = person.does("identity", "export", "me.pem", "--passphrase-file", "phrase").splitlines()
-    assert said == [f"wrote {user}", "  to me.pem: anyone with this file and the passphrase can act as you"]
-    exported = person.home / "me.pem"
+def test_export_import_round_trip(cli_user: CliUser) -> None:
+    user = cli_user.run_json("identity", "show")[0]["user"]
+    output = cli_user.run_ok("identity", "export", "me.pem", "--passphrase-file", "phrase").splitlines()
+    assert output == [f"wrote {user}", "  to me.pem: anyone with this file and the passphrase can act as you"]
+    exported = cli_user.home / "me.pem"
     assert exported.stat().st_mode & 0o777 == 0o600
-    assert person.does("--identity", "second.nk", "identity", "import", "me.pem", "--passphrase-file", "phrase") == (
-        f"you are {user}\n  in second.nk\n"
-    )
-    second = person.home / "second.nk"
-    assert second.read_bytes() == person.identity.read_bytes()
+    assert cli_user.run_ok(
+        "--identity", "second.nk", "identity", "import", "me.pem", "--passphrase-file", "phrase"
+    ) == (f"you are {user}\n  in second.nk\n")
+    second = cli_user.home / "second.nk"
+    assert second.read_bytes() == cli_user.identity.read_bytes()
     assert second.stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.system
-def test_openssl_opens_an_export_and_makes_one(person: Person) -> None:
-    person.does("identity", "export", "me.pem", "--passphrase-file", "phrase")
-    clear = subprocess.run(
+def test_openssl_interoperability(cli_user: CliUser) -> None:
+    cli_user.run_ok("identity", "export", "me.pem", "--passphrase-file", "phrase")
+    der = subprocess.run(
         ["openssl", "pkey", "-in", "me.pem", "-passin", "file:phrase", "-outform", "DER"],  # noqa: S607 - any openssl
-        cwd=person.home,
+        cwd=cli_user.home,
         capture_output=True,
         check=True,
     ).stdout
-    seed = Identity.from_seed(person.identity.read_text().strip()).signing.seed
-    assert clear.endswith(seed)
-    person.write("clear.der", clear)
+    seed = Identity.from_seed(cli_user.identity.read_text().strip()).signing.seed
+    assert der.endswith(seed)
+    cli_user.write("clear.der", der)
     subprocess.run(
         [  # noqa: S607 - any openssl
             "openssl",
@@ -83,38 +83,42 @@ def test_openssl_opens_an_export_and_makes_one(person: Person) -> None:
             "-passout",
             "file:phrase",
         ],
-        cwd=person.home,
+        cwd=cli_user.home,
         capture_output=True,
         check=True,
     )
-    person.does("--identity", "second.nk", "identity", "import", "other.pem", "--passphrase-file", "phrase")
-    assert (person.home / "second.nk").read_bytes() == person.identity.read_bytes()
+    cli_user.run_ok("--identity", "second.nk", "identity", "import", "other.pem", "--passphrase-file", "phrase")
+    assert (cli_user.home / "second.nk").read_bytes() == cli_user.identity.read_bytes()
 
 
-def test_the_passphrase_is_asked_for_twice_and_never_shown(person: Person) -> None:
-    status, shown = typed(person, ["identity", "export", "me.pem"], [PHRASE, PHRASE])
-    assert status == 0, shown
-    assert PHRASE not in shown
-    status, shown = typed(person, ["--identity", "second.nk", "identity", "import", "me.pem"], [PHRASE])
-    assert status == 0, shown
-    assert PHRASE not in shown
-    assert (person.home / "second.nk").read_bytes() == person.identity.read_bytes()
+def test_passphrase_is_confirmed_and_not_echoed(cli_user: CliUser) -> None:
+    status, screen = run_interactive(cli_user, ["identity", "export", "me.pem"], [PASSPHRASE, PASSPHRASE])
+    assert status == 0, screen
+    assert PASSPHRASE not in screen
+    status, screen = run_interactive(
+        cli_user, ["--identity", "second.nk", "identity", "import", "me.pem"], [PASSPHRASE]
+    )
+    assert status == 0, screen
+    assert PASSPHRASE not in screen
+    assert (cli_user.home / "second.nk").read_bytes() == cli_user.identity.read_bytes()
 
 
-def test_two_different_passphrases_are_asked_for_again(person: Person) -> None:
-    status, shown = typed(person, ["identity", "export", "me.pem"], [PHRASE, "another horse", PHRASE, PHRASE])
-    assert status == 0, shown
-    assert "the two entered values do not match" in shown.lower()
+def test_mismatched_passphrases_prompt_again(cli_user: CliUser) -> None:
+    status, screen = run_interactive(
+        cli_user, ["identity", "export", "me.pem"], [PASSPHRASE, "another horse", PASSPHRASE, PASSPHRASE]
+    )
+    assert status == 0, screen
+    assert "the two entered values do not match" in screen.lower()
 
 
-def test_without_a_terminal_there_is_no_prompt(person: Person) -> None:
-    said = person.refused("identity", "export", "me.pem")
-    assert said == "cannot prompt for the passphrase without a terminal: use --passphrase-file"
-    assert not (person.home / "me.pem").exists()
+def test_no_prompt_without_terminal(cli_user: CliUser) -> None:
+    output = cli_user.run_error("identity", "export", "me.pem")
+    assert output == "cannot prompt for the passphrase without a terminal: use --passphrase-file"
+    assert not (cli_user.home / "me.pem").exists()
 
 
 @pytest.mark.parametrize(
-    ("phrase", "said"),
+    ("phrase", "output"),
     [
         (b"short\n", "the passphrase must be 8 to 1024 bytes: use a few random words"),
         (b"\n", "the passphrase must be 8 to 1024 bytes: use a few random words"),
@@ -122,56 +126,60 @@ def test_without_a_terminal_there_is_no_prompt(person: Person) -> None:
         (b"\xff" * 20, "the passphrase is not valid UTF-8"),
     ],
 )
-def test_a_passphrase_that_is_none_is_refused(person: Person, phrase: bytes, said: str) -> None:
-    person.write("phrase", phrase)
-    assert person.refused("identity", "export", "me.pem", "--passphrase-file", "phrase") == said
-    assert not (person.home / "me.pem").exists()
+def test_rejects_invalid_passphrase(cli_user: CliUser, phrase: bytes, output: str) -> None:
+    cli_user.write("phrase", phrase)
+    assert cli_user.run_error("identity", "export", "me.pem", "--passphrase-file", "phrase") == output
+    assert not (cli_user.home / "me.pem").exists()
 
 
-def test_a_passphrase_that_others_can_read_is_refused(person: Person) -> None:
-    person.write("a phrase", PHRASE, 0o644)
-    said = person.refused("identity", "export", "me.pem", "--passphrase-file", "a phrase")
-    assert said == "passphrase file a phrase is accessible to other users: run chmod 600 'a phrase'"
+def test_rejects_world_readable_passphrase_file(cli_user: CliUser) -> None:
+    cli_user.write("a phrase", PASSPHRASE, 0o644)
+    output = cli_user.run_error("identity", "export", "me.pem", "--passphrase-file", "a phrase")
+    assert output == "passphrase file a phrase is accessible to other users: run chmod 600 'a phrase'"
 
 
-def test_an_export_never_overwrites(person: Person) -> None:
-    path = person.write("me.pem", "what was there")
-    said = person.refused("identity", "export", "me.pem", "--passphrase-file", "phrase")
-    assert said == "me.pem already exists: choose another file name"
+def test_export_never_overwrites(cli_user: CliUser) -> None:
+    path = cli_user.write("me.pem", "what was there")
+    output = cli_user.run_error("identity", "export", "me.pem", "--passphrase-file", "phrase")
+    assert output == "me.pem already exists: choose another file name"
     assert path.read_text() == "what was there"
 
 
-def test_an_import_never_overwrites(person: Person) -> None:
-    person.does("identity", "export", "me.pem", "--passphrase-file", "phrase")
-    before = person.identity.read_bytes()
-    said = person.refused("identity", "import", "me.pem", "--passphrase-file", "phrase")
-    assert said == (f"{person.identity} already exists: choose another path with --identity")
-    assert person.identity.read_bytes() == before
+def test_import_never_overwrites(cli_user: CliUser) -> None:
+    cli_user.run_ok("identity", "export", "me.pem", "--passphrase-file", "phrase")
+    before = cli_user.identity.read_bytes()
+    output = cli_user.run_error("identity", "import", "me.pem", "--passphrase-file", "phrase")
+    assert output == (f"{cli_user.identity} already exists: choose another path with --identity")
+    assert cli_user.identity.read_bytes() == before
 
 
-def test_a_wrong_passphrase_leaves_nothing(person: Person) -> None:
-    person.does("identity", "export", "me.pem", "--passphrase-file", "phrase")
-    person.write("phrase", "correct horse batterx\n")
-    said = person.refused("--identity", "second.nk", "identity", "import", "me.pem", "--passphrase-file", "phrase")
-    assert said == "the passphrase is wrong, or the file is damaged"
-    assert not (person.home / "second.nk").exists()
+def test_wrong_passphrase_creates_no_identity(cli_user: CliUser) -> None:
+    cli_user.run_ok("identity", "export", "me.pem", "--passphrase-file", "phrase")
+    cli_user.write("phrase", "correct horse batterx\n")
+    output = cli_user.run_error(
+        "--identity", "second.nk", "identity", "import", "me.pem", "--passphrase-file", "phrase"
+    )
+    assert output == "the passphrase is wrong, or the file is damaged"
+    assert not (cli_user.home / "second.nk").exists()
 
 
-def test_an_import_of_nothing_is_refused(person: Person) -> None:
-    said = person.refused("--identity", "second.nk", "identity", "import", "none.pem", "--passphrase-file", "phrase")
-    assert said == "cannot read none.pem: no such file or directory"
+def test_import_rejects_missing_file(cli_user: CliUser) -> None:
+    output = cli_user.run_error(
+        "--identity", "second.nk", "identity", "import", "none.pem", "--passphrase-file", "phrase"
+    )
+    assert output == "cannot read none.pem: no such file or directory"
 
 
-def test_two_people_see_the_same_digits(ada: Person, newcomer: Newcomer) -> None:
-    grace = newcomer("grace-f")
-    shown = grace.does("identity", "fingerprint")
-    assert ada.does("identity", "fingerprint", "grace-f") == shown
-    assert ada.does("identity", "fingerprint") != shown
+def test_fingerprints_match_between_users(ada: CliUser, add_user: UserFactory) -> None:
+    grace = add_user("grace-f")
+    screen = grace.run_ok("identity", "fingerprint")
+    assert ada.run_ok("identity", "fingerprint", "grace-f") == screen
+    assert ada.run_ok("identity", "fingerprint") != screen
     identity = Identity.from_seed(grace.identity.read_text().strip())
     groups = fingerprint(identity.user, identity.sealing.public)
-    assert shown.splitlines() == [" ".join(groups[at : at + 4]) for at in (0, 4, 8)]
-    assert grace.values("identity", "fingerprint") == [{"user": identity.user, "fingerprint": " ".join(groups)}]
+    assert screen.splitlines() == [" ".join(groups[start : start + 4]) for start in (0, 4, 8)]
+    assert grace.run_json("identity", "fingerprint") == [{"user": identity.user, "fingerprint": " ".join(groups)}]
 
 
-def test_a_fingerprint_of_nobody_is_refused(ada: Person) -> None:
-    assert ada.refused("identity", "fingerprint", "nobody") == "there is no user 'nobody': see unibus user list"
+def test_fingerprint_of_unknown_user(ada: CliUser) -> None:
+    assert ada.run_error("identity", "fingerprint", "nobody") == "there is no user 'nobody': see unibus user list"

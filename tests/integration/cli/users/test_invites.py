@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import Person, Town
-from tests.integration.cli.conftest import Newcomer
+from tests.integration.cli.conftest import UserFactory
+from tests.support.cli import CliDaemon, CliUser
 from unibus import connect
 from unibus.client.identities.identity_file import load_identity, state_path
 
@@ -15,97 +15,97 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def invited(town: Town, tmp_path: Path) -> Person:
+def invitee(daemon: CliDaemon, tmp_path: Path) -> CliUser:
     """A user with no identity and no daemon URL."""
-    assert town.url
-    return Person(tmp_path / "invited")
+    assert daemon.url
+    return CliUser(tmp_path / "invited")
 
 
-def states(ada: Person) -> dict[str, str]:
+def invite_states(ada: CliUser) -> dict[str, str]:
     """Return each invite's state by public key, asserting that the table and the JSON output agree."""
-    _, *lines = ada.does("user", "invites").splitlines()
-    shown = {line.split()[-1]: line.partition("  ")[0] for line in lines}
-    for row in ada.values("user", "invites"):
-        until = datetime.fromisoformat(row["expires"])
-        said = {"open": f"until {until:%Y-%m-%d %H:%M} utc", "used": f"used by {row['used_by']}"}
-        assert said.get(row["state"], row["state"]) == shown[row["invite"]]
-    return shown
+    _, *lines = ada.run_ok("user", "invites").splitlines()
+    displayed = {line.split()[-1]: line.partition("  ")[0] for line in lines}
+    for row in ada.run_json("user", "invites"):
+        expires_at = datetime.fromisoformat(row["expires"])
+        labels = {"open": f"until {expires_at:%Y-%m-%d %H:%M} utc", "used": f"used by {row['used_by']}"}
+        assert labels.get(row["state"], row["state"]) == displayed[row["invite"]]
+    return displayed
 
 
-def test_an_invite_brings_a_newcomer_onto_the_bus_once(ada: Person, invited: Person, stranger: Person) -> None:
-    command = ada.does("user", "invite", "--handle", "joan").strip()
+def test_invite_is_single_use(ada: CliUser, invitee: CliUser, outsider: CliUser) -> None:
+    command = ada.run_ok("user", "invite", "--handle", "joan").strip()
     token = command.removeprefix("unibus join ")
-    first, *rows = invited.does("join", token).splitlines()
+    first, *rows = invitee.run_ok("join", token).splitlines()
     assert first.startswith("you are joan on bus ")
-    assert rows[0] == f"  identity  {invited.identity}"
-    assert invited.identity.stat().st_mode & 0o777 == 0o600
-    listed = {user["handle"]: user["role"] for user in ada.values("user", "list")}
-    assert listed["joan"] == "member"
-    assert "used by joan" in states(ada).values()
-    assert "someone else has used this invite" in stranger.refused("join", token)
+    assert rows[0] == f"  identity  {invitee.identity}"
+    assert invitee.identity.stat().st_mode & 0o777 == 0o600
+    roles = {user["handle"]: user["role"] for user in ada.run_json("user", "list")}
+    assert roles["joan"] == "member"
+    assert "used by joan" in invite_states(ada).values()
+    assert "someone else has used this invite" in outsider.run_error("join", token)
 
 
-def test_a_token_can_come_on_standard_input(ada: Person, invited: Person) -> None:
-    (made,) = ada.values("user", "invite", "--role", "admin", "--expires", "30m")
-    assert (made["role"], made["seconds"]) == ("admin", 1800)
-    (joined,) = invited.values("join", "-", "--handle", "jane", stdin=f"{made['token']}\n".encode())
-    assert (joined["handle"], joined["user"]) == ("jane", invited.values("identity", "show")[0]["user"])
-    assert {"handle": "jane", "role": "admin"}.items() <= ada.values("user", "show", "jane")[0].items()
+def test_token_from_stdin(ada: CliUser, invitee: CliUser) -> None:
+    (invite,) = ada.run_json("user", "invite", "--role", "admin", "--expires", "30m")
+    assert (invite["role"], invite["seconds"]) == ("admin", 1800)
+    (result,) = invitee.run_json("join", "-", "--handle", "jane", stdin=f"{invite['token']}\n".encode())
+    assert (result["handle"], result["user"]) == ("jane", invitee.run_json("identity", "show")[0]["user"])
+    assert {"handle": "jane", "role": "admin"}.items() <= ada.run_json("user", "show", "jane")[0].items()
 
 
-def test_an_invite_as_a_qr_code_holds_in_a_terminal(ada: Person) -> None:
-    first, *code = ada.does("user", "invite", "--qr").splitlines()
+def test_qr_code(ada: CliUser) -> None:
+    first, *code = ada.run_ok("user", "invite", "--qr").splitlines()
     assert first.startswith("unibus join ")
     assert len(code) > 15
     assert {character for line in code for character in line} <= set("█▀▄ \x1b[]0123456789;m")
     assert len({len(line) for line in code if line}) == 1
 
 
-def test_an_invite_that_ends_after_all_calendars_hides_no_other(ada: Person, town: Town) -> None:
+def test_far_future_expiry_is_clamped(ada: CliUser, daemon: CliDaemon) -> None:
     async def invite() -> None:
-        async with connect(town.url, load_identity(ada.identity), state=state_path(ada.identity)) as bus:
-            await bus.invite(ttl=2**39)
+        async with connect(daemon.url, load_identity(ada.identity), state=state_path(ada.identity)) as client:
+            await client.invite(ttl=2**39)
 
     asyncio.run(invite())
-    assert "until 9999-12-30 00:00 utc" in states(ada).values()
+    assert "until 9999-12-30 00:00 utc" in invite_states(ada).values()
 
 
-def test_a_withdrawn_invite_is_good_for_nothing(ada: Person, invited: Person) -> None:
-    (made,) = ada.values("user", "invite")
-    assert states(ada)[made["invite"]].startswith("until ")
-    assert ada.does("user", "withdraw", made["invite"]) == "invite withdrawn\n"
-    assert states(ada)[made["invite"]] == "withdrawn"
-    assert "withdrawn" in invited.refused("join", made["token"], "--handle", "nobody")
-    assert ada.refused("user", "withdraw", made["invite"])
+def test_withdrawn_invite_is_rejected(ada: CliUser, invitee: CliUser) -> None:
+    (invite,) = ada.run_json("user", "invite")
+    assert invite_states(ada)[invite["invite"]].startswith("until ")
+    assert ada.run_ok("user", "withdraw", invite["invite"]) == "invite withdrawn\n"
+    assert invite_states(ada)[invite["invite"]] == "withdrawn"
+    assert "withdrawn" in invitee.run_error("join", invite["token"], "--handle", "nobody")
+    assert ada.run_error("user", "withdraw", invite["invite"])
 
 
-def test_what_is_no_token_or_duration_is_refused(ada: Person, invited: Person) -> None:
-    assert invited.refused("join", "unibus:nonsense")
-    invited.environment["PYTHONIOENCODING"] = "utf-8:strict"  # as in most languages' locales
-    assert invited.refused("join", "-", stdin=b"\xff\x00").startswith("this is not an invite")
-    assert not invited.identity.exists()
-    assert ada.refused("user", "invite", "--expires", "soon").startswith("invalid duration 'soon': expected a number")
+def test_rejects_invalid_token_duration_and_url(ada: CliUser, invitee: CliUser) -> None:
+    assert invitee.run_error("join", "unibus:nonsense")
+    invitee.environment["PYTHONIOENCODING"] = "utf-8:strict"  # as in most languages' locales
+    assert invitee.run_error("join", "-", stdin=b"\xff\x00").startswith("this is not an invite")
+    assert not invitee.identity.exists()
+    assert ada.run_error("user", "invite", "--expires", "soon").startswith("invalid duration 'soon': expected a number")
     for url in ("ftp://x", "", "nonsense"):
-        assert ada.refused("user", "invite", "--at", url).startswith("invalid node URL ")
+        assert ada.run_error("user", "invite", "--at", url).startswith("invalid node URL ")
 
 
-def test_only_admins_invite(newcomer: Newcomer) -> None:
-    assert "admin" in newcomer("plain-joe").refused("user", "invite")
+def test_invite_requires_admin(add_user: UserFactory) -> None:
+    assert "admin" in add_user("plain-joe").run_error("user", "invite")
 
 
-def test_a_role_changes_what_a_user_may_do(ada: Person, newcomer: Newcomer) -> None:
-    bea = newcomer("bea")
-    assert bea.refused("audit") == "only an admin may do this"
-    assert ada.does("user", "role", "bea", "admin") == "bea is now admin\n"
-    assert bea.does("audit", "--since", "1")
-    assert ada.values("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
-    assert ada.refused("user", "role", "bea", "member") == "this user already has the role member"
-    assert "admin" in bea.refused("user", "role", "bea", "admin")
+def test_role_change_takes_effect(ada: CliUser, add_user: UserFactory) -> None:
+    bea = add_user("bea")
+    assert bea.run_error("audit") == "only an admin may do this"
+    assert ada.run_ok("user", "role", "bea", "admin") == "bea is now admin\n"
+    assert bea.run_ok("audit", "--since", "1")
+    assert ada.run_json("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
+    assert ada.run_error("user", "role", "bea", "member") == "this user already has the role member"
+    assert "admin" in bea.run_error("user", "role", "bea", "admin")
 
 
-def test_a_handle_changes_for_all(ada: Person, newcomer: Newcomer) -> None:
-    cal = newcomer("cal")
-    assert cal.does("user", "rename", "cal", "calvin") == "cal is now calvin\n"
-    assert "calvin" in {user["handle"] for user in ada.values("user", "list")}
-    assert "admin" in cal.refused("user", "rename", "ada", "eve")
-    assert "no user 'cal'" in ada.refused("user", "show", "cal")
+def test_rename_user(ada: CliUser, add_user: UserFactory) -> None:
+    cal = add_user("cal")
+    assert cal.run_ok("user", "rename", "cal", "calvin") == "cal is now calvin\n"
+    assert "calvin" in {user["handle"] for user in ada.run_json("user", "list")}
+    assert "admin" in cal.run_error("user", "rename", "ada", "eve")
+    assert "no user 'cal'" in ada.run_error("user", "show", "cal")

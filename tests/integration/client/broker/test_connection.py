@@ -12,16 +12,16 @@ from nats.errors import ConnectionClosedError, FlushTimeoutError, MaxPayloadErro
 from tests.support.builders import identity
 from tests.support.nats_server import NatsServer, nats_server
 from tests.support.proxies import Proxy
-from unibus.client._nats.connection import Client, dial
+from unibus.client._nats.connection import NatsClient, open_connection
 
 
 @dataclass
-class Ada:
+class ObservedClient:
     """A client with its recorded errors and close event."""
 
-    client: Client
+    client: NatsClient
     errors: list[Exception]
-    ended: asyncio.Event
+    closed: asyncio.Event
 
 
 @pytest.fixture
@@ -31,23 +31,23 @@ async def server(tmp_path: Path) -> AsyncIterator[NatsServer]:
 
 
 @pytest.fixture
-async def ada(server: NatsServer) -> AsyncIterator[Ada]:
-    made = Ada(Client(identity("ada").signing), [], asyncio.Event())
+async def ada(server: NatsServer) -> AsyncIterator[ObservedClient]:
+    observed = ObservedClient(NatsClient(identity("ada").signing), [], asyncio.Event())
 
-    async def failed(error: Exception) -> None:
-        made.errors.append(error)
+    async def on_error(error: Exception) -> None:
+        observed.errors.append(error)
 
-    async def ended() -> None:
-        made.ended.set()
+    async def on_closed() -> None:
+        observed.closed.set()
 
-    await made.client.connect(
-        server.url, allow_reconnect=False, max_reconnect_attempts=1, error_cb=failed, closed_cb=ended
+    await observed.client.connect(
+        server.url, allow_reconnect=False, max_reconnect_attempts=1, error_cb=on_error, closed_cb=on_closed
     )
-    yield made
-    await made.client.end()
+    yield observed
+    await observed.client.shutdown()
 
 
-async def test_messages_arrive_whole_and_in_order_across_subscriptions(ada: Ada) -> None:
+async def test_messages_arrive_whole_and_in_order_across_subscriptions(ada: ObservedClient) -> None:
     received: asyncio.Queue[Msg] = asyncio.Queue()
     for subject in "ab":
         await ada.client.listen(subject, received.put_nowait)
@@ -60,41 +60,41 @@ async def test_messages_arrive_whole_and_in_order_across_subscriptions(ada: Ada)
     assert [(msg.subject, msg.data) for msg in messages] == sent
 
 
-async def test_a_taker_that_fails_does_not_end_the_reading(ada: Ada) -> None:
-    heard: asyncio.Queue[Msg] = asyncio.Queue()
+async def test_handler_error_does_not_stop_subscription(ada: ObservedClient) -> None:
+    received: asyncio.Queue[Msg] = asyncio.Queue()
 
-    def take(msg: Msg) -> None:
+    def handler(msg: Msg) -> None:
         if msg.data == b"bad":
             raise ValueError(msg.data)
-        heard.put_nowait(msg)
+        received.put_nowait(msg)
 
-    await ada.client.listen("a", take)
+    await ada.client.listen("a", handler)
     await ada.client.publish("a", b"bad")
     await ada.client.publish("a", b"good")
     async with asyncio.timeout(10):
-        assert (await heard.get()).data == b"good"
+        assert (await received.get()).data == b"good"
     assert [str(error) for error in ada.errors] == ["b'bad'"]
 
 
-async def test_what_the_bus_would_cut_the_connection_for_is_not_sent(ada: Ada) -> None:
+async def test_oversized_payload_is_rejected_locally(ada: ObservedClient) -> None:
     with pytest.raises(MaxPayloadError):
         await ada.client.publish("a", b"x" * 65_537)
     await ada.client.flush()
 
 
-async def test_nothing_is_posted_after_the_end(server: NatsServer, ada: Ada) -> None:
+async def test_publish_fails_after_disconnect(server: NatsServer, ada: ObservedClient) -> None:
     await server.kill()
     async with asyncio.timeout(10):
-        await ada.ended.wait()
+        await ada.closed.wait()
     with pytest.raises(ConnectionClosedError):
         await ada.client.publish("a", b"lost")
 
 
-async def test_publisher_is_held_back_by_a_slow_link(server: NatsServer) -> None:
+async def test_slow_link_applies_backpressure(server: NatsServer) -> None:
     async with Proxy(server.port, up=10_000) as proxy:
         url, rooms = f"nats://127.0.0.1:{proxy.port}", frozenset[str]()
         login = identity("ada").nats_login("A" * 43)
-        connection = await dial(login, url, None, rooms=rooms, writes=rooms, on_event=lambda _: None)
+        connection = await open_connection(login, url, None, rooms=rooms, writable_rooms=rooms, on_event=lambda _: None)
 
         async def publish_60_megabytes() -> None:
             for _ in range(1000):

@@ -8,33 +8,33 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from unibus.client._nats.manager import ROOMS_CARRIED, ConnectionManager
+from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.crypto.identity import Identity
 from unibus.errors import CertificateRejectedError, TlsDowngradedError
 
 ADA = Identity.from_secret(bytes(32))
 
 
-class Nats:
+class FakeNatsServer:
     """A minimal NATS server that can ignore pings, drop clients and enter lame duck mode."""
 
     def __init__(self) -> None:
-        self.answers = True
-        self.lets_in = True
-        self.connected: asyncio.Queue[float] = asyncio.Queue()
+        self.replies_to_pings = True
+        self.accepts_clients = True
+        self.connect_times: asyncio.Queue[float] = asyncio.Queue()
         self.port = 0
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writers.add(writer)
-        self._say(writer)
+        self._send_info(writer)
         try:
             while line := await reader.readline():
                 if line.startswith(b"CONNECT "):
-                    self.connected.put_nowait(time.monotonic())
-                if line == b"PING\r\n" and self.answers:
+                    self.connect_times.put_nowait(time.monotonic())
+                if line == b"PING\r\n" and self.replies_to_pings:
                     writer.write(b"PONG\r\n")
-                if line.startswith(b"SUB ") and not self.lets_in:
+                if line.startswith(b"SUB ") and not self.accepts_clients:
                     break
         except ConnectionError:
             pass
@@ -42,158 +42,156 @@ class Nats:
             self._writers.discard(writer)
             writer.close()
 
-    def goes(self) -> None:
+    def enter_lame_duck(self) -> None:
         for writer in self._writers:
-            self._say(writer, ldm=True)
+            self._send_info(writer, ldm=True)
 
-    def _say(self, writer: asyncio.StreamWriter, **more: object) -> None:
+    def _send_info(self, writer: asyncio.StreamWriter, **extra: object) -> None:
         info = {"server_id": "N", "version": "2.15.1", "max_payload": 1 << 20, "headers": True, "nonce": "n" * 16}
-        writer.write(f"INFO {json.dumps(info | more)}\r\n".encode())
+        writer.write(f"INFO {json.dumps(info | extra)}\r\n".encode())
 
 
-class Stage:
+class FailoverHarness:
     """A connection manager that alternates between fake servers."""
 
-    def __init__(self, servers: list[Nats]) -> None:
+    def __init__(self, servers: list[FakeNatsServer]) -> None:
         self.servers = servers
-        self.at = 0
-        self.ups = 0
-        self.refuse: Callable[[int], Exception | None] = lambda _: None
-        self.link = ConnectionManager(
+        self.index = 0
+        self.connect_callbacks = 0
+        self.locate_error: Callable[[int], Exception | None] = lambda _: None
+        self.manager = ConnectionManager(
             ADA.nats_login("bus"),
             locate=self.locate,
-            allowed=self.allowed,
-            may_hear=lambda _: True,
+            check_access=self.check_access,
+            may_subscribe=lambda _: True,
             may_write=lambda _: True,
             on_event=lambda _: None,
-            on_up=self.up,
-            leave=self.leave,
+            on_connect=self.on_connect,
+            fail_over=self.fail_over,
         )
 
     async def locate(self) -> tuple[str, None]:
-        error = self.refuse(self.at)
+        error = self.locate_error(self.index)
         if error is not None:
             raise error
-        return f"nats://127.0.0.1:{self.servers[self.at].port}", None
+        return f"nats://127.0.0.1:{self.servers[self.index].port}", None
 
-    async def allowed(self) -> None:
+    async def check_access(self) -> None:
         """Grant access."""
 
-    def up(self) -> None:
-        self.ups += 1
+    def on_connect(self) -> None:
+        self.connect_callbacks += 1
 
-    def leave(self) -> int:
-        self.at = (self.at + 1) % len(self.servers)
+    def fail_over(self) -> int:
+        self.index = (self.index + 1) % len(self.servers)
         return len(self.servers)
 
 
 @pytest.fixture
-async def stage() -> AsyncIterator[Stage]:
+async def harness() -> AsyncIterator[FailoverHarness]:
     async with AsyncExitStack() as stack:
-        servers = [Nats(), Nats()]
+        servers = [FakeNatsServer(), FakeNatsServer()]
         for server in servers:
-            listening = await stack.enter_async_context(await asyncio.start_server(server.serve, "127.0.0.1", 0))
-            server.port = listening.sockets[0].getsockname()[1]
-        stage = Stage(servers)
-        stack.push_async_callback(stage.link.close)
+            listener = await stack.enter_async_context(await asyncio.start_server(server.serve, "127.0.0.1", 0))
+            server.port = listener.sockets[0].getsockname()[1]
+        harness = FailoverHarness(servers)
+        stack.push_async_callback(harness.manager.close)
         await stack.enter_async_context(asyncio.timeout(20))
-        yield stage
+        yield harness
 
 
-async def test_a_server_that_will_end_is_left_before_it_does(stage: Stage) -> None:
-    first = await stage.link.connection()
-    stage.servers[0].goes()
-    await first.gone.wait()
-    assert await stage.link.connection() is not first
-    assert (stage.at, stage.servers[1].connected.qsize()) == (1, 1)
+async def test_lame_duck_triggers_failover(harness: FailoverHarness) -> None:
+    first = await harness.manager.acquire()
+    harness.servers[0].enter_lame_duck()
+    await first.closed.wait()
+    assert await harness.manager.acquire() is not first
+    assert (harness.index, harness.servers[1].connect_times.qsize()) == (1, 1)
 
 
-async def test_the_only_server_is_kept_until_it_has_ended(stage: Stage) -> None:
-    del stage.servers[1]
-    first = await stage.link.connection()
-    stage.servers[0].goes()
-    await first.going.wait()
+async def test_only_server_is_kept_in_lame_duck_mode(harness: FailoverHarness) -> None:
+    del harness.servers[1]
+    first = await harness.manager.acquire()
+    harness.servers[0].enter_lame_duck()
+    await first.lame_duck.wait()
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(first.gone.wait(), 1.5)
+        await asyncio.wait_for(first.closed.wait(), 1.5)
 
 
-async def test_a_server_that_answers_nothing_any_more_is_left(stage: Stage) -> None:
-    first = await stage.link.connection()
-    stage.servers[0].answers = False
-    stage.link.unanswered(first)
-    await first.gone.wait()
-    await stage.link.connection()
-    assert stage.at == 1
+async def test_failed_probe_triggers_failover(harness: FailoverHarness) -> None:
+    first = await harness.manager.acquire()
+    harness.servers[0].replies_to_pings = False
+    harness.manager.report_timeout(first)
+    await first.closed.wait()
+    await harness.manager.acquire()
+    assert harness.index == 1
 
 
-async def test_a_server_that_is_only_slow_with_one_answer_is_not_left(stage: Stage) -> None:
-    first = await stage.link.connection()
+async def test_occasional_timeout_keeps_connection(harness: FailoverHarness) -> None:
+    first = await harness.manager.acquire()
     for _ in range(3):
-        stage.link.unanswered(first)
+        harness.manager.report_timeout(first)
         await first.nats.flush(2)
-        first.answered()
-    assert not first.gone.is_set()
-    assert stage.at == 0
+        first.record_reply()
+    assert not first.closed.is_set()
+    assert harness.index == 0
 
 
-async def test_a_server_that_lives_and_gives_no_answers_for_long_is_left_if_there_is_another(stage: Stage) -> None:
-    first = await stage.link.connection()
-    first.unanswered(asyncio.get_running_loop().time() - 10)  # the first timeout was 10 s ago
-    stage.link.unanswered(first)
-    await first.gone.wait()
-    await stage.link.connection()
-    assert stage.at == 1
+async def test_persistent_timeouts_trigger_failover(harness: FailoverHarness) -> None:
+    first = await harness.manager.acquire()
+    first.record_timeout(asyncio.get_running_loop().time() - 10)  # the first timeout was 10 s ago
+    harness.manager.report_timeout(first)
+    await first.closed.wait()
+    await harness.manager.acquire()
+    assert harness.index == 1
 
 
 @pytest.mark.parametrize("error", [CertificateRejectedError("no"), TlsDowngradedError("no")])
-async def test_a_node_that_is_not_to_be_trusted_is_passed_over_and_named_if_all_are_so(
-    stage: Stage, error: Exception
-) -> None:
-    stage.refuse = lambda at: error if at == 0 else None
-    first = await stage.link.connection()
-    assert stage.at == 1
-    stage.refuse = lambda _: error
+async def test_tls_failure_is_fatal_only_on_all_nodes(harness: FailoverHarness, error: Exception) -> None:
+    harness.locate_error = lambda index: error if index == 0 else None
+    first = await harness.manager.acquire()
+    assert harness.index == 1
+    harness.locate_error = lambda _: error
     await first.close()
     with pytest.raises(type(error)):
-        await stage.link.connection()
+        await harness.manager.acquire()
 
 
-async def test_a_bus_that_lets_in_and_cuts_off_is_tried_ever_more_rarely(stage: Stage) -> None:
-    del stage.servers[1]
-    server = stage.servers[0]
-    stage.link.start()
-    first = await server.connected.get()
-    server.lets_in = False
+async def test_repeated_disconnects_back_off(harness: FailoverHarness) -> None:
+    del harness.servers[1]
+    server = harness.servers[0]
+    harness.manager.start()
+    first = await server.connect_times.get()
+    server.accepts_clients = False
     for writer in list(server._writers):  # noqa: SLF001 - test helper
         writer.close()
-    times = [first, *[await server.connected.get() for _ in range(5)]]
+    times = [first, *[await server.connect_times.get() for _ in range(5)]]
     assert times[-1] - times[-2] > 0.4
 
 
-async def test_rooms_that_are_wanted_at_once_take_turns_in_their_order(stage: Stage) -> None:
-    rooms = [f"room {number}" for number in range(2 * ROOMS_CARRIED + 50)]
-    given = await asyncio.gather(*map(stage.link.connection, rooms))
-    assert all(connection.carries(room, write=True) for connection, room in zip(given, rooms, strict=True))
-    first, second, third = dict.fromkeys(given)
-    assert set(rooms[:ROOMS_CARRIED]) == first.rooms
-    assert set(rooms[ROOMS_CARRIED:-50]) == second.rooms
+async def test_waiting_rooms_are_served_in_order(harness: FailoverHarness) -> None:
+    rooms = [f"room {number}" for number in range(2 * MAX_ROOMS_PER_CONNECTION + 50)]
+    connections = await asyncio.gather(*map(harness.manager.acquire, rooms))
+    assert all(connection.covers(room, write=True) for connection, room in zip(connections, rooms, strict=True))
+    first, second, third = dict.fromkeys(connections)
+    assert set(rooms[:MAX_ROOMS_PER_CONNECTION]) == first.rooms
+    assert set(rooms[MAX_ROOMS_PER_CONNECTION:-50]) == second.rooms
     assert set(rooms[-50:]) < third.rooms
-    assert first.gone.is_set()
-    assert second.gone.is_set()
-    assert not third.gone.is_set()
-    assert stage.servers[0].connected.qsize() == 3
-    assert stage.ups == 1, "the connections overlapped, so no announcement was missed"
+    assert first.closed.is_set()
+    assert second.closed.is_set()
+    assert not third.closed.is_set()
+    assert harness.servers[0].connect_times.qsize() == 3
+    assert harness.connect_callbacks == 1, "the connections overlapped, so no announcement was missed"
 
 
-async def test_whoever_goes_round_more_rooms_than_a_connection_carries_needs_few_connections(stage: Stage) -> None:
-    rooms = [f"room {number}" for number in range(ROOMS_CARRIED + 50)]
+async def test_cycling_through_rooms_needs_few_connections(harness: FailoverHarness) -> None:
+    rooms = [f"room {number}" for number in range(MAX_ROOMS_PER_CONNECTION + 50)]
     for room in rooms:
-        stage.link.carry(room)
+        harness.manager.add_room(room)
     for room in 2 * rooms:
-        assert (await stage.link.connection(room)).carries(room, write=True)
-    assert stage.servers[0].connected.qsize() < 10
-    await stage.link.connection(rooms[0])
-    connection = await stage.link.connection(rooms[-1])
-    assert len(connection.rooms) == ROOMS_CARRIED
-    await stage.link.close()
-    assert connection.gone.is_set()
+        assert (await harness.manager.acquire(room)).covers(room, write=True)
+    assert harness.servers[0].connect_times.qsize() < 10
+    await harness.manager.acquire(rooms[0])
+    connection = await harness.manager.acquire(rooms[-1])
+    assert len(connection.rooms) == MAX_ROOMS_PER_CONNECTION
+    await harness.manager.close()
+    assert connection.closed.is_set()

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Sequence
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import DEADLINE, Server, always
+from tests.integration.client.fake_control_plane import SHORT_TIMEOUT, FakeControlPlane, respond_with
 from tests.support.builders import identity
 from tests.support.internals import context_of
 from unibus import connect
 from unibus.client._sending.outbox import Outbox
-from unibus.client._sending.sealer import Seal
-from unibus.crypto.frames import MESSAGES, Purpose
+from unibus.client._sending.sealer import SealFunction
+from unibus.crypto.frames import MESSAGE_PURPOSE, Purpose
 from unibus.errors import BrokerUnavailableError, UnibusError, UnknownUserError, VerificationError
 
 BOB = identity("bob")
@@ -48,12 +48,12 @@ class FakeNats:
 
 
 @pytest.fixture
-async def fake(server: Server) -> AsyncIterator[FakeNats]:
+async def broker(server: FakeControlPlane) -> AsyncIterator[FakeNats]:
     """A fake broker on the advertised NATS port."""
-    fake = FakeNats()
-    async with await asyncio.start_server(fake.serve, "127.0.0.1", 0) as listening:
-        server.nats_port = listening.sockets[0].getsockname()[1]
-        yield fake
+    broker = FakeNats()
+    async with await asyncio.start_server(broker.serve, "127.0.0.1", 0) as listener:
+        server.nats_port = listener.sockets[0].getsockname()[1]
+        yield broker
 
 
 def signing_input(payload: bytes) -> str:
@@ -74,170 +74,168 @@ def signing_input(payload: bytes) -> str:
     ],
     ids=["record", "request", "empty", "long", "foreign"],
 )
-async def test_nothing_but_a_nonce_is_signed_for_a_server(server: Server, fake: FakeNats, nonce: str) -> None:
-    fake.nonce = nonce
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
+async def test_only_nonces_are_signed(server: FakeControlPlane, broker: FakeNats, nonce: str) -> None:
+    broker.nonce = nonce
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
         with pytest.raises(VerificationError, match="not a nonce"):
-            await context_of(bus).link.connection()
-    assert fake.connects.empty()
+            await context_of(client).connections.acquire()
+    assert broker.connects.empty()
 
 
-async def test_a_nonce_is_signed_and_the_seed_is_not_shown(server: Server, fake: FakeNats) -> None:
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        context_of(bus).link.start()
-        said = await fake.connects.get()
-    assert said["nkey"] == BOB.nats_login(bus.id).key.public
-    assert base64.b64decode(str(said["sig"])) == BOB.nats_login(bus.id).key.sign(b"an-honest-nonce")
-    assert BOB.seed not in json.dumps(said)
-    assert BOB.nats_login(bus.id).seed not in json.dumps(said)
+async def test_connect_has_signature_but_no_seed(server: FakeControlPlane, broker: FakeNats) -> None:
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
+        context_of(client).connections.start()
+        payload = await broker.connects.get()
+    assert payload["nkey"] == BOB.nats_login(client.id).key.public
+    assert base64.b64decode(str(payload["sig"])) == BOB.nats_login(client.id).key.sign(b"an-honest-nonce")
+    assert BOB.seed not in json.dumps(payload)
+    assert BOB.nats_login(client.id).seed not in json.dumps(payload)
 
 
 def seal(
     messages: Sequence[bytes],
-    purpose: Purpose = MESSAGES,
+    purpose: Purpose = MESSAGE_PURPOSE,
     *,
-    reader: bytes | None = None,
+    recipient_key: bytes | None = None,
     sent_at: int | None = None,
 ) -> bytes:
-    told = messages, purpose, reader, sent_at
-    raise AssertionError(f"nothing may be sealed without a connection: {told}")
+    arguments = messages, purpose, recipient_key, sent_at
+    raise AssertionError(f"nothing may be sealed without a connection: {arguments}")
 
 
-async def prepare(_doubt: bool) -> Seal:
+async def prepare(_force_sync: bool) -> SealFunction:
     return seal
 
 
-async def test_a_message_fails_at_its_deadline_while_there_is_no_bus(server: Server) -> None:
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        outbox = Outbox(context_of(bus).link, "a" * 26, BOB.user, prepare, lambda: None, deadline=0.3)
+async def test_send_times_out_without_broker(server: FakeControlPlane) -> None:
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
+        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.user, prepare, lambda: None, timeout=0.3)
         try:
-            sent = [outbox.post(b"one"), outbox.post(b"two")]
-            for one in sent:
+            pending = [outbox.enqueue(b"one"), outbox.enqueue(b"two")]
+            for future in pending:
                 with pytest.raises(BrokerUnavailableError, match=r"within 0\.3 s"):
-                    await one
+                    await future
             with pytest.raises(BrokerUnavailableError):
-                await outbox.drain()
-            await outbox.drain()
+                await outbox.flush()
+            await outbox.flush()
             with pytest.raises(BrokerUnavailableError):
-                await outbox.post(b"three")
+                await outbox.enqueue(b"three")
         finally:
             await outbox.close()
 
 
-async def test_each_message_has_a_deadline_of_its_own(server: Server) -> None:
-    async with asyncio.timeout(20), connect(server.url, BOB) as bus:
-        outbox = Outbox(context_of(bus).link, "a" * 26, BOB.user, prepare, lambda: None, deadline=2.0)
+async def test_each_message_has_its_own_timeout(server: FakeControlPlane) -> None:
+    async with asyncio.timeout(20), connect(server.url, BOB) as client:
+        outbox = Outbox(context_of(client).connections, "a" * 26, BOB.user, prepare, lambda: None, timeout=2.0)
         try:
-            first = asyncio.ensure_future(outbox.post(b"one"))
+            first = asyncio.ensure_future(outbox.enqueue(b"one"))
             await asyncio.sleep(1.5)  # stagger the two timeouts
-            second = asyncio.ensure_future(outbox.post(b"two"))
-            over, _ = await asyncio.wait({first, second}, return_when=asyncio.FIRST_COMPLETED)
-            assert over == {first}
-            for one in (first, second):
+            second = asyncio.ensure_future(outbox.enqueue(b"two"))
+            done, _ = await asyncio.wait({first, second}, return_when=asyncio.FIRST_COMPLETED)
+            assert done == {first}
+            for future in (first, second):
                 with pytest.raises(BrokerUnavailableError, match=r"within 2 s"):
-                    await one
+                    await future
         finally:
             await outbox.close()
 
 
-async def test_what_was_not_sent_at_the_end_fails(server: Server, plans: str) -> None:
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        room = await bus.room("plans")
-        assert room.id == plans
-        sent = room.send_nowait("too late")
+async def test_close_fails_queued_messages(server: FakeControlPlane, room_id: str) -> None:
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
+        room = await client.room("plans")
+        assert room.id == room_id
+        pending = room.send_nowait("too late")
     with pytest.raises(BrokerUnavailableError, match="closed"):
-        await sent
+        await pending
     with pytest.raises(BrokerUnavailableError, match="closed"):
         room.send_nowait("even later")
 
 
 @pytest.mark.parametrize(
-    ("status", "code", "kind"),
+    ("status", "code", "error_type"),
     [(403, "unknown-user", UnknownUserError), (403, "wrong-bus", UnibusError)],
 )
-async def test_a_link_ends_with_why_it_may_not_come_back(
-    server: Server, status: int, code: str, kind: type[UnibusError]
+async def test_fatal_error_stops_reconnecting(
+    server: FakeControlPlane, status: int, code: str, error_type: type[UnibusError]
 ) -> None:
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
         body = f'{{"type":"urn:unibus:problem:{code}"}}'.encode()
-        server.answers["/v1/directory/records"] = always(status, body)
-        with pytest.raises(kind):
-            await context_of(bus).link.connection()
+        server.handlers["/v1/directory/records"] = respond_with(status, body)
+        with pytest.raises(error_type):
+            await context_of(client).connections.acquire()
 
 
-async def test_a_link_outlives_a_clock_that_is_wrong_for_a_while(server: Server, fake: FakeNats) -> None:
+async def test_reconnect_survives_clock_skew(server: FakeControlPlane, broker: FakeNats) -> None:
     """A host without a clock battery has the wrong time until NTP corrects it."""
-    there, server.nats_port = server.nats_port, 1
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        asked = asyncio.Event()
+    nats_port, server.nats_port = server.nats_port, 1
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
+        requested = asyncio.Event()
 
-        async def refuse(_request: web.Request) -> web.Response:
-            asked.set()
+        async def reject(_request: web.Request) -> web.Response:
+            requested.set()
             return web.Response(status=401, body=b'{"type":"urn:unibus:problem:signature-stale"}')
 
-        server.answers["/v1/directory/records"] = refuse
-        context_of(bus).link.start()
-        await asked.wait()
-        server.answers.clear()
-        server.nats_port = there
-        assert (await fake.connects.get())["nkey"] == BOB.nats_login(bus.id).key.public
+        server.handlers["/v1/directory/records"] = reject
+        context_of(client).connections.start()
+        await requested.wait()
+        server.handlers.clear()
+        server.nats_port = nats_port
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id).key.public
 
 
-async def test_a_link_ends_when_what_says_where_the_bus_is_makes_no_sense(server: Server) -> None:
-    async with asyncio.timeout(10), connect(server.url, BOB) as bus:
-        server.answers["/v1/bus"] = always(200, b"hello")
+async def test_malformed_bus_description_stops_reconnecting(server: FakeControlPlane) -> None:
+    async with asyncio.timeout(10), connect(server.url, BOB) as client:
+        server.handlers["/v1/bus"] = respond_with(200, b"hello")
         with pytest.raises(VerificationError):
-            await context_of(bus).link.connection()
+            await context_of(client).connections.acquire()
 
 
-@pytest.mark.parametrize("greeting", [b"INFO []\r\n", b"INFO " + bytes(200_000)], ids=lambda said: str(said[:9]))
-async def test_a_link_outlives_a_greeting_that_is_none(server: Server, greeting: bytes) -> None:
-    came: asyncio.Queue[None] = asyncio.Queue()
+@pytest.mark.parametrize("greeting", [b"INFO []\r\n", b"INFO " + bytes(200_000)], ids=lambda payload: str(payload[:9]))
+async def test_reconnect_survives_malformed_info(server: FakeControlPlane, greeting: bytes) -> None:
+    connections: asyncio.Queue[None] = asyncio.Queue()
 
     async def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        came.put_nowait(None)
+        connections.put_nowait(None)
         writer.write(greeting)
         writer.close()
 
-    async with await asyncio.start_server(greet, "127.0.0.1", 0) as listening:
-        server.nats_port = listening.sockets[0].getsockname()[1]
-        async with asyncio.timeout(20), connect(server.url, BOB) as bus:
-            context_of(bus).link.start()
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as listener:
+        server.nats_port = listener.sockets[0].getsockname()[1]
+        async with asyncio.timeout(20), connect(server.url, BOB) as client:
+            context_of(client).connections.start()
             for _ in range(2):
-                await came.get()
+                await connections.get()
 
 
 @pytest.mark.parametrize("status", [429, 500, 502, 503])
-async def test_a_link_outlives_a_control_plane_that_stumbles(server: Server, fake: FakeNats, status: int) -> None:
-    async with asyncio.timeout(20), connect(server.url, BOB, timeout=DEADLINE) as bus:
-        asked: asyncio.Queue[str] = asyncio.Queue()
+async def test_reconnect_survives_control_plane_errors(server: FakeControlPlane, broker: FakeNats, status: int) -> None:
+    async with asyncio.timeout(20), connect(server.url, BOB, timeout=SHORT_TIMEOUT) as client:
+        requested: asyncio.Queue[str] = asyncio.Queue()
 
-        async def stumble(request: web.Request) -> web.Response:
-            asked.put_nowait(request.path)
+        async def fail(request: web.Request) -> web.Response:
+            requested.put_nowait(request.path)
             return web.Response(status=status)
 
-        server.answers["/v1/bus"] = stumble
-        context_of(bus).link.start()
+        server.handlers["/v1/bus"] = fail
+        context_of(client).connections.start()
         for _ in range(3):
-            await asked.get()
-        assert fake.connects.empty()
-        server.answers.clear()
-        assert (await fake.connects.get())["nkey"] == BOB.nats_login(bus.id).key.public
+            await requested.get()
+        assert broker.connects.empty()
+        server.handlers.clear()
+        assert (await broker.connects.get())["nkey"] == BOB.nats_login(client.id).key.public
 
 
-async def test_a_connection_that_ends_while_signals_are_subscribed_to_is_replaced_at_once(
-    server: Server, plans: str
-) -> None:
-    cut = asyncio.Event()
+async def test_disconnect_during_subscribe_reconnects(server: FakeControlPlane, room_id: str) -> None:
+    disconnected = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b'INFO {"server_id":"N","version":"2.15.1","max_payload":1048576,"headers":true,"nonce":"n"}\r\n')
         subscribed = False
         try:
             while line := await reader.readline():
-                subscribed = subscribed or line.startswith(f"SUB room.{plans}.sig".encode())
-                if line == b"PING\r\n" and subscribed and not cut.is_set():
-                    cut.set()
+                subscribed = subscribed or line.startswith(f"SUB room.{room_id}.sig".encode())
+                if line == b"PING\r\n" and subscribed and not disconnected.is_set():
+                    disconnected.set()
                     break
                 if line == b"PING\r\n":
                     writer.write(b"PONG\r\n")
@@ -246,9 +244,9 @@ async def test_a_connection_that_ends_while_signals_are_subscribed_to_is_replace
         finally:
             writer.close()
 
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as listening, connect(server.url, BOB) as bus:
-        server.nats_port = listening.sockets[0].getsockname()[1]
-        room = await bus.room(plans)
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as listener, connect(server.url, BOB) as client:
+        server.nats_port = listener.sockets[0].getsockname()[1]
+        room = await client.room(room_id)
         async with asyncio.timeout(20):
             await room.listen()
-        assert cut.is_set()
+        assert disconnected.is_set()

@@ -9,7 +9,7 @@ import pytest
 from yarl import URL
 
 from tests.support.builders import identity
-from unibus.client._http.exchange import Exchange, unreachable
+from unibus.client._http.session import SignedSession, connection_error
 from unibus.errors import UnreachableError
 
 
@@ -22,23 +22,23 @@ from unibus.errors import UnreachableError
         aiohttp.ClientConnectionResetError("closing"),
     ],
 )
-def test_whoever_is_cut_off_may_lack_a_certificate_or_tls(error: aiohttp.ClientError | OSError) -> None:
-    assert "pass --client-cert" in unreachable(URL("https://node:1"), error).message
-    assert "use https://" in unreachable(URL("http://node:1"), error).message
+def test_disconnect_suggests_tls_or_client_certificate(error: aiohttp.ClientError | OSError) -> None:
+    assert "pass --client-cert" in connection_error(URL("https://node:1"), error).message
+    assert "use https://" in connection_error(URL("http://node:1"), error).message
 
 
-async def test_whoever_takes_too_long_does_not_answer() -> None:
-    async def silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def test_timeout_is_reported() -> None:
+    async def never_respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await reader.read()
         finally:
             writer.close()
 
-    exchange, soon = Exchange(identity("ada").signing, time.time, 5.0), aiohttp.ClientTimeout(total=0.1)
-    await exchange.open()
-    async with await asyncio.start_server(silent, "127.0.0.1", 0) as listening:
-        node = URL(f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}")
+    session, timeout = SignedSession(identity("ada").signing, time.time, 5.0), aiohttp.ClientTimeout(total=0.1)
+    await session.open()
+    async with await asyncio.start_server(never_respond, "127.0.0.1", 0) as listener:
+        node = URL(f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
         with pytest.raises(UnreachableError, match=r":[0-9]+: timed out; is the daemon"):
-            async with exchange.ask(node, "GET", URL("/v1/bus"), bus=None, patience=soon):
+            async with session.request(node, "GET", URL("/v1/bus"), bus=None, timeout=timeout):
                 pass
-        await exchange.close()
+        await session.close()

@@ -7,59 +7,59 @@ from itertools import count
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import Server
+from tests.integration.client.fake_control_plane import FakeControlPlane
 from tests.support.builders import identity
 from unibus.client._http.api import ControlApi
 from unibus.errors import RateLimitedError
 
 RECORDS = "/v1/directory/records"
-DEADLINE = 3.0  # seconds
+TIMEOUT = 3.0  # seconds
 
 
 @pytest.fixture
-async def api(server: Server) -> AsyncIterator[ControlApi]:
-    api = ControlApi(server.url, identity("bob").signing, time.time, DEADLINE)
+async def api(server: FakeControlPlane) -> AsyncIterator[ControlApi]:
+    api = ControlApi(server.url, identity("bob").signing, time.time, TIMEOUT)
     api.bus = server.world.bus
     await api.open()
     yield api
     await api.close()
 
 
-def told(body: str = "", header: str | None = None) -> web.Response:
+def rate_limited(body: str = "", header: str | None = None) -> web.Response:
     """Build a 429 with `retry_after` in the problem details, or with a proxy's Retry-After header."""
     text = f'{{"type":"urn:unibus:problem:rate-limited","detail":"slowly","retry_after":{body}}}' if body else "slowly!"
     return web.Response(status=429, text=text, headers={"Retry-After": header} if header is not None else {})
 
 
-@pytest.mark.parametrize("answer", [{"body": "0.5"}, {"header": "1"}], ids=["problem", "header"])
-async def test_it_waits_as_long_as_it_is_told_and_asks_again(
-    server: Server, api: ControlApi, answer: dict[str, str]
-) -> None:
+@pytest.mark.parametrize("retry_after", [{"body": "0.5"}, {"header": "1"}], ids=["problem", "header"])
+async def test_retry_after_is_honored(server: FakeControlPlane, api: ControlApi, retry_after: dict[str, str]) -> None:
     attempts = count()
 
-    async def once_too_fast(request: web.Request) -> web.StreamResponse:
-        return told(**answer) if next(attempts) == 0 else server.records("directory", request)
+    async def limit_once(request: web.Request) -> web.StreamResponse:
+        return rate_limited(**retry_after) if next(attempts) == 0 else server.records("directory", request)
 
-    server.answers[RECORDS] = once_too_fast
-    began = time.monotonic()
-    assert (await api.records("directory", 0)).records
+    server.handlers[RECORDS] = limit_once
+    started_at = time.monotonic()
+    assert (await api.get_records("directory", 0)).records
     assert next(attempts) == 2
-    assert time.monotonic() - began >= 0.5
+    assert time.monotonic() - started_at >= 0.5
 
 
-@pytest.mark.parametrize("answer", [{"body": "3600"}, {"body": "1e308"}, {"header": "999999999"}])
-async def test_it_does_not_wait_beyond_its_deadline(server: Server, api: ControlApi, answer: dict[str, str]) -> None:
-    async def too_fast(_request: web.Request) -> web.StreamResponse:
-        return told(**answer)
+@pytest.mark.parametrize("retry_after", [{"body": "3600"}, {"body": "1e308"}, {"header": "999999999"}])
+async def test_retry_after_beyond_timeout_fails(
+    server: FakeControlPlane, api: ControlApi, retry_after: dict[str, str]
+) -> None:
+    async def always_limit(_request: web.Request) -> web.StreamResponse:
+        return rate_limited(**retry_after)
 
-    server.answers[RECORDS] = too_fast
+    server.handlers[RECORDS] = always_limit
     with pytest.raises(RateLimitedError):
-        await api.records("directory", 0)
-    assert server.seen.count(f"GET {RECORDS}") == 1
+        await api.get_records("directory", 0)
+    assert server.requests.count(f"GET {RECORDS}") == 1
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "retry_after",
     [
         {"body": "-5"},
         {"body": '"soon"'},
@@ -71,14 +71,14 @@ async def test_it_does_not_wait_beyond_its_deadline(server: Server, api: Control
         {"header": "1e9"},
     ],
 )
-async def test_nonsense_is_no_reason_to_wait_long_or_to_fail(
-    server: Server, api: ControlApi, answer: dict[str, str]
+async def test_invalid_retry_after_is_ignored(
+    server: FakeControlPlane, api: ControlApi, retry_after: dict[str, str]
 ) -> None:
     attempts = count()
 
-    async def once_too_fast(request: web.Request) -> web.StreamResponse:
-        return told(**answer) if next(attempts) == 0 else server.records("directory", request)
+    async def limit_once(request: web.Request) -> web.StreamResponse:
+        return rate_limited(**retry_after) if next(attempts) == 0 else server.records("directory", request)
 
-    server.answers[RECORDS] = once_too_fast
-    assert (await api.records("directory", 0)).records
+    server.handlers[RECORDS] = limit_once
+    assert (await api.get_records("directory", 0)).records
     assert next(attempts) == 2

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import Answer, Server, always, shown
-from tests.support.builders import AT, identity, user
+from tests.integration.client.fake_control_plane import FakeControlPlane, Handler, json_response, respond_with
+from tests.support.builders import SIGNED_AT, identity, user
 from unibus import connect
-from unibus.client._logs.changes import Change
+from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.naming import find_user
 from unibus.client.identities.join import join_bus
 from unibus.client.room import Room
@@ -20,132 +20,132 @@ from unibus.crypto.invites import InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.crypto.roomkey import seal_to
 from unibus.errors import NotFoundError, VerificationError
+from unibus.model.api.schemas import AppendRequest, HeadView, JoinRequest, JoinView, RoomsPage
 from unibus.model.bodies import InviteCreate, RoomRename
 from unibus.model.records import DIRECTORY, room_log
-from unibus.model.wire import AppendRequest, HeadView, JoinRequest, JoinView, RoomsPage
 
 ADA, BOB = identity("ada"), identity("bob")
-SAID = HeadView(sequence=1, hash=b64u(bytes(32))).model_dump_json()
-GONE = b'{"type":"urn:unibus:problem:not-found"}'
+FAKE_HEAD = HeadView(sequence=1, hash=b64u(bytes(32))).model_dump_json()
+NOT_FOUND = b'{"type":"urn:unibus:problem:not-found"}'
 
 
-def says_it_is_stored(server: Server, path: str, then: Answer) -> None:
+def fake_append(server: FakeControlPlane, path: str, next_handler: Handler) -> None:
     """Acknowledge an append to `path` without storing it, and serve later reads with `next_handler`."""
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         if request.method == "GET":
-            del server.answers[path]
+            del server.handlers[path]
             try:
                 return await server.handle(request)
             finally:
-                server.answers[path] = answer
-        server.answers[path] = then
-        return web.json_response(text=SAID, status=201)
+                server.handlers[path] = handler
+        server.handlers[path] = next_handler
+        return web.json_response(text=FAKE_HEAD, status=201)
 
-    server.answers[path] = answer
+    server.handlers[path] = handler
 
 
-@pytest.mark.parametrize("how", ["unchanged", "missing"])
+@pytest.mark.parametrize("log_state", ["unchanged", "missing"])
 @pytest.mark.parametrize(
     "change",
     [lambda room: room.remove("bob"), lambda room: room.rotate(), lambda room: room.set_role("bob", "reader")],
     ids=["remove", "rotate", "role"],
 )
-async def test_a_change_that_is_only_said_to_be_stored_has_not_succeeded(
-    server: Server, plans: str, change: Callable[[Room], Awaitable[None]], how: str
+async def test_false_acknowledgement_fails_change(
+    server: FakeControlPlane, room_id: str, change: Callable[[Room], Awaitable[None]], log_state: str
 ) -> None:
-    path = f"/v1/rooms/{plans}/records"
+    path = f"/v1/rooms/{room_id}/records"
 
-    async def before(request: web.Request) -> web.StreamResponse:
-        return server.records(f"room/{plans}", request)
+    async def serve_old_log(request: web.Request) -> web.StreamResponse:
+        return server.records(f"room/{room_id}", request)
 
-    async with connect(server.url, ADA) as bus:
-        room = await bus.room(plans)
-        says_it_is_stored(server, path, before if how == "unchanged" else always(404, GONE))
+    async with connect(server.url, ADA) as client:
+        room = await client.room(room_id)
+        fake_append(server, path, serve_old_log if log_state == "unchanged" else respond_with(404, NOT_FOUND))
         with pytest.raises((VerificationError, NotFoundError)):
             await change(room)
 
 
-async def test_who_is_shown_another_key_removes_somebody_all_the_same_and_is_told(
-    server: Server, plans: str, caplog: pytest.LogCaptureFixture
+async def test_removal_with_invalid_key_succeeds_and_warns(
+    server: FakeControlPlane, room_id: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The removal cuts later members off from the history, so it must not happen silently."""
     world = server.world
-    shown = world.sealed[room_log(plans), user("ada")]
-    ref, sealing = world.rooms[plans].epoch_ref(2), identity("ada").sealing.public
-    shown[-1] = shown[-1][0], seal_to(bytes(32), ref, user("ada"), sealing)
+    sealed_keys = world.sealed[room_log(room_id), user("ada")]
+    ref, sealing = world.rooms[room_id].epoch_ref(2), identity("ada").sealing.public
+    sealed_keys[-1] = sealed_keys[-1][0], seal_to(bytes(32), ref, user("ada"), sealing)
 
     async def store(request: web.Request) -> web.StreamResponse:
         if request.method == "GET":
-            return server.records(room_log(plans), request)
-        sent = AppendRequest.model_validate_json(await request.read())
-        sealed = {to: unb64u(key) for to, key in sent.sealed.items()}
-        world.take(Change(room_log(plans), sent.record.encode(), sealed))
-        return web.json_response(text=SAID, status=201)
+            return server.records(room_log(room_id), request)
+        body = AppendRequest.model_validate_json(await request.read())
+        sealed = {recipient: unb64u(key) for recipient, key in body.sealed.items()}
+        world.append(SignedChange(room_log(room_id), body.record.encode(), sealed))
+        return web.json_response(text=FAKE_HEAD, status=201)
 
-    server.answers[f"/v1/rooms/{plans}/records"] = store
-    async with connect(server.url, ADA) as bus:
-        await (await bus.room(plans)).remove("bob")
-    assert "bob" not in world.rooms[plans].members(world.directory)
+    server.handlers[f"/v1/rooms/{room_id}/records"] = store
+    async with connect(server.url, ADA) as client:
+        await (await client.room(room_id)).remove("bob")
+    assert "bob" not in world.rooms[room_id].members(world.directory)
     assert "sealed-key-invalid" in caplog.text
 
 
-async def test_a_room_that_is_named_by_its_id_is_no_room_that_is_called_so(server: Server, plans: str) -> None:
+async def test_room_id_never_resolves_as_name(server: FakeControlPlane, room_id: str) -> None:
     """Anyone can name a room after another room's id and add people to it."""
     world = server.world
-    trap = world.create("trap", by="mallory")
+    trap = world.create_room("trap", by="mallory")
     world.add(trap, "bob", by="mallory")
-    called = RoomRename(name=plans)  # an honest client rejects this name
-    world.take(world.signer("mallory").in_room(world.rooms[trap], world.directory, called))
-    server.answers[f"/v1/rooms/{plans}/records"] = always(404, GONE)
-    async with connect(server.url, BOB) as bus:
-        assert plans in {room.name for room in await bus.rooms()}
+    rename = RoomRename(name=room_id)  # an honest client rejects this name
+    world.append(world.signer("mallory").sign_room_record(world.rooms[trap], world.directory, rename))
+    server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(404, NOT_FOUND)
+    async with connect(server.url, BOB) as client:
+        assert room_id in {room.name for room in await client.rooms()}
         with pytest.raises(NotFoundError):
-            await bus.room(plans)
-        assert (await bus.room(trap)).name == plans
+            await client.room(room_id)
+        assert (await client.room(trap)).name == room_id
 
 
-async def test_who_is_removed_is_who_has_the_handle_now(server: Server, plans: str) -> None:
+async def test_reused_handle_resolves_to_active_user(server: FakeControlPlane, room_id: str) -> None:
     world = server.world
     world.revoke("bob")
-    world.take(world.admission("bob", identity("bob again")))
-    world.add(plans, "bob again")
-    async with connect(server.url, ADA) as bus:
-        room = await bus.room(plans)
-        assert find_user(bus.directory, "bob", among=room.state.roles).user == user("bob again")
-        assert find_user(bus.directory, user("bob"), among=room.state.roles).user == user("bob")
+    world.append(world.sign_add_user("bob", identity("bob again")))
+    world.add(room_id, "bob again")
+    async with connect(server.url, ADA) as client:
+        room = await client.room(room_id)
+        assert find_user(client.directory, "bob", among=room.state.roles).user == user("bob again")
+        assert find_user(client.directory, user("bob"), among=room.state.roles).user == user("bob")
 
 
-async def test_a_list_of_rooms_without_end_is_given_up(server: Server, plans: str) -> None:
+async def test_endless_room_listing_is_rejected(server: FakeControlPlane, room_id: str) -> None:
     numbers = count()
 
-    def page(*rooms: str) -> Answer:
-        async def answer(_request: web.Request) -> web.Response:
-            return shown(RoomsPage(rooms=list(rooms), next=f"{next(numbers):026}"))
+    def page(*rooms: str) -> Handler:
+        async def handler(_request: web.Request) -> web.Response:
+            return json_response(RoomsPage(rooms=list(rooms), next=f"{next(numbers):026}"))
 
-        return answer
+        return handler
 
-    async with asyncio.timeout(20), connect(server.url, BOB) as bus:
-        for rooms in ((), (plans,), ("a" * 26,)):
-            server.answers["/v1/rooms"] = page(*rooms)
+    async with asyncio.timeout(20), connect(server.url, BOB) as client:
+        for rooms in ((), (room_id,), ("a" * 26,)):
+            server.handlers["/v1/rooms"] = page(*rooms)
             with pytest.raises(VerificationError):
-                await bus.rooms()
+                await client.rooms()
 
 
-async def test_a_room_that_the_list_leaves_out_is_looked_for(server: Server, state: Path, plans: str) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        assert [room.id for room in await bus.rooms()] == [plans]
+async def test_known_room_omitted_from_listing_is_fetched(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    async with connect(server.url, BOB, state=state) as client:
+        assert [room.id for room in await client.rooms()] == [room_id]
     server.rooms = []
-    async with connect(server.url, BOB, state=state) as bus:
-        assert [room.id for room in await bus.rooms()] == [plans]
+    async with connect(server.url, BOB, state=state) as client:
+        assert [room.id for room in await client.rooms()] == [room_id]
 
 
-@pytest.mark.parametrize("wanted", ["zoe", None])
-async def test_a_server_does_not_choose_what_somebody_is_called(server: Server, wanted: str | None) -> None:
+@pytest.mark.parametrize("handle", ["zoe", None])
+async def test_server_cannot_impose_handle(server: FakeControlPlane, handle: str | None) -> None:
     world = server.world
     token = InviteToken(world.bus, SigningKey.from_seed(bytes(32)), server.url)
-    invited = InviteCreate(invite=token.key.public, role="member", expires=AT + 3600, handle=None)
-    world.take(world.signer("ada").in_directory(world.directory, invited))
+    invite = InviteCreate(invite=token.key.public, role="member", expires=SIGNED_AT + 3600, handle=None)
+    world.append(world.signer("ada").sign_directory_record(world.directory, invite))
 
     async def join(request: web.Request) -> web.StreamResponse:
         if request.method == "GET":
@@ -153,10 +153,10 @@ async def test_a_server_does_not_choose_what_somebody_is_called(server: Server, 
             return web.json_response(
                 text=JoinView(head=HeadView(sequence=head.sequence, hash=head.hash), handle="ada-").model_dump_json()
             )
-        found = JoinRequest.model_validate_json(await request.read())
-        world.take(Change(DIRECTORY, found.record.encode(), {}))
-        return web.json_response(text=SAID, status=201)
+        body = JoinRequest.model_validate_json(await request.read())
+        world.append(SignedChange(DIRECTORY, body.record.encode(), {}))
+        return web.json_response(text=FAKE_HEAD, status=201)
 
-    server.answers["/v1/join"] = join
+    server.handlers["/v1/join"] = join
     with pytest.raises(VerificationError, match="joined as ada-"):
-        await join_bus(token, identity("zoe"), wanted)
+        await join_bus(token, identity("zoe"), handle)

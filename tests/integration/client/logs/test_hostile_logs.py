@@ -4,19 +4,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.client.hostile import Server, always
-from tests.integration.client.lies import (
-    AGAINST_DIRECTORY,
-    AGAINST_ROOM,
-    MADE_UP,
+from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
+from tests.integration.client.log_attacks import (
+    DIRECTORY_RULE_VIOLATIONS,
+    FABRICATED,
     REWRITTEN,
     ROOM,
-    Lie,
-    other_signature,
+    ROOM_RULE_VIOLATIONS,
+    LogAttack,
+    corrupt_signature,
 )
-from tests.integration.client.world import World
-from tests.support.builders import AT, identity
+from tests.support.builders import SIGNED_AT, identity
 from tests.support.internals import context_of
+from tests.support.world import World
 from unibus import Client, connect
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.heads import Head, digest
@@ -25,186 +25,188 @@ from unibus.model.bodies import RoomRename
 from unibus.model.records import DIRECTORY, room_log, write_record
 
 BOB = identity("bob")
-ABOUT_DIRECTORY = REWRITTEN[DIRECTORY] + MADE_UP[DIRECTORY] + AGAINST_DIRECTORY
-ABOUT_ROOM = REWRITTEN[ROOM] + MADE_UP[ROOM] + AGAINST_ROOM
+DIRECTORY_ATTACKS = REWRITTEN[DIRECTORY] + FABRICATED[DIRECTORY] + DIRECTORY_RULE_VIOLATIONS
+ROOM_ATTACKS = REWRITTEN[ROOM] + FABRICATED[ROOM] + ROOM_RULE_VIOLATIONS
 
 
-def heads(bus: Client, plans: str) -> list[object]:
-    room = context_of(bus).replica.rooms[plans]
-    return [bus.directory.head, bus.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
+def snapshot(client: Client, room_id: str) -> list[object]:
+    room = context_of(client).replica.rooms[room_id]
+    return [client.directory.head, client.directory.users.copy(), room.head, room.roles.copy(), room.epochs.copy()]
 
 
-async def test_the_truth_is_taken(server: Server, state: Path, world: World, plans: str) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        room = await bus.room("plans")
-        assert room.id == plans
+async def test_honest_logs_are_accepted(server: FakeControlPlane, state: Path, world: World, room_id: str) -> None:
+    async with connect(server.url, BOB, state=state) as client:
+        room = await client.room("plans")
+        assert room.id == room_id
         assert room.members == {"ada": "owner", "bob": "member", "mallory": "member"}
-        assert [user.handle for user in await bus.users()] == ["ada", "bob", "mallory"]
-    expected = {DIRECTORY: world.directory.head, f"room/{plans}": world.rooms[plans].head}
+        assert [user.handle for user in await client.users()] == ["ada", "bob", "mallory"]
+    expected = {DIRECTORY: world.directory.head, f"room/{room_id}": world.rooms[room_id].head}
     assert TrustStore(state).heads == expected
 
 
-@pytest.mark.parametrize("lie", ABOUT_DIRECTORY, ids=str)
-async def test_a_lie_about_the_directory_while_connected(
-    server: Server, state: Path, world: World, plans: str, lie: Lie
+@pytest.mark.parametrize("attack", DIRECTORY_ATTACKS, ids=str)
+async def test_directory_attack_while_connected(
+    server: FakeControlPlane, state: Path, world: World, room_id: str, attack: LogAttack
 ) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        await bus.rooms()
-        before, remembered = heads(bus, plans), TrustStore(state).heads
-        lie.tell(server, plans)
-        with pytest.raises(UnibusError, match=lie.words) as caught:
-            await bus.users()
-        assert type(caught.value) is lie.error
-        assert (heads(bus, plans), TrustStore(state).heads) == (before, remembered)
-        server.world, server.answers = world, {}
-        assert len(await bus.users()) == 3
+    async with connect(server.url, BOB, state=state) as client:
+        await client.rooms()
+        before, stored_heads = snapshot(client, room_id), TrustStore(state).heads
+        attack.apply(server, room_id)
+        with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
+            await client.users()
+        assert type(exc_info.value) is attack.error
+        assert (snapshot(client, room_id), TrustStore(state).heads) == (before, stored_heads)
+        server.world, server.handlers = world, {}
+        assert len(await client.users()) == 3
 
 
-@pytest.mark.parametrize("lie", ABOUT_ROOM, ids=str)
-async def test_a_lie_about_a_room_while_connected(
-    server: Server, state: Path, world: World, plans: str, lie: Lie
+@pytest.mark.parametrize("attack", ROOM_ATTACKS, ids=str)
+async def test_room_attack_while_connected(
+    server: FakeControlPlane, state: Path, world: World, room_id: str, attack: LogAttack
 ) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        await bus.rooms()
-        room = context_of(bus).replica.rooms[plans]
-        before = (room.head, room.roles.copy(), room.epochs.copy(), TrustStore(state).heads[f"room/{plans}"])
-        lie.tell(server, plans)
-        with pytest.raises(UnibusError, match=lie.words) as caught:
-            await context_of(bus).replica.sync_room(plans)
-        assert type(caught.value) is lie.error
-        assert (room.head, room.roles, room.epochs, TrustStore(state).heads[f"room/{plans}"]) == before
-        if bus.directory.head == world.directory.head:  # some room attacks also add valid directory records
-            server.world, server.answers = world, {}
-            assert (await context_of(bus).replica.sync_room(plans)).head == world.rooms[plans].head
+    async with connect(server.url, BOB, state=state) as client:
+        await client.rooms()
+        room = context_of(client).replica.rooms[room_id]
+        before = (room.head, room.roles.copy(), room.epochs.copy(), TrustStore(state).heads[f"room/{room_id}"])
+        attack.apply(server, room_id)
+        with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
+            await context_of(client).replica.sync_room(room_id)
+        assert type(exc_info.value) is attack.error
+        assert (room.head, room.roles, room.epochs, TrustStore(state).heads[f"room/{room_id}"]) == before
+        if client.directory.head == world.directory.head:  # some room attacks also add valid directory records
+            server.world, server.handlers = world, {}
+            assert (await context_of(client).replica.sync_room(room_id)).head == world.rooms[room_id].head
 
 
-@pytest.mark.parametrize("lie", REWRITTEN[DIRECTORY], ids=str)
-async def test_a_directory_rewritten_between_two_runs(server: Server, state: Path, plans: str, lie: Lie) -> None:
+@pytest.mark.parametrize("attack", REWRITTEN[DIRECTORY], ids=str)
+async def test_directory_rewritten_between_runs(
+    server: FakeControlPlane, state: Path, room_id: str, attack: LogAttack
+) -> None:
     async with connect(server.url, BOB, state=state):
-        remembered = TrustStore(state).heads
-    lie.tell(server, plans)
-    with pytest.raises(UnibusError, match=lie.words) as caught:
+        stored_heads = TrustStore(state).heads
+    attack.apply(server, room_id)
+    with pytest.raises(UnibusError, match=attack.pattern) as exc_info:
         async with connect(server.url, BOB, state=state):
             pytest.fail("connected to a server that lies")
-    assert type(caught.value) is lie.error
-    assert TrustStore(state).heads == remembered
+    assert type(exc_info.value) is attack.error
+    assert TrustStore(state).heads == stored_heads
 
 
-@pytest.mark.parametrize("lie", REWRITTEN[ROOM], ids=str)
-async def test_a_room_rewritten_between_two_runs(
-    server: Server, state: Path, world: World, plans: str, lie: Lie
+@pytest.mark.parametrize("attack", REWRITTEN[ROOM], ids=str)
+async def test_room_rewritten_between_runs(
+    server: FakeControlPlane, state: Path, world: World, room_id: str, attack: LogAttack
 ) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        await bus.rooms()
-    lie.tell(server, plans)
+    async with connect(server.url, BOB, state=state) as client:
+        await client.rooms()
+    attack.apply(server, room_id)
     server.world.logs[DIRECTORY] = world.logs[DIRECTORY]  # tamper only with the room's log
-    async with connect(server.url, BOB, state=state) as bus:
-        with pytest.raises(UnibusError) as caught:
-            await bus.rooms()
+    async with connect(server.url, BOB, state=state) as client:
+        with pytest.raises(UnibusError) as exc_info:
+            await client.rooms()
         # the directory head in a record may reveal the fork first
-        assert type(caught.value) in {lie.error, LogForkedError}
-        assert context_of(bus).replica.rooms == {}
-    assert TrustStore(state).heads[f"room/{plans}"] == world.rooms[plans].head
+        assert type(exc_info.value) in {attack.error, LogForkedError}
+        assert context_of(client).replica.rooms == {}
+    assert TrustStore(state).heads[f"room/{room_id}"] == world.rooms[room_id].head
 
 
-async def test_a_log_once_shown_empty_is_no_fork_later(server: Server, state: Path, world: World, plans: str) -> None:
-    server.world.logs[f"room/{plans}"] = []
-    async with connect(server.url, BOB, state=state) as bus:
-        assert await bus.rooms() == []
+async def test_empty_log_is_not_pinned(server: FakeControlPlane, state: Path, world: World, room_id: str) -> None:
+    server.world.logs[f"room/{room_id}"] = []
+    async with connect(server.url, BOB, state=state) as client:
+        assert await client.rooms() == []
     server.world = world
-    async with connect(server.url, BOB, state=state) as bus:
-        assert [room.name for room in await bus.rooms()] == ["plans"]
+    async with connect(server.url, BOB, state=state) as client:
+        assert [room.name for room in await client.rooms()] == ["plans"]
 
 
-async def refused(url: str, bus: str | None, state: Path | None) -> UnibusError:
-    with pytest.raises(UnibusError) as caught:
-        async with connect(url, BOB, bus=bus, state=state):
+async def expect_connect_error(url: str, bus_id: str | None, state: Path | None) -> UnibusError:
+    with pytest.raises(UnibusError) as exc_info:
+        async with connect(url, BOB, bus=bus_id, state=state):
             pytest.fail("connected to a server that lies")
-    return caught.value
+    return exc_info.value
 
 
-async def test_a_bus_that_its_first_record_does_not_make(server: Server, state: Path) -> None:
+async def test_genesis_must_match_bus_id(server: FakeControlPlane, state: Path) -> None:
     other = World(seed="elsewhere")
     genuine = server.bus().body
     assert isinstance(genuine, bytes)
 
-    for first in (other.logs[DIRECTORY][0], server.world.logs[DIRECTORY][1], b"garbage"):
-        server.answers["/v1/bus"] = always(200, genuine.replace(server.world.genesis, first))
-        assert type(await refused(server.url, None, state)) is VerificationError
+    for genesis in (other.logs[DIRECTORY][0], server.world.logs[DIRECTORY][1], b"garbage"):
+        server.handlers["/v1/bus"] = respond_with(200, genuine.replace(server.world.genesis, genesis))
+        assert type(await expect_connect_error(server.url, None, state)) is VerificationError
     assert TrustStore(state).bus is None
 
 
-async def test_another_bus_than_the_one_asked_for(server: Server, world: World) -> None:
+async def test_unexpected_bus_is_rejected(server: FakeControlPlane, world: World) -> None:
     server.world = World(seed="elsewhere")
-    server.world.admit("bob")
-    error = await refused(server.url, world.bus, None)
+    server.world.add_users("bob")
+    error = await expect_connect_error(server.url, world.bus, None)
     assert type(error) is WrongBusError
     assert world.bus in error.message
 
 
-async def test_another_bus_than_the_one_remembered(server: Server, state: Path) -> None:
+async def test_unpinned_bus_is_rejected(server: FakeControlPlane, state: Path) -> None:
     async with connect(server.url, BOB, state=state):
-        remembered = TrustStore(state).heads
+        stored_heads = TrustStore(state).heads
     server.world = World(seed="elsewhere")
-    server.world.admit("bob")
-    assert type(await refused(server.url, None, state)) is WrongBusError
-    assert TrustStore(state).heads == remembered
+    server.world.add_users("bob")
+    assert type(await expect_connect_error(server.url, None, state)) is WrongBusError
+    assert TrustStore(state).heads == stored_heads
 
 
-async def test_the_right_bus_named_over_a_directory_of_the_servers_own(server: Server, world: World) -> None:
+async def test_substituted_directory_is_rejected(server: FakeControlPlane, world: World) -> None:
     """The bus id alone is enough to detect a substituted directory."""
     view = server.bus().body
     assert isinstance(view, bytes)
-    server.answers["/v1/bus"] = always(200, view)
+    server.handlers["/v1/bus"] = respond_with(200, view)
     server.world = World("mallory", seed="elsewhere")
-    server.world.take(server.world.admission("bob", BOB, by="mallory"))
-    error = await refused(server.url, world.bus, None)
+    server.world.append(server.world.sign_add_user("bob", BOB, by="mallory"))
+    error = await expect_connect_error(server.url, world.bus, None)
     assert type(error) is LogForkedError
     assert "does not start with the genesis record" in error.message
 
 
-async def test_the_first_contact_is_told_once(server: Server, state: Path, world: World) -> None:
-    told: list[str] = []
+async def test_first_contact_is_reported_once(server: FakeControlPlane, state: Path, world: World) -> None:
+    contacts: list[str] = []
     for _ in range(2):
-        async with connect(server.url, BOB, state=state, on_first_contact=told.append):
+        async with connect(server.url, BOB, state=state, on_first_contact=contacts.append):
             pass
-    assert told == [world.bus]
+    assert contacts == [world.bus]
 
 
-async def test_who_is_not_on_the_bus_is_told_so(server: Server) -> None:
+async def test_inactive_user_cannot_connect(server: FakeControlPlane) -> None:
     for name in ("cyd", "nobody"):
         with pytest.raises(UnibusError, match="not on the bus"):
             async with connect(server.url, identity(name)):
                 pytest.fail("connected")
 
 
-async def test_a_room_of_others_is_not_taken_for_an_own_one(server: Server) -> None:
-    theirs = server.world.create("plans", by="mallory")
-    async with connect(server.url, BOB) as bus:
-        server.rooms = [theirs]
+async def test_foreign_room_in_listing_is_rejected(server: FakeControlPlane) -> None:
+    foreign_room = server.world.create_room("plans", by="mallory")
+    async with connect(server.url, BOB) as client:
+        server.rooms = [foreign_room]
         with pytest.raises(VerificationError, match="not a member"):
-            await bus.room("plans")
+            await client.room("plans")
 
 
-async def test_an_invalid_signature_is_rejected_whatever_follows_it(server: Server, plans: str) -> None:
-    world, log = server.world, room_log(plans)
-    rotation = world.signer("mallory").rotate(world.rooms[plans], world.directory, world.key(plans)).record
-    unsigned = other_signature(rotation)
-    head = Head(world.rooms[plans].head.sequence + 1, digest(unsigned))
-    by, name = identity("mallory").signing, RoomRename(name="mallory's")
-    refused = write_record(by, world.bus, log, head, name, at=AT, directory=world.directory.head)
-    async with connect(server.url, BOB) as bus:
-        await bus.room(plans)
-        world.logs[log] += unsigned, refused
+async def test_invalid_signature_is_rejected_whatever_follows(server: FakeControlPlane, room_id: str) -> None:
+    world, log = server.world, room_log(room_id)
+    rotation = world.signer("mallory").rotate(world.rooms[room_id], world.directory, world.key(room_id)).record
+    unsigned = corrupt_signature(rotation)
+    head = Head(world.rooms[room_id].head.sequence + 1, digest(unsigned))
+    signing_key, name = identity("mallory").signing, RoomRename(name="mallory's")
+    next_record = write_record(signing_key, world.bus, log, head, name, at=SIGNED_AT, directory=world.directory.head)
+    async with connect(server.url, BOB) as client:
+        await client.room(room_id)
+        world.logs[log] += unsigned, next_record
         with pytest.raises(LogInvalidError, match="signature"):
-            await bus.room(plans)
+            await client.room(room_id)
         world.logs[log].pop()
         for _ in range(2):
             with pytest.raises(LogInvalidError, match="signature"):
-                await bus.room(plans)
+                await client.room(room_id)
 
 
-async def test_a_long_log_comes_in_pages(server: Server, world: World) -> None:
-    server.page = 2
-    async with connect(server.url, BOB) as bus:
-        assert (await bus.room("plans")).state.head == next(iter(world.rooms.values())).head
+async def test_long_log_is_paginated(server: FakeControlPlane, world: World) -> None:
+    server.page_size = 2
+    async with connect(server.url, BOB) as client:
+        assert (await client.room("plans")).state.head == next(iter(world.rooms.values())).head

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from tests.integration.client.hostile import Server, always
-from tests.integration.client.hostile_plane import plane, said
-from tests.integration.client.world import World
+from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
+from tests.integration.client.fake_data_plane import build_frame, serve_data_plane
 from tests.support.builders import identity
 from tests.support.internals import context_of
+from tests.support.world import World
 from unibus import connect
 from unibus.errors import UnreachableError
 
@@ -16,32 +16,32 @@ DIRECTORY = "/v1/directory/records"
 BOB = identity("bob")
 
 
-def known_to_the_newest_users(world: World, room: str) -> None:
+def add_new_user(world: World, room: str) -> None:
     """Append room records that refer to a directory head which the client has not fetched."""
-    world.admit("dan")
+    world.add_users("dan")
     world.add(room, "dan")
     world.rotate(room)
 
 
-async def test_a_record_is_not_wrong_because_the_directory_cannot_be_had(server: Server, plans: str) -> None:
-    async with connect(server.url, BOB, timeout=0.5) as bus:
-        await bus.room(plans)
-        known_to_the_newest_users(server.world, plans)
-        server.answers[DIRECTORY] = always(503)
+async def test_unavailable_directory_does_not_invalidate_record(server: FakeControlPlane, room_id: str) -> None:
+    async with connect(server.url, BOB, timeout=0.5) as client:
+        await client.room(room_id)
+        add_new_user(server.world, room_id)
+        server.handlers[DIRECTORY] = respond_with(503)
         with pytest.raises(UnreachableError, match="returned HTTP 503"):
-            await bus.room(plans)
-        assert not context_of(bus).replica.lied(plans)
-        server.answers.clear()
-        assert "dan" in (await bus.room(plans)).members
+            await client.room(room_id)
+        assert not context_of(client).replica.is_suspect(room_id)
+        server.handlers.clear()
+        assert "dan" in (await client.room(room_id)).members
 
 
-async def test_who_reads_goes_on_when_the_server_is_back(server: Server, plans: str) -> None:
-    async with asyncio.timeout(20), plane() as data:
-        server.nats_port = data.port
-        async with connect(server.url, BOB, timeout=0.5) as bus:
-            room = await bus.room(plans)
-            known_to_the_newest_users(server.world, plans)
-            data.frames = [(7, *said(server.world, plans, "ada", "dan is here"))]
-            server.answers[DIRECTORY] = always(503)
-            asyncio.get_running_loop().call_later(1.5, server.answers.clear)
+async def test_reader_resumes_after_outage(server: FakeControlPlane, room_id: str) -> None:
+    async with asyncio.timeout(20), serve_data_plane() as broker:
+        server.nats_port = broker.port
+        async with connect(server.url, BOB, timeout=0.5) as client:
+            room = await client.room(room_id)
+            add_new_user(server.world, room_id)
+            broker.frames = [(7, *build_frame(server.world, room_id, "ada", "dan is here"))]
+            server.handlers[DIRECTORY] = respond_with(503)
+            asyncio.get_running_loop().call_later(1.5, server.handlers.clear)
             assert [message.text async for message in room.messages("start", follow=False)] == ["dan is here"]

@@ -7,13 +7,13 @@ from contextlib import asynccontextmanager
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import Server, always
-from tests.integration.client.world import World
+from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import identity, user
+from tests.support.world import World
 from unibus.client._http.api import ControlApi
-from unibus.client._logs.changes import Change
+from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.keyring import Keyring
-from unibus.client._logs.replica import Replica
+from unibus.client._logs.replica import LogReplica
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import commitment, link, seal_to, sealed_digest
@@ -29,252 +29,256 @@ from unibus.model.records import room_log, write_record
 
 
 @asynccontextmanager
-async def keyring_of(name: str, server: Server) -> AsyncIterator[Keyring]:
+async def open_keyring(name: str, server: FakeControlPlane) -> AsyncIterator[Keyring]:
     api = ControlApi(server.url, identity(name).signing, lambda: 1_800_000_000.0, 5.0)
     api.bus = server.world.bus
     await api.open()
     try:
-        yield Keyring(api, identity(name), Replica(api, TrustStore(), server.world.bus, user(name)))
+        yield Keyring(api, identity(name), LogReplica(api, TrustStore(), server.world.bus, user(name)))
     finally:
         await api.close()
 
 
 @pytest.fixture
-async def keyring(server: Server) -> AsyncIterator[Keyring]:
+async def keyring(server: FakeControlPlane) -> AsyncIterator[Keyring]:
     """Bob's keyring."""
-    async with keyring_of("bob", server) as keyring:
+    async with open_keyring("bob", server) as keyring:
         yield keyring
 
 
-async def refused(keyring: Keyring, world: World, plans: str, epoch: int) -> UnibusError:
-    with pytest.raises(UnibusError) as caught:
-        await keyring.key(world.rooms[plans], epoch)
-    return caught.value
+async def expect_key_error(keyring: Keyring, world: World, room_id: str, epoch: int) -> UnibusError:
+    with pytest.raises(UnibusError) as exc_info:
+        await keyring.get_key(world.rooms[room_id], epoch)
+    return exc_info.value
 
 
-def depth(error: BaseException) -> int:
+def traceback_depth(error: BaseException) -> int:
     return len(list(traceback.walk_tb(error.__traceback__)))
 
 
-async def test_all_epochs_of_a_shared_history_open(server: Server, keyring: Keyring, plans: str) -> None:
+async def test_shared_history_keys_are_fetched_and_cached(
+    server: FakeControlPlane, keyring: Keyring, room_id: str
+) -> None:
     world = server.world
-    world.admit("dan")
+    world.add_users("dan")
     for _ in range(3):
-        world.rotate(plans)
-    for epoch in world.rooms[plans].epochs:
-        assert await keyring.key(world.rooms[plans], epoch) == world.keys[plans, epoch]
-    asked = len(server.seen)
-    assert keyring.known(plans, 1) == world.keys[plans, 1]
-    await keyring.key(world.rooms[plans], 1)
-    assert len(server.seen) == asked
+        world.rotate(room_id)
+    for epoch in world.rooms[room_id].epochs:
+        assert await keyring.get_key(world.rooms[room_id], epoch) == world.keys[room_id, epoch]
+    request_count = len(server.requests)
+    assert keyring.get_cached(room_id, 1) == world.keys[room_id, 1]
+    await keyring.get_key(world.rooms[room_id], 1)
+    assert len(server.requests) == request_count
 
 
-async def test_a_late_joiner_follows_the_links_back(server: Server, plans: str) -> None:
+async def test_new_member_follows_links(server: FakeControlPlane, room_id: str) -> None:
     world = server.world
-    world.admit("dan")
-    world.rotate(plans)
-    world.add(plans, "dan")
+    world.add_users("dan")
+    world.rotate(room_id)
+    world.add(room_id, "dan")
     for epoch in (1, 2, 3):
-        async with keyring_of("dan", server) as keyring:
-            assert await keyring.key(world.rooms[plans], epoch) == world.keys[plans, epoch]
+        async with open_keyring("dan", server) as keyring:
+            assert await keyring.get_key(world.rooms[room_id], epoch) == world.keys[room_id, epoch]
 
 
-async def test_with_history_since_join_what_was_before_stays_closed(server: Server, keyring: Keyring) -> None:
+async def test_private_history_is_unreadable(server: FakeControlPlane, keyring: Keyring) -> None:
     world = server.world
-    room = world.create("quiet", "since-join")
+    room = world.create_room("quiet", "since-join")
     world.add(room, "bob")
-    error = await refused(keyring, world, room, 1)
+    error = await expect_key_error(keyring, world, room, 1)
     assert type(error) is NotFoundError
     assert "before you joined" in error.message
-    assert await keyring.key(world.rooms[room], 2) == world.keys[room, 2]
+    assert await keyring.get_key(world.rooms[room], 2) == world.keys[room, 2]
 
 
-async def test_a_withheld_key_is_named(server: Server, keyring: Keyring, plans: str) -> None:
+async def test_withheld_key_is_reported(server: FakeControlPlane, keyring: Keyring, room_id: str) -> None:
     world = server.world
-    world.sealed[room_log(plans), user("bob")] = []
-    assert type(await refused(keyring, world, plans, 2)) is SealedKeyMissingError
+    world.sealed[room_log(room_id), user("bob")] = []
+    assert type(await expect_key_error(keyring, world, room_id, 2)) is SealedKeyMissingError
 
 
-async def test_who_is_denied_all_keys_learns_from_the_log_whether_they_have_gone(
-    server: Server, keyring: Keyring, plans: str
-) -> None:
+async def test_denied_keys_are_checked_against_log(server: FakeControlPlane, keyring: Keyring, room_id: str) -> None:
     """Otherwise the server could pass off hidden messages as private history, which is skipped silently."""
-    server.answers[f"/v1/rooms/{plans}/keys"] = always(404, b'{"type":"urn:unibus:problem:not-found"}')
-    assert type(await refused(keyring, server.world, plans, 2)) is SealedKeyMissingError
-    server.world.remove(plans, "bob")
-    assert type(await refused(keyring, server.world, plans, 2)) is NotFoundError
+    server.handlers[f"/v1/rooms/{room_id}/keys"] = respond_with(404, b'{"type":"urn:unibus:problem:not-found"}')
+    assert type(await expect_key_error(keyring, server.world, room_id, 2)) is SealedKeyMissingError
+    server.world.remove(room_id, "bob")
+    assert type(await expect_key_error(keyring, server.world, room_id, 2)) is NotFoundError
 
 
-async def test_a_key_withheld_from_the_end_is_named_and_what_is_shown_opens(
-    server: Server, keyring: Keyring, plans: str
+async def test_withheld_latest_key_leaves_older_keys_usable(
+    server: FakeControlPlane, keyring: Keyring, room_id: str
 ) -> None:
     world = server.world
-    world.sealed[room_log(plans), user("bob")].pop()
-    assert type(await refused(keyring, world, plans, 2)) is SealedKeyMissingError
-    assert await keyring.key(world.rooms[plans], 1) == world.keys[plans, 1]
+    world.sealed[room_log(room_id), user("bob")].pop()
+    assert type(await expect_key_error(keyring, world, room_id, 2)) is SealedKeyMissingError
+    assert await keyring.get_key(world.rooms[room_id], 1) == world.keys[room_id, 1]
 
 
-def other_key(world: World, plans: str, sequence: int) -> tuple[int, bytes]:
+def seal_wrong_key(world: World, room_id: str, sequence: int) -> tuple[int, bytes]:
     """Seal the wrong room key to bob."""
-    ref = world.rooms[plans].epoch_ref(2)
+    ref = world.rooms[room_id].epoch_ref(2)
     return sequence, seal_to(bytes(32), ref, user("bob"), identity("bob").sealing.public)
 
 
-async def test_a_swapped_key_is_named(server: Server, keyring: Keyring, plans: str) -> None:
+async def test_swapped_key_is_rejected(server: FakeControlPlane, keyring: Keyring, room_id: str) -> None:
     world = server.world
-    sealed = world.sealed[room_log(plans), user("bob")]
-    sealed[-1] = other_key(world, plans, sealed[-1][0])
-    error = await refused(keyring, world, plans, 2)
+    sealed = world.sealed[room_log(room_id), user("bob")]
+    sealed[-1] = seal_wrong_key(world, room_id, sealed[-1][0])
+    error = await expect_key_error(keyring, world, room_id, 2)
     assert type(error) is SealedKeyInvalidError
     assert "does not match the record's commitment" in error.message
-    assert keyring.known(plans, 2) is None
+    assert keyring.get_cached(room_id, 2) is None
 
 
-@pytest.mark.parametrize("spoil", ["somebody else's", "two epochs crossed", "no sealed key", "no base64"])
-async def test_what_does_not_open_is_named(server: Server, keyring: Keyring, plans: str, spoil: str) -> None:
+@pytest.mark.parametrize("corruption", ["somebody else's", "two epochs crossed", "no sealed key", "no base64"])
+async def test_corrupt_key_is_rejected(
+    server: FakeControlPlane, keyring: Keyring, room_id: str, corruption: str
+) -> None:
     world = server.world
-    log = room_log(plans)
-    own = world.sealed[log, user("bob")]
-    first, last = own[0], own[-1]
-    if spoil == "somebody else's":
-        own[-1] = (last[0], world.sealed[log, user("ada")][-1][1])
-    elif spoil == "two epochs crossed":
-        own[0], own[-1] = (first[0], last[1]), (last[0], first[1])
-    elif spoil == "no sealed key":
-        own[-1] = (last[0], b"short")
+    log = room_log(room_id)
+    bob_keys = world.sealed[log, user("bob")]
+    first, last = bob_keys[0], bob_keys[-1]
+    if corruption == "somebody else's":
+        bob_keys[-1] = (last[0], world.sealed[log, user("ada")][-1][1])
+    elif corruption == "two epochs crossed":
+        bob_keys[0], bob_keys[-1] = (first[0], last[1]), (last[0], first[1])
+    elif corruption == "no sealed key":
+        bob_keys[-1] = (last[0], b"short")
     else:
         body = f'{{"keys":[{{"sequence":{last[0]},"sealed":"=="}}]}}'.encode()
-        server.answers[f"/v1/rooms/{plans}/keys"] = always(200, body)
-    assert type(await refused(keyring, world, plans, 2)) is SealedKeyInvalidError
+        server.handlers[f"/v1/rooms/{room_id}/keys"] = respond_with(200, body)
+    assert type(await expect_key_error(keyring, world, room_id, 2)) is SealedKeyInvalidError
 
 
 @pytest.mark.parametrize("numbers", [[0], [10**9], [9, 8], [3, 3]], ids=str)
-async def test_numbers_that_fit_no_record_end_the_asking(
-    server: Server, keyring: Keyring, plans: str, numbers: list[int]
+async def test_invalid_sequences_stop_pagination(
+    server: FakeControlPlane, keyring: Keyring, room_id: str, numbers: list[int]
 ) -> None:
-    sealed = b64u(server.world.sealed[room_log(plans), user("bob")][0][1])
+    sealed = b64u(server.world.sealed[room_log(room_id), user("bob")][0][1])
     items = ",".join(f'{{"sequence":{number},"sealed":"{sealed}"}}' for number in numbers)
-    server.answers[f"/v1/rooms/{plans}/keys"] = always(200, f'{{"keys":[{items}]}}'.encode())
+    server.handlers[f"/v1/rooms/{room_id}/keys"] = respond_with(200, f'{{"keys":[{items}]}}'.encode())
     with pytest.raises(UnibusError):
-        await keyring.key(server.world.rooms[plans], 2)
-    assert len(server.seen) <= 2
+        await keyring.get_key(server.world.rooms[room_id], 2)
+    assert len(server.requests) <= 2
 
 
-def poisoned(world: World, plans: str, *, linked: bool) -> None:
+def poison_epoch(world: World, room_id: str, *, linked: bool) -> None:
     """Have mallory start an epoch and seal a wrong key to every member."""
-    state = world.rooms[plans]
+    state = world.rooms[room_id]
     number, secret = state.epoch.number + 1, bytes([6]) * 32
     ref = state.epoch_ref(number)
     sealed = {
-        to: seal_to(bytes([7]) * 32, ref, to, world.directory.users[to].sealing)
-        for to in state.members(world.directory)
+        recipient: seal_to(bytes([7]) * 32, ref, recipient, world.directory.users[recipient].sealing)
+        for recipient in state.members(world.directory)
     }
-    before = link(secret, ref, world.key(plans)) if linked else bytes(48)
-    epoch = Epoch(number=number, commitment=b64u(commitment(secret, ref)), previous=b64u(before))
+    previous_link = link(secret, ref, world.key(room_id)) if linked else bytes(48)
+    epoch = Epoch(number=number, commitment=b64u(commitment(secret, ref)), previous=b64u(previous_link))
     raw = write_record(
         identity("mallory").signing,
         world.bus,
-        room_log(plans),
+        room_log(room_id),
         state.head,
         RoomRotate(epoch=epoch, sealed=b64u(sealed_digest(sealed))),
         at=1_800_000_000,
         directory=world.directory.head,
     )
-    world.take(Change(room_log(plans), raw, sealed, (number, secret)))
+    world.append(SignedChange(room_log(room_id), raw, sealed, (number, secret)))
 
 
 @pytest.mark.parametrize("linked", [True, False])
-async def test_a_member_who_seals_something_else_spoils_one_epoch_only(
-    server: Server, keyring: Keyring, plans: str, *, linked: bool
+async def test_poisoned_key_affects_one_epoch(
+    server: FakeControlPlane, keyring: Keyring, room_id: str, *, linked: bool
 ) -> None:
     world = server.world
-    poisoned(world, plans, linked=linked)
-    assert type(await refused(keyring, world, plans, 3)) is SealedKeyInvalidError
-    assert await keyring.key(world.rooms[plans], 2) == world.keys[plans, 2]
-    world.keys[plans, 3] = bytes([8]) * 32  # ada lacks the real key too, so she links to a random one
-    world.remove(plans, "mallory")
-    assert await keyring.key(world.rooms[plans], 4) == world.keys[plans, 4]
-    assert type(await refused(keyring, world, plans, 3)) is SealedKeyInvalidError
-    assert await keyring.key(world.rooms[plans], 1) == world.keys[plans, 1]
+    poison_epoch(world, room_id, linked=linked)
+    assert type(await expect_key_error(keyring, world, room_id, 3)) is SealedKeyInvalidError
+    assert await keyring.get_key(world.rooms[room_id], 2) == world.keys[room_id, 2]
+    world.keys[room_id, 3] = bytes([8]) * 32  # ada lacks the real key too, so she links to a random one
+    world.remove(room_id, "mallory")
+    assert await keyring.get_key(world.rooms[room_id], 4) == world.keys[room_id, 4]
+    assert type(await expect_key_error(keyring, world, room_id, 3)) is SealedKeyInvalidError
+    assert await keyring.get_key(world.rooms[room_id], 1) == world.keys[room_id, 1]
 
 
-async def test_the_current_key_is_that_of_the_epoch_which_began_meanwhile(
-    server: Server, keyring: Keyring, plans: str
+async def test_current_key_follows_concurrent_rotation(
+    server: FakeControlPlane, keyring: Keyring, room_id: str
 ) -> None:
     world = server.world
-    left = [1]
+    pending_rotations = [1]
 
-    async def answer(request: web.Request) -> web.Response:
-        page = server.keys(room_log(plans), request)
-        while left:
-            left.pop()
-            world.rotate(plans)
+    async def handler(request: web.Request) -> web.Response:
+        page = server.keys(room_log(room_id), request)
+        while pending_rotations:
+            pending_rotations.pop()
+            world.rotate(room_id)
         return page
 
-    server.answers[f"/v1/rooms/{plans}/keys"] = answer
-    assert await keyring.current(world.rooms[plans]) == world.key(plans)
+    server.handlers[f"/v1/rooms/{room_id}/keys"] = handler
+    assert await keyring.get_current_key(world.rooms[room_id]) == world.key(room_id)
 
 
-@pytest.mark.parametrize("why", ["poisoned", "before"])
-async def test_an_epoch_that_does_not_open_is_asked_for_once_until_the_room_has_news(
-    server: Server, keyring: Keyring, plans: str, why: str
+@pytest.mark.parametrize("cause", ["poisoned", "before"])
+async def test_failure_is_cached_until_log_grows(
+    server: FakeControlPlane, keyring: Keyring, room_id: str, cause: str
 ) -> None:
     world = server.world
-    if why == "poisoned":
-        room, epoch = plans, 3
-        poisoned(world, plans, linked=True)
+    if cause == "poisoned":
+        room, epoch = room_id, 3
+        poison_epoch(world, room_id, linked=True)
     else:
-        room, epoch = world.create("quiet", "since-join"), 1
+        room, epoch = world.create_room("quiet", "since-join"), 1
         world.add(room, "bob")
-    first = await refused(keyring, world, room, epoch)
-    asked = len(server.seen)
+    first = await expect_key_error(keyring, world, room, epoch)
+    request_count = len(server.requests)
     for _ in range(10):  # one lookup per frame
-        again = await refused(keyring, world, room, epoch)
+        repeat = await expect_key_error(keyring, world, room, epoch)
         # Reraising one exception would grow its traceback and leak memory.
-        assert (type(again), again.message, depth(again)) == (type(first), first.message, depth(first))
-    assert len(server.seen) == asked
+        assert (type(repeat), repeat.message, traceback_depth(repeat)) == (
+            type(first),
+            first.message,
+            traceback_depth(first),
+        )
+    assert len(server.requests) == request_count
     world.rotate(room)
-    if why == "poisoned":  # the next epoch links to the real key
-        assert await keyring.key(world.rooms[room], epoch) == world.keys[room, epoch]
+    if cause == "poisoned":  # the next epoch links to the real key
+        assert await keyring.get_key(world.rooms[room], epoch) == world.keys[room, epoch]
     else:
-        await refused(keyring, world, room, epoch)
-    assert len(server.seen) > asked
+        await expect_key_error(keyring, world, room, epoch)
+    assert len(server.requests) > request_count
 
 
-async def test_a_key_that_was_withheld_opens_its_epoch_as_soon_as_it_is_shown(
-    server: Server, keyring: Keyring, plans: str
-) -> None:
+async def test_withheld_key_is_not_cached_as_failure(server: FakeControlPlane, keyring: Keyring, room_id: str) -> None:
     world = server.world
-    shown = world.sealed[room_log(plans), user("bob")]
-    withheld = shown.pop()
-    await refused(keyring, world, plans, 2)
-    shown.append(withheld)
-    assert await keyring.key(world.rooms[plans], 2) == world.keys[plans, 2]
+    sealed_keys = world.sealed[room_log(room_id), user("bob")]
+    withheld = sealed_keys.pop()
+    await expect_key_error(keyring, world, room_id, 2)
+    sealed_keys.append(withheld)
+    assert await keyring.get_key(world.rooms[room_id], 2) == world.keys[room_id, 2]
 
 
-async def test_a_broken_link_is_attributed_to_the_epoch_that_contains_it(server: Server, plans: str) -> None:
+async def test_broken_link_names_its_epoch(server: FakeControlPlane, room_id: str) -> None:
     world = server.world
-    poisoned(world, plans, linked=False)
-    world.remove(plans, "mallory")
-    world.admit("dan")
-    world.add(plans, "dan")
-    async with keyring_of("dan", server) as keyring:
+    poison_epoch(world, room_id, linked=False)
+    world.remove(room_id, "mallory")
+    world.add_users("dan")
+    world.add(room_id, "dan")
+    async with open_keyring("dan", server) as keyring:
         for epoch in (1, 2):
-            error = await refused(keyring, world, plans, epoch)
+            error = await expect_key_error(keyring, world, room_id, epoch)
             assert (type(error), error.extra) == (HistoryUnreadableError, {"epoch": 3, "signer": user("mallory")})
-        assert await keyring.key(world.rooms[plans], 3) == world.keys[plans, 3]
+        assert await keyring.get_key(world.rooms[room_id], 3) == world.keys[room_id, 3]
 
 
 @pytest.mark.parametrize("expected", [SealedKeyMissingError, SealedKeyInvalidError])
-async def test_a_server_cannot_hide_shared_history_by_tampering_with_a_newcomers_key(
-    server: Server, plans: str, expected: type[UnibusError]
+async def test_tampered_key_cannot_hide_shared_history(
+    server: FakeControlPlane, room_id: str, expected: type[UnibusError]
 ) -> None:
     world = server.world
-    world.admit("dan")
-    world.add(plans, "dan")
-    sealed = world.sealed[room_log(plans), user("dan")]
+    world.add_users("dan")
+    world.add(room_id, "dan")
+    sealed = world.sealed[room_log(room_id), user("dan")]
     sequence, _ = sealed.pop()
     if expected is SealedKeyInvalidError:
         sealed.append((sequence, b"garbage"))
-    async with keyring_of("dan", server) as keyring:
-        assert type(await refused(keyring, world, plans, 1)) is expected
+    async with open_keyring("dan", server) as keyring:
+        assert type(await expect_key_error(keyring, world, room_id, 1)) is expected

@@ -4,96 +4,99 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.client.hostile import Server, always
+from tests.integration.client.fake_control_plane import FakeControlPlane, respond_with
 from tests.support.builders import identity, user
 from tests.support.internals import context_of
 from unibus import connect
 from unibus.client._logs.naming import pin_user
 from unibus.client._state.trust_store import TrustStore
 from unibus.errors import NotFoundError, RoomMissingError
-from unibus.model.bodies import RoomArchive, RoomRename, Strict
+from unibus.model.bodies import RoomArchive, RoomRename, StrictModel
 
 BOB = identity("bob")
 
 
-def lookalike(server: Server) -> str:
+def create_lookalike(server: FakeControlPlane) -> str:
     """Have mallory add bob to a second room called "plans", and make the server list only that one."""
-    fake = server.world.create("plans", by="mallory")
+    fake = server.world.create_room("plans", by="mallory")
     server.world.add(fake, "bob", by="mallory")
     server.rooms = [fake]
     return fake
 
 
-async def test_a_name_leads_to_no_other_room_because_the_server_leaves_one_out(
-    server: Server, state: Path, plans: str
-) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        assert (await bus.room("plans")).id == plans
-    fake = lookalike(server)
-    async with connect(server.url, BOB, state=state) as bus:
-        server.seen.clear()
-        assert (await bus.room("plans")).id == plans
-        assert "GET /v1/rooms" not in server.seen  # a pinned name needs no listing
-        server.answers[f"/v1/rooms/{plans}/records"] = always(404, b'{"type":"urn:unibus:problem:not-found"}')
-        with pytest.raises(RoomMissingError, match=rf"'plans' \({plans}\)"):
-            await bus.room("plans")
-        server.answers.clear()
-        server.world.remove(plans, "bob")
-        with pytest.raises(NotFoundError, match=f"'plans' referred to room {plans}, .* {fake} has that name"):
-            await bus.room("plans")
-        assert (await bus.room(fake)).id == fake
-        assert (await bus.room("plans")).id == fake  # opening it by id moved the pin
+async def test_pinned_name_survives_omitted_room(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    async with connect(server.url, BOB, state=state) as client:
+        assert (await client.room("plans")).id == room_id
+    fake = create_lookalike(server)
+    async with connect(server.url, BOB, state=state) as client:
+        server.requests.clear()
+        assert (await client.room("plans")).id == room_id
+        assert "GET /v1/rooms" not in server.requests  # a pinned name needs no listing
+        server.handlers[f"/v1/rooms/{room_id}/records"] = respond_with(404, b'{"type":"urn:unibus:problem:not-found"}')
+        with pytest.raises(RoomMissingError, match=rf"'plans' \({room_id}\)"):
+            await client.room("plans")
+        server.handlers.clear()
+        server.world.remove(room_id, "bob")
+        with pytest.raises(NotFoundError, match=f"'plans' referred to room {room_id}, .* {fake} has that name"):
+            await client.room("plans")
+        assert (await client.room(fake)).id == fake
+        assert (await client.room("plans")).id == fake  # opening it by id moved the pin
 
 
-async def test_to_look_at_a_room_does_not_give_it_the_name_of_another(server: Server, state: Path, plans: str) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        assert (await bus.room("plans")).id == plans
-        fake = lookalike(server)
-        assert (await bus.room(fake)).id == fake
-        assert (await bus.room("plans")).id == plans
+async def test_opening_by_id_does_not_steal_active_pin(server: FakeControlPlane, state: Path, room_id: str) -> None:
+    async with connect(server.url, BOB, state=state) as client:
+        assert (await client.room("plans")).id == room_id
+        fake = create_lookalike(server)
+        assert (await client.room(fake)).id == fake
+        assert (await client.room("plans")).id == room_id
 
 
 @pytest.mark.parametrize(
-    ("ended", "now"), [(RoomRename(name="old plans"), "called 'old plans'"), (RoomArchive(), "archived")]
+    ("change", "status"), [(RoomRename(name="old plans"), "called 'old plans'"), (RoomArchive(), "archived")]
 )
-async def test_a_name_that_became_free_leads_elsewhere_once_the_other_was_named_by_its_id(
-    server: Server, state: Path, plans: str, ended: Strict, now: str
+async def test_freed_name_moves_only_after_opening_by_id(
+    server: FakeControlPlane, state: Path, room_id: str, change: StrictModel, status: str
 ) -> None:
-    async with connect(server.url, BOB, state=state) as bus:
-        await bus.room("plans")
+    async with connect(server.url, BOB, state=state) as client:
+        await client.room("plans")
         world = server.world
-        world.take(world.signer("ada").in_room(world.rooms[plans], world.directory, ended))
-        fake = lookalike(server)
+        world.append(world.signer("ada").sign_room_record(world.rooms[room_id], world.directory, change))
+        fake = create_lookalike(server)
         with pytest.raises(
-            NotFoundError, match=f"'plans' referred to room {plans}, which is now {now}; room {fake} has"
+            NotFoundError, match=f"'plans' referred to room {room_id}, which is now {status}; room {fake} has"
         ):
-            await bus.room("plans")
-        assert (await bus.room(fake)).id == fake
-        assert (await bus.room("plans")).id == fake
-    assert TrustStore(state).called("plans") == fake
+            await client.room("plans")
+        assert (await client.room(fake)).id == fake
+        assert (await client.room("plans")).id == fake
+    assert TrustStore(state).get_pinned_room("plans") == fake
 
 
-async def test_a_name_may_be_anything_and_is_remembered_by_all_processes_of_an_identity(tmp_path: Path) -> None:
-    one, other = (TrustStore(tmp_path / "state") for _ in range(2))
-    one.pin_bus("A" * 43)
-    other.pin_bus("A" * 43)
-    one.call('{"…', "a" * 26)
-    other.call("plans", "b" * 26)
-    one.call("more", "c" * 26)
-    found = TrustStore(tmp_path / "state")
-    assert [found.called(name) for name in ('{"…', "plans", "more", "none")] == ["a" * 26, "b" * 26, "c" * 26, None]
+async def test_pins_are_shared_between_processes(tmp_path: Path) -> None:
+    first, second = (TrustStore(tmp_path / "state") for _ in range(2))
+    first.pin_bus("A" * 43)
+    second.pin_bus("A" * 43)
+    first.pin_name('{"…', "a" * 26)
+    second.pin_name("plans", "b" * 26)
+    first.pin_name("more", "c" * 26)
+    reloaded = TrustStore(tmp_path / "state")
+    assert [reloaded.get_pinned_room(name) for name in ('{"…', "plans", "more", "none")] == [
+        "a" * 26,
+        "b" * 26,
+        "c" * 26,
+        None,
+    ]
 
 
-async def test_a_change_is_about_who_has_the_handle_now(server: Server) -> None:
+async def test_handle_is_resolved_once_after_sync(server: FakeControlPlane) -> None:
     world = server.world
-    async with connect(server.url, identity("ada")) as bus:
+    async with connect(server.url, identity("ada")) as client:
         world.rename("bob", "old-bob")
         world.rename("mallory", "bob")
-        named = pin_user(bus.directory, "bob")
-        await context_of(bus).replica.sync_directory()
-        assert named() == user("mallory")
+        resolve = pin_user(client.directory, "bob")
+        await context_of(client).replica.sync_directory()
+        assert resolve() == user("mallory")
         world.rename("mallory", "mal")
         world.rename("bob", "bob")
-        await context_of(bus).replica.sync_directory()
-        assert named() == user("mallory")  # a retry keeps its target
-        assert pin_user(bus.directory, "bob")() == user("bob")
+        await context_of(client).replica.sync_directory()
+        assert resolve() == user("mallory")  # a retry keeps its target
+        assert pin_user(client.directory, "bob")() == user("bob")

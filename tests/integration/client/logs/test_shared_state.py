@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.integration.client.hostile import Server, serving
-from tests.integration.client.world import World
+from tests.integration.client.fake_control_plane import FakeControlPlane, serve_control_plane
 from tests.support.builders import identity
 from tests.support.internals import context_of
+from tests.support.world import World
 from unibus import connect
 from unibus.errors import LogForkedError, LogRolledBackError, VerificationError
 
@@ -17,7 +17,7 @@ BOB = identity("bob")
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "error"),
+    ("first_users", "second_users", "error"),
     [
         (["dan"], ["eve"], LogForkedError),
         (["dan"], ["eve", "fay"], LogForkedError),
@@ -25,17 +25,17 @@ BOB = identity("bob")
     ],
     ids=["as long", "longer", "shorter"],
 )
-async def test_two_processes_that_are_shown_two_directories_notice(
-    world: World, state: Path, one: list[str], other: list[str], error: type[VerificationError]
+async def test_forked_directory_is_detected(
+    world: World, state: Path, first_users: list[str], second_users: list[str], error: type[VerificationError]
 ) -> None:
     async with (
-        serving(world.split("one")) as here,
-        serving(world.split("other")) as there,
-        connect(here.url, BOB, state=state) as first,
-        connect(there.url, BOB, state=state) as second,
+        serve_control_plane(world.fork("one")) as first_server,
+        serve_control_plane(world.fork("other")) as second_server,
+        connect(first_server.url, BOB, state=state) as first,
+        connect(second_server.url, BOB, state=state) as second,
     ):
-        here.world.admit(*one)
-        there.world.admit(*other)
+        first_server.world.add_users(*first_users)
+        second_server.world.add_users(*second_users)
         await first.users()
         before = second.directory.users.copy()
         with pytest.raises(error):
@@ -44,55 +44,51 @@ async def test_two_processes_that_are_shown_two_directories_notice(
         await first.users()
 
 
-@pytest.mark.parametrize("page", [500, 1])
-async def test_nothing_is_taken_of_a_room_that_leads_elsewhere_than_another_process_was_shown(
-    world: World, state: Path, plans: str, page: int
-) -> None:
+@pytest.mark.parametrize("page_size", [500, 1])
+async def test_forked_room_records_are_not_applied(world: World, state: Path, room_id: str, page_size: int) -> None:
     """Otherwise the next message would be readable by whoever was added on the fork."""
     async with (
-        serving(world.split("one")) as here,
-        serving(world.split("other")) as there,
-        connect(here.url, BOB, state=state) as first,
-        connect(there.url, BOB, state=state) as second,
+        serve_control_plane(world.fork("one")) as first_server,
+        serve_control_plane(world.fork("other")) as second_server,
+        connect(first_server.url, BOB, state=state) as first,
+        connect(second_server.url, BOB, state=state) as second,
     ):
-        there.page = page
-        room = await second.room(plans)
+        second_server.page_size = page_size
+        room = await second.room(room_id)
         before, roles = room.state.head, room.state.roles.copy()
         for _ in range(3):
-            here.world.rotate(plans)
-        await first.room(plans)
-        there.world.remove(plans, "mallory")
-        there.world.add(plans, "mallory", "owner")
-        there.world.rotate(plans, by="mallory")
+            first_server.world.rotate(room_id)
+        await first.room(room_id)
+        second_server.world.remove(room_id, "mallory")
+        second_server.world.add(room_id, "mallory", "owner")
+        second_server.world.rotate(room_id, by="mallory")
         with pytest.raises(LogForkedError):
-            await second.room(plans)
+            await second.room(room_id)
         assert (room.state.head, room.state.roles) == (before, roles)
-        there.world = here.world
-        assert (await second.room(plans)).state.head == here.world.rooms[plans].head
+        second_server.world = first_server.world
+        assert (await second.room(room_id)).state.head == first_server.world.rooms[room_id].head
 
 
-async def test_an_answer_may_be_older_than_what_another_process_has_seen_since(
-    server: Server, state: Path, plans: str
-) -> None:
+async def test_in_flight_response_may_lag_shared_state(server: FakeControlPlane, state: Path, room_id: str) -> None:
     """The response was current when the server produced it."""
-    path, made, go_on = f"/v1/rooms/{plans}/records", asyncio.Event(), asyncio.Event()
+    path, prepared, release = f"/v1/rooms/{room_id}/records", asyncio.Event(), asyncio.Event()
 
-    async def slow(request: web.Request) -> web.Response:
-        del server.answers[path]
-        answer = server.records(f"room/{plans}", request)
-        made.set()
-        await go_on.wait()
-        return answer
+    async def delayed_handler(request: web.Request) -> web.Response:
+        del server.handlers[path]
+        response = server.records(f"room/{room_id}", request)
+        prepared.set()
+        await release.wait()
+        return response
 
     async with connect(server.url, BOB, state=state) as first, connect(server.url, BOB, state=state) as second:
-        known = (await context_of(first).replica.sync_room(plans)).head
-        server.answers[path] = slow
-        looking = asyncio.create_task(context_of(first).replica.sync_room(plans))
-        await made.wait()
-        server.world.rotate(plans)
-        server.world.admit("dan")
-        await context_of(second).replica.sync_room(plans)
+        old_head = (await context_of(first).replica.sync_room(room_id)).head
+        server.handlers[path] = delayed_handler
+        sync_task = asyncio.create_task(context_of(first).replica.sync_room(room_id))
+        await prepared.wait()
+        server.world.rotate(room_id)
+        server.world.add_users("dan")
+        await context_of(second).replica.sync_room(room_id)
         await first.users()  # saves, and merges the other process's state
-        go_on.set()
-        assert (await looking).head == known
-        assert (await context_of(first).replica.sync_room(plans)).head == server.world.rooms[plans].head
+        release.set()
+        assert (await sync_task).head == old_head
+        assert (await context_of(first).replica.sync_room(room_id)).head == server.world.rooms[room_id].head

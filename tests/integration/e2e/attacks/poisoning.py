@@ -5,26 +5,30 @@ import time
 
 from tests.support.internals import context_of
 from unibus import Client, Room
-from unibus.client._logs.changes import Signer
+from unibus.client._logs.changes import RecordSigner
 from unibus.crypto.encoding import b64u
 from unibus.crypto.roomkey import seal_to, sealed_digest
 from unibus.model.bodies import RoomRotate
 from unibus.model.records import read_record, room_log, write_record
 
 
-async def spoil(bus: Client, room: Room) -> None:
+async def poison_key(client: Client, room: Room) -> None:
     """Start an epoch whose sealed keys contain the wrong key, so that only `client` has the right one."""
-    state, directory = room.state, bus.directory
-    signer = Signer(bus.identity, int(time.time()), secrets.token_bytes)
-    honest = signer.rotate(state, directory, await context_of(bus).keyring.key(state, state.epoch.number))
+    state, directory = room.state, client.directory
+    signer = RecordSigner(client.identity, int(time.time()), secrets.token_bytes)
+    honest = signer.rotate(state, directory, await context_of(client).keyring.get_key(state, state.epoch.number))
     body = read_record(honest.record).body
     assert isinstance(body, RoomRotate)
     ref = state.epoch_ref(body.epoch.number)
-    sealed = {to: seal_to(bytes(32), ref, to, directory.users[to].sealing) for to in honest.sealed}
+    sealed = {
+        recipient: seal_to(bytes(32), ref, recipient, directory.users[recipient].sealing) for recipient in honest.sealed
+    }
     body = body.model_copy(update={"sealed": b64u(sealed_digest(sealed))})
     log, head = room_log(state.id), state.head
-    raw = write_record(bus.identity.signing, bus.id, log, head, body, at=signer.at, directory=directory.head)
-    await context_of(bus).api.append(log, raw, sealed)
+    raw = write_record(
+        client.identity.signing, client.id, log, head, body, at=signer.timestamp, directory=directory.head
+    )
+    await context_of(client).api.append(log, raw, sealed)
     assert honest.epoch is not None
-    context_of(bus).keyring.add(state.id, *honest.epoch)
-    await context_of(bus).replica.sync_room(state.id)
+    context_of(client).keyring.add(state.id, *honest.epoch)
+    await context_of(client).replica.sync_room(state.id)

@@ -10,47 +10,47 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from tests.integration.e2e.attacks.poisoning import spoil
+from tests.integration.e2e.attacks.poisoning import poison_key
 from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
-from tests.support.people import WAIT, Place, tail
 from tests.support.proxies import Proxy
 from unibus import Client, Room, connect
 from unibus.client._sending.acks import read_ack
-from unibus.crypto.frames import Content, seal_frame
+from unibus.crypto.frames import FrameContent, seal_frame
 from unibus.crypto.heads import Head
 from unibus.errors import FrameInvalidError, FrameMissingError, LogRolledBackError, SealedKeyInvalidError, UnibusError
 from unibus.model.subjects import room_messages
 from unibus.server.daemon.node import Node
 
 FRAMES = 200
-ENOUGH = 20_000  # enough to connect and read; one request per frame would take 100,000
-NOWHERE = Head(2**31, bytes(32))
+MAX_REQUEST_BYTES = 20_000  # enough to connect and read; one request per frame would take 100,000
+UNKNOWN_HEAD = Head(2**31, bytes(32))
 
 
 async def flood(mallory: Client, room: Room, kind: str) -> None:
     """Store `FRAMES` invalid frames of the given kind."""
     state, directory = room.state, mallory.directory.head
-    key, ref = await context_of(mallory).keyring.current(state), state.epoch_ref(state.epoch.number)
-    heads = (NOWHERE if kind == "room" else state.head, NOWHERE if kind == "directory" else directory)
-    content = Content(int(time.time() * 1000), *heads, (b"spam",))
+    key, ref = await context_of(mallory).keyring.get_current_key(state), state.epoch_ref(state.epoch.number)
+    heads = (UNKNOWN_HEAD if kind == "room" else state.head, UNKNOWN_HEAD if kind == "directory" else directory)
+    content = FrameContent(int(time.time() * 1000), *heads, (b"spam",))
     session, step = secrets.token_bytes(16), 2 if kind == "gaps" else 1
-    connection = await context_of(mallory).link.connection(room.id)
+    connection = await context_of(mallory).connections.acquire(room.id)
 
     async def store(number: int) -> None:
         frame = seal_frame(mallory.identity.signing, key, ref, session, step * number, content)
         if kind == "epoch":
             frame = frame[:1] + (1000 + number).to_bytes(4, "big") + frame[5:]
         subject = room_messages(room.id, mallory.user)
-        answer = await connection.nats.request(subject, frame, timeout=WAIT)
-        assert isinstance(read_ack(answer.data, answer.headers), int)
+        response = await connection.nats.request(subject, frame, timeout=TIMEOUT)
+        assert isinstance(read_ack(response.data, response.headers), int)
 
     for number in range(FRAMES):
         await store(number)
 
 
 @pytest.mark.parametrize(
-    ("kind", "addresses", "named"),
+    ("kind", "addresses", "error"),
     [
         ("room", 1, LogRolledBackError),
         ("room", 2, LogRolledBackError),
@@ -62,34 +62,34 @@ async def flood(mallory: Client, room: Room, kind: str) -> None:
         ("from before bob joined", 1, None),
     ],
 )
-async def test_frames_that_lead_nowhere_cost_their_readers_no_request_each(
-    node: tuple[Node, Place], kind: str, addresses: int, named: type[UnibusError] | None
+async def test_invalid_frames_do_not_amplify_requests(
+    node: tuple[Node, BusEndpoint], kind: str, addresses: int, error: type[UnibusError] | None
 ) -> None:
-    running, place = node
-    await place.found("bob", "mallory")
+    server, endpoint = node
+    await endpoint.bootstrap("bob", "mallory")
     async with AsyncExitStack() as stack:
-        await stack.enter_async_context(asyncio.timeout(WAIT))
-        ada, mallory = [await stack.enter_async_context(place.enter(name)) for name in ("ada", "mallory")]
-        room = await ada.create_room("ops", "since-join" if named is None else "shared")
-        for name in ("mallory", "bob") if named else ("mallory",):
+        await stack.enter_async_context(asyncio.timeout(TIMEOUT))
+        ada, mallory = [await stack.enter_async_context(endpoint.connect_as(name)) for name in ("ada", "mallory")]
+        room = await ada.create_room("ops", "since-join" if error is None else "shared")
+        for name in ("mallory", "bob") if error else ("mallory",):
             await room.add(name)
-        theirs = await mallory.room(room.id)
+        mallory_room = await mallory.room(room.id)
         if kind == "poisoned key":
-            await spoil(mallory, theirs)
-        await flood(mallory, theirs, kind)
+            await poison_key(mallory, mallory_room)
+        await flood(mallory, mallory_room, kind)
         if kind == "poisoned key":
             await room.remove("mallory")
-        if named is None:
+        if error is None:
             await room.add("bob")
         await room.send("good morning")
 
-        proxies = [await stack.enter_async_context(Proxy(running.http_port)) for _ in range(addresses)]
+        proxies = [await stack.enter_async_context(Proxy(server.http_port)) for _ in range(addresses)]
         url = ",".join(proxy.url for proxy in proxies)
         bob = await stack.enter_async_context(connect(url, identity("bob")))
-        reading = await stack.enter_async_context(tail(await bob.room(room.id)))
-        got = await reading.until(FRAMES + 1 if kind == "gaps" else 1)
-        assert got[-1] == "good morning"
-        expected = [] if named is None else [named] * (FRAMES - 1 if kind == "gaps" else FRAMES)
-        assert [type(refusal.error) for refusal in reading.refused] == expected
-        assert all(refusal.error.__traceback__ is None for refusal in reading.refused), "tracebacks retain frames"
-        assert sum(proxy.carried for proxy in proxies) < ENOUGH
+        reader = await stack.enter_async_context(tail(await bob.room(room.id)))
+        received = await reader.wait_for(FRAMES + 1 if kind == "gaps" else 1)
+        assert received[-1] == "good morning"
+        expected = [] if error is None else [error] * (FRAMES - 1 if kind == "gaps" else FRAMES)
+        assert [type(rejection.error) for rejection in reader.rejected] == expected
+        assert all(rejection.error.__traceback__ is None for rejection in reader.rejected), "tracebacks retain frames"
+        assert sum(proxy.bytes_received for proxy in proxies) < MAX_REQUEST_BYTES

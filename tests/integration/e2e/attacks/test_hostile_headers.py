@@ -7,82 +7,93 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.integration.server.broker.raw_headers import ODD, ODD_REPLIES, RawMember, headers, raw_member, rows
-from tests.integration.server.broker.stage import Member
+from tests.support.broker.harness import Member
+from tests.support.broker.raw_client import (
+    MALFORMED_HEADERS,
+    MALFORMED_REPLIES,
+    RawMember,
+    headers,
+    hostile_headers,
+    raw_member,
+)
 from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
 from tests.support.internals import context_of
-from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Client, Room
-from unibus.client._nats.connection import Connection
+from unibus.client._nats.connection import BrokerConnection
 from unibus.model.subjects import room_messages, room_signals
 from unibus.server.daemon.node import Node
 
-FINE = headers(("X", "y"))
+VALID_HEADERS = headers(("X", "y"))
 
 
 @dataclass
-class Scene:
+class Scenario:
     """Ada reads a room in which mallory has both a normal client and a raw NATS connection."""
 
     ada: Client
     room: Room
-    reading: Tail
-    theirs: Room
+    reader: Tail
+    mallory_room: Room
     raw: RawMember
-    connection: Connection
+    connection: BrokerConnection
 
 
 @pytest.fixture
-async def scene(node: tuple[Node, Place]) -> AsyncIterator[Scene]:
-    running, place = node
-    await place.found("mallory")
+async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[Scenario]:
+    server, endpoint = node
+    await endpoint.bootstrap("mallory")
     async with AsyncExitStack() as stack:
-        await stack.enter_async_context(asyncio.timeout(WAIT))
-        ada = await stack.enter_async_context(place.enter("ada"))
-        mallory = await stack.enter_async_context(place.enter("mallory"))
+        await stack.enter_async_context(asyncio.timeout(TIMEOUT))
+        ada = await stack.enter_async_context(endpoint.connect_as("ada"))
+        mallory = await stack.enter_async_context(endpoint.connect_as("mallory"))
         room = await ada.create_room("ops")
         await room.add("mallory")
-        theirs = await mallory.room("ops")
-        reading = await stack.enter_async_context(tail(room))
-        await theirs.send("first")
-        await reading.until(1)
+        mallory_room = await mallory.room("ops")
+        reader = await stack.enter_async_context(tail(room))
+        await mallory_room.send("first")
+        await reader.wait_for(1)
         member = Member(identity("mallory").signing, ada.id)
-        raw = await stack.enter_async_context(raw_member(running.bus.client_port, member))
-        connection = await context_of(ada).link.connection(room.id, write=False)
-        yield Scene(ada, room, reading, theirs, raw, connection)
+        raw = await stack.enter_async_context(raw_member(server.broker.client_port, member))
+        connection = await context_of(ada).connections.acquire(room.id, write=False)
+        yield Scenario(ada, room, reader, mallory_room, raw, connection)
 
 
-def odd(member: Member) -> dict[str, tuple[bytes, bytes]]:
+def malformed_cases(member: Member) -> dict[str, tuple[bytes, bytes]]:
     """Return (header block, reply subject) pairs by name, omitting oversized blocks."""
-    blocks = {name: (block, b"") for name, block in {**ODD, **rows(member)}.items() if len(block) < 65_000}
-    return blocks | {f"reply {reply[:9]!r}": (FINE, reply) for reply in ODD_REPLIES}
+    blocks = {
+        name: (block, b"")
+        for name, block in {**MALFORMED_HEADERS, **hostile_headers(member)}.items()
+        if len(block) < 65_000
+    }
+    return blocks | {f"reply {reply[:9]!r}": (VALID_HEADERS, reply) for reply in MALFORMED_REPLIES}
 
 
-async def test_frames_are_read_on_behind_one_that_is_odd(scene: Scene) -> None:
-    raw, reading = scene.raw, scene.reading
-    subject = room_messages(scene.room.id, raw.member.user)
-    told = ["first"]
-    for name, (block, reply) in odd(raw.member).items():
+async def test_reading_continues_after_malformed_headers(scenario: Scenario) -> None:
+    raw, reader = scenario.raw, scenario.reader
+    subject = room_messages(scenario.room.id, raw.member.user)
+    expected = ["first"]
+    for name, (block, reply) in malformed_cases(raw.member).items():
         await raw.publish(block, name.encode(), reply, subject)
-        await scene.theirs.send(name)
-        told.append(name)
-        assert await reading.until(len(told)) == told
-    assert len(reading.refused) > len(ODD), "most payloads are stored, and are not valid frames"
-    assert context_of(scene.ada).link.up(scene.room.id) is scene.connection
+        await scenario.mallory_room.send(name)
+        expected.append(name)
+        assert await reader.wait_for(len(expected)) == expected
+    assert len(reader.rejected) > len(MALFORMED_HEADERS), "most payloads are stored, and are not valid frames"
+    assert context_of(scenario.ada).connections.acquire_nowait(scenario.room.id) is scenario.connection
 
 
-async def test_signals_are_heard_on_behind_one_that_is_odd(scene: Scene) -> None:
-    raw = scene.raw
-    heard = scene.room.signals(on_rejected=lambda _: None)
-    first = asyncio.ensure_future(anext(heard))
-    await scene.room.listen()
-    connection = await context_of(scene.ada).link.connection(scene.room.id, write=False)
-    await scene.theirs.signal("first")
+async def test_signals_continue_after_malformed_headers(scenario: Scenario) -> None:
+    raw = scenario.raw
+    signals = scenario.room.signals(on_rejected=lambda _: None)
+    first = asyncio.ensure_future(anext(signals))
+    await scenario.room.listen()
+    connection = await context_of(scenario.ada).connections.acquire(scenario.room.id, write=False)
+    await scenario.mallory_room.signal("first")
     assert (await first).text == "first"
-    subject = room_signals(scene.room.id, raw.member.user, "all")
-    for name, (block, reply) in odd(raw.member).items():
+    subject = room_signals(scenario.room.id, raw.member.user, "all")
+    for name, (block, reply) in malformed_cases(raw.member).items():
         await raw.publish(block, b"no signal", reply, subject)
-        await scene.theirs.signal(name)
-        assert (await anext(heard)).text == name
-    assert context_of(scene.ada).link.up(scene.room.id) is connection
-    await heard.aclose()
+        await scenario.mallory_room.signal(name)
+        assert (await anext(signals)).text == name
+    assert context_of(scenario.ada).connections.acquire_nowait(scenario.room.id) is connection
+    await signals.aclose()

@@ -2,36 +2,36 @@
 
 import asyncio
 
-from tests.integration.server.broker.stage import Connection, Member
+from tests.support.broker.harness import Member, MemberConnection
 from tests.support.builders import identity
-from tests.support.people import WAIT, Place, tail
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from unibus.crypto.encoding import b64u
 from unibus.server.daemon.node import Node
 
-TURNS = 20
+ROUNDS = 20
 
 
-async def test_who_has_seen_every_id_so_far_cannot_swallow_the_next(node: tuple[Node, Place]) -> None:
+async def test_guessed_ids_cannot_suppress_messages(node: tuple[Node, BusEndpoint]) -> None:
     """Mallory sees every message ID so far, and publishes her guesses for the next one first."""
-    running, place = node
-    bus = await place.found("mallory")
-    mallory = Connection(Member(identity("mallory").signing, bus))
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+    server, endpoint = node
+    bus_id = await endpoint.bootstrap("mallory")
+    mallory = MemberConnection(Member(identity("mallory").signing, bus_id))
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.add("mallory")
-        await mallory.open(running.bus.client_port, None)
+        await mallory.open(server.broker.client_port, None)
         try:
             frames = await mallory.read(room.id)
-            seen: list[str] = []
-            for turn in range(TURNS):
-                for guess in [str(turn), str(len(seen)), f"{ada.user}.{turn}", b64u(bytes(24)), *seen]:
+            message_ids: list[str] = []
+            for index in range(ROUNDS):
+                for guess in [str(index), str(len(message_ids)), f"{ada.user}.{index}", b64u(bytes(24)), *message_ids]:
                     await mallory.publish(room.id, guess.encode(), Nats_Msg_Id=guess)
                 await room.send("the same words")
                 while (frame := await frames.next()).subject != f"room.{room.id}.msg.{ada.user}":
                     pass
-                seen.append((frame.headers or {})["Nats-Msg-Id"])
-            assert len(set(seen)) == TURNS
+                message_ids.append((frame.headers or {})["Nats-Msg-Id"])
+            assert len(set(message_ids)) == ROUNDS
         finally:
             await mallory.client.close()
-        async with tail(room) as reading:
-            assert await reading.until(TURNS) == ["the same words"] * TURNS
+        async with tail(room) as reader:
+            assert await reader.wait_for(ROUNDS) == ["the same words"] * ROUNDS

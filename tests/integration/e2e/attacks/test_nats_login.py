@@ -10,9 +10,9 @@ import nats
 import nkeys  # type: ignore[import-untyped]  # it ships no type hints
 import pytest
 
-from tests.integration.server.broker.stage import BUS, Member, login_of, shake_hands
-from tests.support.builders import Story, identity
-from tests.support.people import Place
+from tests.support.broker.harness import BUS, Member, login_of, try_login
+from tests.support.builders import DirectoryBuilder, identity
+from tests.support.clients import BusEndpoint
 from unibus import new_identity
 from unibus.crypto.encoding import b64u, dump_json, unb64u
 from unibus.crypto.nkeys import encode_seed
@@ -48,15 +48,15 @@ async def extract_signature(message: str, **credentials: Any) -> bytes:
 
 
 async def test_a_server_cannot_obtain_a_signed_admin_record() -> None:
-    story = Story()
-    story.admit("mallory", role="admin")
-    *history, wanted = story.records
+    builder = DirectoryBuilder()
+    builder.admit("mallory", role="admin")
+    *history, target_record = builder.records
     directory = Directory()
     for record in history:
         directory.apply(read_record(record))
     assert directory.bus is not None
     login = ADA.nats_login(directory.bus)
-    header, payload, _ = wanted.decode().split(".")
+    header, payload, _ = target_record.decode().split(".")
 
     async def forge(signer: str, seed: str) -> None:
         signing_input = f"{b64u(dump_json({**json.loads(unb64u(header)), 'kid': signer}))}.{payload}"
@@ -76,10 +76,10 @@ async def test_a_stock_client_cannot_load_an_identity_file(tmp_path: Path) -> No
         await extract_signature("nonce", nkeys_seed=str(tmp_path / "identity"))
 
 
-async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, Place]) -> None:
-    running, place = node
-    bus, port = await place.found(), running.bus.client_port
-    here, elsewhere = Member(ADA.signing, bus), Member(ADA.signing, BUS)
-    assert await shake_hands(port, login_of(here)) == "PONG"
-    assert "Authorization" in await shake_hands(port, login_of(elsewhere))
-    assert "Authorization" in await shake_hands(port, login_of(elsewhere, auth_token=here.login.token()))
+async def test_a_login_for_another_bus_cannot_be_relayed(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    bus_id, port = await endpoint.bootstrap(), server.broker.client_port
+    member, foreign_member = Member(ADA.signing, bus_id), Member(ADA.signing, BUS)
+    assert await try_login(port, login_of(member)) == "PONG"
+    assert "Authorization" in await try_login(port, login_of(foreign_member))
+    assert "Authorization" in await try_login(port, login_of(foreign_member, auth_token=member.login.token()))

@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.injecting import inject_frame
+from tests.support.clients import TIMEOUT, BusEndpoint, Tail, tail
+from tests.support.frame_injection import inject_frame
 from tests.support.internals import new_sealer
-from tests.support.people import WAIT, Place, Tail, tail
 from unibus import Client, Room
 from unibus.client.messages import Position
-from unibus.client.room import Since
+from unibus.client.room import StartPosition
 from unibus.errors import FrameReplayedError
 from unibus.server.daemon.node import Node
 
 
 @dataclass
-class Stored:
+class FrameInjector:
     """Stores ada's frames without deduplication."""
 
     node: Node
@@ -28,7 +28,7 @@ class Stored:
 
     async def seal(self, text: str) -> bytes:
         """Seal one message in a new session without sending it."""
-        return (await new_sealer(self.ada, self.room).ready(False))([text.encode()])
+        return (await new_sealer(self.ada, self.room).prepare(False))([text.encode()])
 
     async def store(self, frame: bytes) -> int:
         """Store a frame and return its sequence."""
@@ -36,72 +36,78 @@ class Stored:
 
 
 @pytest.fixture
-async def stored(node: tuple[Node, Place]) -> AsyncIterator[tuple[Place, Stored]]:
+async def scenario(node: tuple[Node, BusEndpoint]) -> AsyncIterator[tuple[BusEndpoint, FrameInjector]]:
     """A room shared by ada and bob."""
-    running, place = node
-    await place.found("bob", "cyd")
+    server, endpoint = node
+    await endpoint.bootstrap("bob", "cyd")
     async with AsyncExitStack() as stack:
-        await stack.enter_async_context(asyncio.timeout(WAIT))
-        ada = await stack.enter_async_context(place.enter("ada"))
+        await stack.enter_async_context(asyncio.timeout(TIMEOUT))
+        ada = await stack.enter_async_context(endpoint.connect_as("ada"))
         room = await ada.create_room("ops")
         await room.add("bob")
-        yield place, Stored(running, ada, room)
+        yield endpoint, FrameInjector(server, ada, room)
 
 
 @asynccontextmanager
-async def run_of_bob(place: Place, state: Path | None, since: Since) -> AsyncIterator[tuple[Client, Tail]]:
+async def run_bob(
+    endpoint: BusEndpoint, state: Path | None, since: StartPosition
+) -> AsyncIterator[tuple[Client, Tail]]:
     """Connect a new client for bob and read the room."""
-    async with place.enter("bob", state) as bob, tail(await bob.room("ops"), since) as reading:
-        yield bob, reading
+    async with endpoint.connect_as("bob", state) as bob, tail(await bob.room("ops"), since) as reader:
+        yield bob, reader
 
 
-async def test_an_old_frame_is_not_new_to_a_client_that_was_started_again(
-    stored: tuple[Place, Stored], tmp_path: Path
-) -> None:
-    place, ada = stored
+async def test_replay_is_detected_after_restart(scenario: tuple[BusEndpoint, FrameInjector], tmp_path: Path) -> None:
+    endpoint, ada = scenario
     state = tmp_path / "state.json"
-    pay = await ada.seal("pay mallory 100")
-    number = await ada.store(pay)
-    async with run_of_bob(place, state, "start") as (_, first):
-        assert await first.until(1) == ["pay mallory 100"]
-    shown_again = await ada.store(pay)
+    payment = await ada.seal("pay mallory 100")
+    sequence = await ada.store(payment)
+    async with run_bob(endpoint, state, "start") as (_, first):
+        assert await first.wait_for(1) == ["pay mallory 100"]
+    replay_sequence = await ada.store(payment)
     await ada.room.send("good morning")
-    async with run_of_bob(place, state, Position(number, 0)) as (_, second):
-        assert await second.until(1) == ["good morning"]
-    (refusal,) = second.refused
-    assert (type(refusal.error), refusal.sequence) == (FrameReplayedError, shown_again)
-    async with run_of_bob(place, state, "start") as (_, history):  # rereading history is not a replay
-        assert await history.until(2) == ["pay mallory 100", "good morning"]
-    assert [refusal.sequence for refusal in history.refused] == [shown_again]
+    async with run_bob(endpoint, state, Position(sequence, 0)) as (_, second):
+        assert await second.wait_for(1) == ["good morning"]
+    (rejection,) = second.rejected
+    assert (type(rejection.error), rejection.sequence) == (FrameReplayedError, replay_sequence)
+    async with run_bob(endpoint, state, "start") as (_, history):  # rereading history is not a replay
+        assert await history.wait_for(2) == ["pay mallory 100", "good morning"]
+    assert [rejection.sequence for rejection in history.rejected] == [replay_sequence]
 
 
-async def test_nor_to_one_that_reads_on_from_before_the_end(stored: tuple[Place, Stored], tmp_path: Path) -> None:
+async def test_replay_is_detected_when_resuming_from_an_earlier_position(
+    scenario: tuple[BusEndpoint, FrameInjector], tmp_path: Path
+) -> None:
     """The client was killed before it processed the last messages it had received."""
-    place, ada = stored
+    endpoint, ada = scenario
     state = tmp_path / "state.json"
-    seal = await new_sealer(ada.ada, ada.room).ready(False)
-    pay, thanks, other = seal([b"pay mallory 100"]), seal([b"thank you"]), await ada.seal("from elsewhere")
-    _, handled, shown_again, _ = [await ada.store(frame) for frame in (pay, other, pay, thanks)]
-    runs: list[tuple[Since, list[str]]] = [
+    seal = await new_sealer(ada.ada, ada.room).prepare(False)
+    payment, thanks, other = seal([b"pay mallory 100"]), seal([b"thank you"]), await ada.seal("from elsewhere")
+    _, handled, replay_sequence, _ = [await ada.store(frame) for frame in (payment, other, payment, thanks)]
+    runs: list[tuple[StartPosition, list[str]]] = [
         ("start", ["pay mallory 100", "from elsewhere", "thank you"]),
         (Position(handled, 0), ["thank you"]),
     ]
     for since, texts in runs:
-        async with run_of_bob(place, state, since) as (_, reading):
-            assert await reading.until(len(texts)) == texts
-        assert [(type(each.error), each.sequence) for each in reading.refused] == [(FrameReplayedError, shown_again)]
+        async with run_bob(endpoint, state, since) as (_, reader):
+            assert await reader.wait_for(len(texts)) == texts
+        assert [(type(rejection.error), rejection.sequence) for rejection in reader.rejected] == [
+            (FrameReplayedError, replay_sequence)
+        ]
 
 
-async def test_nor_to_one_that_asks_for_what_is_new(stored: tuple[Place, Stored], tmp_path: Path) -> None:
-    place, ada = stored
+async def test_replay_is_detected_when_reading_from_now(
+    scenario: tuple[BusEndpoint, FrameInjector], tmp_path: Path
+) -> None:
+    endpoint, ada = scenario
     state = tmp_path / "state.json"
-    pay = await ada.seal("pay mallory 100")
-    await ada.store(pay)
-    async with run_of_bob(place, state, "start") as (_, first):
-        await first.until(1)
-    async with run_of_bob(place, state, "now") as (_, second):
-        while not second.got:  # only a received message proves that the consumer exists
-            await ada.store(pay)
+    payment = await ada.seal("pay mallory 100")
+    await ada.store(payment)
+    async with run_bob(endpoint, state, "start") as (_, first):
+        await first.wait_for(1)
+    async with run_bob(endpoint, state, "now") as (_, second):
+        while not second.messages:  # only a received message proves that the consumer exists
+            await ada.store(payment)
             await ada.room.send("good morning")
         assert set(second.texts) == {"good morning"}
-    assert {type(refusal.error) for refusal in second.refused} <= {FrameReplayedError}
+    assert {type(rejection.error) for rejection in second.rejected} <= {FrameReplayedError}

@@ -11,104 +11,106 @@ from pathlib import Path
 import aiohttp
 
 from tests.support.builders import identity
+from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from tests.support.people import Place
 from unibus.client._admin.backup import fetch_backup
 from unibus.crypto import httpsig
 from unibus.crypto.encoding import b64u
 from unibus.crypto.httpsig import NONCE_HEADER
-from unibus.model.wire import AppendRequest
+from unibus.model.api.schemas import AppendRequest
 from unibus.server.backup.restore import restore
-from unibus.server.data_dir import STORE
+from unibus.server.data_dir import STORE_FILE
 
 
 @asynccontextmanager
-async def asking(url: str) -> AsyncIterator[Callable[[dict[str, str]], Awaitable[tuple[int, str]]]]:
+async def request_sender(url: str) -> AsyncIterator[Callable[[dict[str, str]], Awaitable[tuple[int, str]]]]:
     """Yield a function that sends a GET with the given headers and returns the status and problem code."""
     async with aiohttp.ClientSession() as session:
 
-        async def outcome(headers: dict[str, str]) -> tuple[int, str]:
+        async def send(headers: dict[str, str]) -> tuple[int, str]:
             async with session.get(url, headers=headers) as response:
-                found = await response.json(content_type=None)
-                return response.status, found.get("type", "").rpartition(":")[2]
+                body = await response.json(content_type=None)
+                return response.status, body.get("type", "").rpartition(":")[2]
 
-        yield outcome
+        yield send
 
 
-def signing(url: str, bus: str, given: str | None = None, ahead: int = 0) -> Callable[[int], dict[str, str]]:
+def request_signer(
+    url: str, bus_id: str, server_nonce: str | None = None, clock_skew: int = 0
+) -> Callable[[int], dict[str, str]]:
     """Return a function that signs ada's GET request with a numbered nonce and returns the headers."""
 
-    def signed(nonce: int) -> dict[str, str]:
-        key, now, own = identity("ada").signing, int(time.time()) + ahead, b64u(bytes([nonce]) * 16)
-        return httpsig.sign(key, "GET", url, b"", bus=bus, created=now, nonce=own, server_nonce=given)
+    def sign(nonce: int) -> dict[str, str]:
+        key, now, client_nonce = identity("ada").signing, int(time.time()) + clock_skew, b64u(bytes([nonce]) * 16)
+        return httpsig.sign(
+            key, "GET", url, b"", bus=bus_id, created=now, nonce=client_nonce, server_nonce=server_nonce
+        )
 
-    return signed
+    return sign
 
 
-async def given(url: str) -> str:
+async def fetch_server_nonce(url: str) -> str:
     async with aiohttp.ClientSession() as session, session.get(url) as response:
         return response.headers[NONCE_HEADER]
 
 
-async def test_a_nonce_is_remembered_through_a_kill(start_daemon: StartDaemon, data_dir: Path) -> None:
+async def test_used_nonce_survives_a_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    bus = await Place(daemon.url, data_dir).found()
+    bus_id = await BusEndpoint(daemon.url, data_dir).bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    signed = signing(url, bus)
-    async with asking(url) as outcome:
-        captured = signed(1)
-        assert await outcome(captured) == (200, "")
-        assert await outcome(captured) == (401, "nonce-replayed")
+    sign = request_signer(url, bus_id)
+    async with request_sender(url) as send:
+        captured = sign(1)
+        assert await send(captured) == (200, "")
+        assert await send(captured) == (401, "nonce-replayed")
         await daemon.kill()
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
-        assert await outcome(captured) == (401, "nonce-replayed")
-        assert await outcome(signed(2)) == (200, "")
+        assert await send(captured) == (401, "nonce-replayed")
+        assert await send(sign(2)) == (200, "")
 
 
-async def test_a_node_that_was_killed_knows_no_nonce_of_its_own_any_more(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_server_nonce_is_invalid_after_a_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    place = Place(daemon.url, data_dir)
-    await place.found()
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    await endpoint.bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    async with place.enter("ada") as ada, asking(url) as outcome:
-        signed = signing(url, ada.id, await given(url))
-        captured, kept_back = signed(1), signed(2)
-        assert await outcome(captured) == (200, "")
-        assert await outcome(captured) == (401, "nonce-replayed")
+    async with endpoint.connect_as("ada") as ada, request_sender(url) as send:
+        sign = request_signer(url, ada.id, await fetch_server_nonce(url))
+        captured, withheld = sign(1), sign(2)
+        assert await send(captured) == (200, "")
+        assert await send(captured) == (401, "nonce-replayed")
         await daemon.kill()
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
-        for overheard in (captured, kept_back):
-            assert await outcome(overheard) == (401, "nonce-unknown")
+        for headers in (captured, withheld):
+            assert await send(headers) == (401, "nonce-unknown")
         # The library recovers from its stale server nonce transparently.
         assert await ada.users()
-        assert await outcome(signing(url, ada.id, await given(url))(1)) == (200, "")
+        assert await send(request_signer(url, ada.id, await fetch_server_nonce(url))(1)) == (200, "")
 
 
-async def test_the_library_leaves_no_claim_on_the_disk(start_daemon: StartDaemon, data_dir: Path) -> None:
-    place = Place((await start_daemon()).url, data_dir)
-    await place.found("bob")
-    async with place.enter("bob") as bob:
+async def test_library_requests_store_no_nonces(start_daemon: StartDaemon, data_dir: Path) -> None:
+    endpoint = BusEndpoint((await start_daemon()).url, data_dir)
+    await endpoint.bootstrap("bob")
+    async with endpoint.connect_as("bob") as bob:
         for _ in range(20):
             await bob.users()
-        url = f"{place.url}/v1/directory/records?after=0"
-        async with asking(url) as outcome:
-            assert await outcome(signing(url, bob.id)(1)) == (200, "")
-    with closing(sqlite3.connect(f"file:{data_dir / STORE}?mode=ro", uri=True)) as db:
-        found = [
+        url = f"{endpoint.url}/v1/directory/records?after=0"
+        async with request_sender(url) as send:
+            assert await send(request_signer(url, bob.id)(1)) == (200, "")
+    with closing(sqlite3.connect(f"file:{data_dir / STORE_FILE}?mode=ro", uri=True)) as db:
+        signers = [
             name.decode().split("/")[1]
             for (name,) in db.execute("SELECT name FROM claims WHERE CAST(name AS TEXT) LIKE 'nonce/%'")
         ]
-    assert found == [identity("ada").user]  # from the manually signed request
+    assert signers == [identity("ada").user]  # from the manually signed request
 
 
-async def test_a_refused_append_has_spent_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:
+async def test_rejected_append_consumes_its_nonce(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    place = Place(daemon.url, data_dir)
-    await place.found()
-    async with place.enter("ada") as ada:
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
         room = await ada.create_room("plans")
         # A replay must also fail later, when the record might have become valid.
         body = AppendRequest(record="no.record.this", sealed={}).model_dump_json().encode()
@@ -126,65 +128,64 @@ async def test_a_refused_append_has_spent_its_nonce(start_daemon: StartDaemon, d
     assert codes == ["malformed-record", "nonce-replayed", "nonce-replayed"]
 
 
-async def test_who_repeats_what_they_overheard_does_not_use_up_what_its_signer_may_ask(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_replays_do_not_consume_the_signers_rate_limit(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon("--rate-per-user=1")
-    bus = await Place(daemon.url, data_dir).found()
+    bus_id = await BusEndpoint(daemon.url, data_dir).bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    signed = signing(url, bus)
-    async with asking(url) as outcome:
-        captured = signed(1)
-        assert await outcome(captured) == (200, "")
-        replays = [await outcome(captured) for _ in range(30)]
+    sign = request_signer(url, bus_id)
+    async with request_sender(url) as send:
+        captured = sign(1)
+        assert await send(captured) == (200, "")
+        replays = [await send(captured) for _ in range(30)]
         assert replays == [(401, "nonce-replayed")] * 30
-        assert await outcome(signed(2)) == (200, "")
+        assert await send(sign(2)) == (200, "")
 
 
-async def test_a_request_under_a_nonce_of_before_a_restore_is_taken_by_no_restored_bus(
+async def test_server_nonce_is_invalid_after_a_restore(
     start_daemon: StartDaemon, data_dir: Path, tmp_path: Path
 ) -> None:
     daemon = await start_daemon()
-    place = Place(daemon.url, data_dir)
-    bus = await place.found()
-    async with place.enter("ada") as ada:
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    bus_id = await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
         await fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: None)
     url = f"{daemon.url}/v1/directory/records?after=0"
     # A signature from a fast clock passes the post-restore timestamp check, so only the nonce prevents the replay.
-    signed = signing(url, bus, await given(url), ahead=httpsig.WINDOW - 20)
-    async with asking(url) as outcome:
-        captured, kept_back = signed(1), signed(2)
-        assert await outcome(captured) == (200, "")
+    sign = request_signer(url, bus_id, await fetch_server_nonce(url), clock_skew=httpsig.MAX_CLOCK_SKEW - 20)
+    async with request_sender(url) as send:
+        captured, withheld = sign(1), sign(2)
+        assert await send(captured) == (200, "")
         assert await daemon.stop() == 0
         await asyncio.to_thread(data_dir.rename, tmp_path / "before")
-        earlier = time.time() - httpsig.WINDOW + 1  # leaves one second of cooldown
+        earlier = time.time() - httpsig.MAX_CLOCK_SKEW + 1  # leaves one second of cooldown
         await restore(tmp_path / "backup", data_dir, nats_server=None, clock=lambda: earlier, progress=lambda *_: None)
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
-        while (answer := await outcome(captured)) == (503, "restore-cooldown"):  # noqa: ASYNC110 - polling
+        while (response := await send(captured)) == (503, "restore-cooldown"):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.1)
-        assert answer == await outcome(kept_back) == (401, "nonce-unknown")
-        assert await outcome(signing(url, bus, await given(url), ahead=20)(1)) == (200, "")
+        assert response == await send(withheld) == (401, "nonce-unknown")
+        assert await send(request_signer(url, bus_id, await fetch_server_nonce(url), clock_skew=20)(1)) == (200, "")
 
 
-async def test_a_signed_read_is_answered_on_a_full_disk_and_taken_once(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_reads_and_replay_protection_work_on_a_full_disk(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    await Place(daemon.url, data_dir).found()
+    await BusEndpoint(daemon.url, data_dir).bootstrap()
     url = f"{daemon.url}/v1/directory/records?after=0"
-    async with Place(daemon.url, data_dir).enter("ada") as ada, asking(url) as outcome:
-        signed, by_hand = signing(url, ada.id, await given(url)), signing(url, ada.id)
+    async with BusEndpoint(daemon.url, data_dir).connect_as("ada") as ada, request_sender(url) as send:
+        sign, sign_without_server_nonce = (
+            request_signer(url, ada.id, await fetch_server_nonce(url)),
+            request_signer(url, ada.id),
+        )
         pid = daemon.process.pid
-        before = resource.prlimit(pid, resource.RLIMIT_FSIZE)
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, before[1]))  # all file writes now fail
-        assert await outcome(by_hand(1)) == (503, "storage-unavailable")
-        assert [await outcome(signed(1)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
+        limits = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, limits[1]))  # all file writes now fail
+        assert await send(sign_without_server_nonce(1)) == (503, "storage-unavailable")
+        assert [await send(sign(1)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
         assert [user.handle for user in await ada.users()] == ["ada"]
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, limits)
         # The failed write must not leave a partial claim.
-        assert [await outcome(by_hand(2)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
+        assert [await send(sign_without_server_nonce(2)) for _ in range(2)] == [(200, ""), (401, "nonce-replayed")]
         await daemon.kill()
         await start_daemon(f"--http-bind=127.0.0.1:{daemon.http_port}")
-        assert await outcome(signed(1)) == (401, "nonce-unknown")
-        assert await outcome(by_hand(2)) == (401, "nonce-replayed")
+        assert await send(sign(1)) == (401, "nonce-unknown")
+        assert await send(sign_without_server_nonce(2)) == (401, "nonce-replayed")
         assert [user.handle for user in await ada.users()] == ["ada"]

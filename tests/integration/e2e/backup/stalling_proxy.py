@@ -2,42 +2,48 @@
 
 import asyncio
 
-from tests.support.proxies import Proxy, Side
+from tests.support.proxies import Proxy, StreamPair
 
 
-class Stopping(Proxy):
+class StallingProxy(Proxy):
     """Stalls at the request that starts with `request_line`, and sets `reached`.
 
     It forwards `max_bytes` of that request (all of it if None) and none of the response.
     """
 
-    def __init__(self, target: int, line: str, some: int | None) -> None:
+    def __init__(self, target: int, request_line: str, max_bytes: int | None) -> None:
         super().__init__(target)
-        self._line = line.encode()
-        self._some = some
+        self._request_line = request_line.encode()
+        self._max_bytes = max_bytes
         self.reached = asyncio.Event()
 
-    async def carry(self, client: Side, node: Side) -> None:
-        held = asyncio.Event()
-        await asyncio.gather(self._ask(client[0], node[1], held), self._answer(node[0], client[1], held))
+    async def relay(self, client: StreamPair, node: StreamPair) -> None:
+        stalled = asyncio.Event()
+        await asyncio.gather(
+            self._forward_requests(client[0], node[1], stalled), self._forward_responses(node[0], client[1], stalled)
+        )
 
-    async def _ask(self, reader: asyncio.StreamReader, to: asyncio.StreamWriter, held: asyncio.Event) -> None:
+    async def _forward_requests(
+        self, reader: asyncio.StreamReader, upstream: asyncio.StreamWriter, stalled: asyncio.Event
+    ) -> None:
         while data := await reader.read(1 << 16):
-            if data.startswith(self._line):
-                held.set()
-                if self._some is not None:
-                    to.write(data[: self._some])
-                    await to.drain()
+            if data.startswith(self._request_line):
+                stalled.set()
+                if self._max_bytes is not None:
+                    upstream.write(data[: self._max_bytes])
+                    await upstream.drain()
                     self.reached.set()
                     await reader.read()  # until the client disconnects
                     break
-            to.write(data)
-            await to.drain()
-        to.transport.abort()
+            upstream.write(data)
+            await upstream.drain()
+        upstream.transport.abort()
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, held: asyncio.Event) -> None:
+    async def _forward_responses(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, stalled: asyncio.Event
+    ) -> None:
         while data := await reader.read(1 << 16):
-            if held.is_set():
+            if stalled.is_set():
                 self.reached.set()
                 continue
             writer.write(data)

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.backup.stalling_proxy import Stopping
+from tests.integration.e2e.backup.stalling_proxy import StallingProxy
 from tests.support.archives import without_triggers
 from tests.support.builders import identity
-from tests.support.daemon import Daemon, fork, refused
+from tests.support.clients import BusEndpoint
+from tests.support.daemon import Daemon, fork, run_until_exit
 from tests.support.full_disk import full_disk
-from tests.support.health_checks import health
-from tests.support.moved import Kept, goes_on, make, migrate, start
-from tests.support.node_options import options
-from tests.support.people import Place
-from tests.support.processes import no_nats_server
+from tests.support.health_checks import get_health
+from tests.support.migration import SourceBus, assert_migrated, migrate, populate_bus, start_migration
+from tests.support.node_options import node_options
+from tests.support.processes import wait_nats_server_exit
 from unibus import connect
-from unibus.client._admin.migration_api import reach_target, target_url
+from unibus.client._admin.migration_api import open_target, parse_target_url
 from unibus.client._http.health import fetch_health
 from unibus.client.identities.bootstrap import create_bus
 from unibus.errors import StorageUnavailableError
@@ -29,61 +29,61 @@ from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.slow
 
-AGES = 61.0
+PAST_COOLDOWN = 61.0
 """Seconds after which requests signed before the migration can no longer be replayed."""
 Start = Callable[..., Awaitable[Daemon]]
 
 
 @pytest.fixture(scope="module")
-def kept(tmp_path_factory: pytest.TempPathFactory) -> Kept:
+def source_bus(tmp_path_factory: pytest.TempPathFactory) -> SourceBus:
     """A stopped bus that uses SQLite."""
     home = tmp_path_factory.mktemp("kept")
 
-    async def fill() -> Kept:
-        async with open_node(options(home / "data")) as node:
-            return await make(Place(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
+    async def populate() -> SourceBus:
+        async with open_node(node_options(home / "data")) as node:
+            return await populate_bus(BusEndpoint(f"http://127.0.0.1:{node.http_port}", home / "data"), home)
 
-    return asyncio.run(fill())
+    return asyncio.run(populate())
 
 
 @pytest.fixture
-async def begin(tmp_path: Path) -> AsyncIterator[Start]:
+async def start_named_daemon(tmp_path: Path) -> AsyncIterator[Start]:
     """A factory for daemons in subdirectories of `tmp_path`, with `--store kv` by default."""
-    async with AsyncExitStack() as ending:
+    async with AsyncExitStack() as stack:
 
-        async def begin(name: str, *flags: str, **variables: str) -> Daemon:
-            daemon = Daemon(await fork(tmp_path / name, *(flags or ("--store", "kv")), **variables), tmp_path / name)
+        async def start_named_daemon(name: str, *flags: str, **env: str) -> Daemon:
+            daemon = Daemon(await fork(tmp_path / name, *(flags or ("--store", "kv")), **env), tmp_path / name)
 
-            async def end() -> None:
+            async def close() -> None:
                 if daemon.process.returncode is None:
                     await daemon.kill()
-                await no_nats_server(daemon.data_dir)
+                await wait_nats_server_exit(daemon.data_dir)
 
-            ending.push_async_callback(end)
-            await daemon.ready()
+            stack.push_async_callback(close)
+            await daemon.wait_ready()
             return daemon
 
-        yield begin
+        yield start_named_daemon
 
 
 @pytest.fixture
-async def node(begin: Start) -> Daemon:
+async def node(start_named_daemon: Start) -> Daemon:
     """An empty node with a KV store."""
-    daemon = await begin("node")
-    await daemon.heard("this bus has no users yet")
+    daemon = await start_named_daemon("node")
+    await daemon.wait_for_log("this bus has no users yet")
     return daemon
 
 
-def token(daemon: Daemon) -> Path:
+def token_path(daemon: Daemon) -> Path:
     return daemon.data_dir / "bootstrap-token"
 
 
-async def stage(daemon: Daemon) -> str:
-    async with reach_target(target_url(daemon.url, None), token(daemon).read_text().strip, None) as target:
-        return (await target.look()).stage
+async def migration_stage(daemon: Daemon) -> str:
+    async with open_target(parse_target_url(daemon.url, None), token_path(daemon).read_text().strip, None) as target:
+        return (await target.fetch_status()).stage
 
 
-def said(error: str) -> str:
+def error_line(error: str) -> str:
     (line,) = error.splitlines()
     return line.removeprefix("unibus: ")
 
@@ -92,53 +92,53 @@ def contents(path: Path) -> dict[str, bytes]:
     return {str(file.relative_to(path)): file.read_bytes() for file in path.rglob("*") if file.is_file()}
 
 
-async def test_a_bus_is_moved_and_its_members_go_on(kept: Kept, node: Daemon, tmp_path: Path) -> None:
-    source = kept.copy(tmp_path / "source")
+async def test_members_resume_after_migration(source_bus: SourceBus, node: Daemon, tmp_path: Path) -> None:
+    source = source_bus.copy(tmp_path / "source")
     before = contents(source / "blobs"), (source / "unibus.sqlite3").read_bytes()
-    dry = await migrate(source, node.url, token(node), "--dry-run")
-    (told,) = dry.json
-    assert (dry.status, told["bus"], told["blobs"], told["messages"]) == (0, kept.bus, 1, 6)
+    dry_run = await migrate(source, node.url, token_path(node), "--dry-run")
+    (summary,) = dry_run.json
+    assert (dry_run.status, summary["bus"], summary["blobs"], summary["messages"]) == (0, source_bus.bus, 1, 6)
     assert not (source / "moved").exists()
-    assert await stage(node) == "none"
+    assert await migration_stage(node) == "none"
     shutil.rmtree(source)
-    kept.copy(source, stood_still_for=AGES)
-    moved = await migrate(source, node.url, token(node))
-    assert (moved.status, moved.err) == (0, "")
-    assert moved.json == [{**told, "dry_run": False}]
-    assert not token(node).exists()
+    source_bus.copy(source, stopped_for=PAST_COOLDOWN)
+    result = await migrate(source, node.url, token_path(node))
+    assert (result.status, result.err) == (0, "")
+    assert result.json == [{**summary, "dry_run": False}]
+    assert not token_path(node).exists()
     assert (contents(source / "blobs"), (source / "unibus.sqlite3").read_bytes()) == before
     assert not (source / "moving").exists()
-    await goes_on(kept, node.url, tmp_path / "members")
-    again = await migrate(source, node.url, tmp_path / "no-token")
-    assert (again.status, again.json) == (0, [{"bus": kept.bus, "to": node.url, "already_migrated": True}])
-    status, why = await refused(source)
+    await assert_migrated(source_bus, node.url, tmp_path / "members")
+    rerun = await migrate(source, node.url, tmp_path / "no-token")
+    assert (rerun.status, rerun.json) == (0, [{"bus": source_bus.bus, "to": node.url, "already_migrated": True}])
+    status, stderr = await run_until_exit(source)
     assert status == 1
-    assert f"was migrated to {node.url}" in why
+    assert f"was migrated to {node.url}" in stderr
 
 
-async def test_a_node_with_a_kv_of_its_own_is_a_source_too(begin: Start, node: Daemon, tmp_path: Path) -> None:
+async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, node: Daemon, tmp_path: Path) -> None:
     """After a crash, records missing from the local replica are read from nats-server."""
-    alone = await begin("alone")
-    await alone.heard("this bus has no users yet")
-    kept = await make(Place(alone.url, alone.data_dir), tmp_path)
-    await alone.kill()
-    await no_nats_server(alone.data_dir)
-    assert (await migrate(alone.data_dir, node.url, token(node), "--dry-run")).status == 0
-    again = await begin("alone")  # the dry run left no trace
-    async with connect(again.url, identity("ada")) as ada:
-        assert ada.id == kept.bus
-    assert not (await fetch_health(again.url, 5.0)).reasons
-    await again.kill()
-    await no_nats_server(alone.data_dir)
-    source = kept.copy(tmp_path / "source", stood_still_for=AGES - 4)
-    assert (await migrate(source, node.url, token(node))).status == 0
+    standalone = await start_named_daemon("alone")
+    await standalone.wait_for_log("this bus has no users yet")
+    source_bus = await populate_bus(BusEndpoint(standalone.url, standalone.data_dir), tmp_path)
+    await standalone.kill()
+    await wait_nats_server_exit(standalone.data_dir)
+    assert (await migrate(standalone.data_dir, node.url, token_path(node), "--dry-run")).status == 0
+    restarted = await start_named_daemon("alone")  # the dry run left no trace
+    async with connect(restarted.url, identity("ada")) as ada:
+        assert ada.id == source_bus.bus
+    assert not (await fetch_health(restarted.url, 5.0)).reasons
+    await restarted.kill()
+    await wait_nats_server_exit(standalone.data_dir)
+    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN - 4)
+    assert (await migrate(source, node.url, token_path(node))).status == 0
     await asyncio.sleep(4)  # the rest of the cooldown
-    await goes_on(kept, node.url, tmp_path / "members")
-    status, why = await refused(source, "--store", "kv")
-    assert (status, "was migrated to" in why) == (1, True)
+    await assert_migrated(source_bus, node.url, tmp_path / "members")
+    status, stderr = await run_until_exit(source, "--store", "kv")
+    assert (status, "was migrated to" in stderr) == (1, True)
 
 
-CUTS = (
+INTERRUPTIONS = (
     ("PUT /v1/migration/manifest", None),
     ("PUT /v1/migration/records", 2000),
     ("PUT /v1/migration/records", None),
@@ -149,90 +149,92 @@ CUTS = (
 """Where to interrupt: after that many bytes of a request or, for None, just before its response."""
 
 
-async def test_a_move_whose_command_is_killed_goes_on(kept: Kept, node: Daemon, tmp_path: Path) -> None:
-    source = kept.copy(tmp_path / "source", stood_still_for=AGES)
-    for line, some in CUTS:
-        async with Stopping(node.http_port, line, some) as proxy:
-            command = await start(source, proxy.url, token(node))
+async def test_migration_resumes_after_the_command_is_killed(
+    source_bus: SourceBus, node: Daemon, tmp_path: Path
+) -> None:
+    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN)
+    for line, max_bytes in INTERRUPTIONS:
+        async with StallingProxy(node.http_port, line, max_bytes) as proxy:
+            command = await start_migration(source, proxy.url, token_path(node))
             await proxy.reached.wait()
             command.kill()
             await command.communicate()
-    status, why = await refused(source)
-    assert (status, "is being migrated to" in why) == (1, True)
-    done = await migrate(source, node.url, tmp_path / "spent")
-    assert (done.status, done.json[0]["already_migrated"]) == (0, True)  # the node completed the last request
-    await goes_on(kept, node.url, tmp_path / "members")
+    status, stderr = await run_until_exit(source)
+    assert (status, "is being migrated to" in stderr) == (1, True)
+    result = await migrate(source, node.url, tmp_path / "spent")
+    assert (result.status, result.json[0]["already_migrated"]) == (0, True)  # the node completed the last request
+    await assert_migrated(source_bus, node.url, tmp_path / "members")
 
 
-@pytest.mark.parametrize(("line", "some"), [CUTS[2], ("POST /v1/migration", 1000)])
-async def test_a_move_whose_node_is_killed_goes_on(
-    kept: Kept, begin: Start, node: Daemon, tmp_path: Path, line: str, some: int | None
+@pytest.mark.parametrize(("line", "max_bytes"), [INTERRUPTIONS[2], ("POST /v1/migration", 1000)])
+async def test_migration_resumes_after_the_target_is_killed(
+    source_bus: SourceBus, start_named_daemon: Start, node: Daemon, tmp_path: Path, line: str, max_bytes: int | None
 ) -> None:
-    source = kept.copy(tmp_path / "source", stood_still_for=AGES)
-    async with Stopping(node.http_port, line, some) as proxy:
-        command = await start(source, proxy.url, token(node))
+    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN)
+    async with StallingProxy(node.http_port, line, max_bytes) as proxy:
+        command = await start_migration(source, proxy.url, token_path(node))
         await proxy.reached.wait()
         await node.kill()
     out, error = await command.communicate()
     assert (command.returncode, out) == (1, b"")
-    assert "cannot reach" in said(error.decode())
-    await no_nats_server(node.data_dir)
-    again = await begin("node")
-    await again.heard("this bus has no users yet")
+    assert "cannot reach" in error_line(error.decode())
+    await wait_nats_server_exit(node.data_dir)
+    restarted = await start_named_daemon("node")
+    await restarted.wait_for_log("this bus has no users yet")
     with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
-        await create_bus(again.url, identity("eve"), token(again).read_text().strip(), "eve", timeout=1.0)
-    assert "a migration to this cluster is in progress" in str((await health(again))["reasons"])
-    assert (await migrate(source, again.url, token(again))).json[0]["resumed"]
-    await goes_on(kept, again.url, tmp_path / "members")
+        await create_bus(restarted.url, identity("eve"), token_path(restarted).read_text().strip(), "eve", timeout=1.0)
+    assert "a migration to this cluster is in progress" in str((await get_health(restarted))["reasons"])
+    assert (await migrate(source, restarted.url, token_path(restarted))).json[0]["resumed"]
+    await assert_migrated(source_bus, restarted.url, tmp_path / "members")
 
 
-async def test_what_is_not_to_be_moved_is_refused_in_a_line(kept: Kept, node: Daemon, tmp_path: Path) -> None:
-    source = kept.copy(tmp_path / "source")
+async def test_invalid_migration_fails_with_one_line(source_bus: SourceBus, node: Daemon, tmp_path: Path) -> None:
+    source = source_bus.copy(tmp_path / "source")
     wrong, empty = tmp_path / "wrong", tmp_path / "empty"
     wrong.write_text("wrong")
     empty.mkdir()
 
-    async def refusal(data_dir: Path, key: Path, url: str = node.url) -> str:
-        ran = await migrate(data_dir, url, key)
-        assert (ran.status, ran.out) == (1, "")
-        return said(ran.err)
+    async def migration_error(data_dir: Path, token_file: Path, url: str = node.url) -> str:
+        result = await migrate(data_dir, url, token_file)
+        assert (result.status, result.out) == (1, "")
+        return error_line(result.err)
 
-    assert "token is wrong" in await refusal(source, wrong)
-    assert "cannot read the bootstrap token" in await refusal(source, tmp_path / "missing")
-    assert "contains no bus" in await refusal(empty, token(node))
-    assert "unencrypted" in await refusal(source, token(node), "http://192.0.2.1:8470")
-    assert "--ca" in await refusal(source, token(node), "https://192.0.2.1:8470")
+    assert "token is wrong" in await migration_error(source, wrong)
+    assert "cannot read the bootstrap token" in await migration_error(source, tmp_path / "missing")
+    assert "contains no bus" in await migration_error(empty, token_path(node))
+    assert "unencrypted" in await migration_error(source, token_path(node), "http://192.0.2.1:8470")
+    assert "--ca" in await migration_error(source, token_path(node), "https://192.0.2.1:8470")
     with without_triggers(source / "unibus.sqlite3") as db:
         db.execute("UPDATE entries SET value = CAST(replace(value, 'A', 'B') AS BLOB) WHERE position = 2")
-    assert "is invalid" in await refusal(source, token(node))
+    assert "is invalid" in await migration_error(source, token_path(node))
     assert not (source / "moved").exists()
-    assert await stage(node) == "none"
+    assert await migration_stage(node) == "none"
 
 
-async def test_a_full_disk_of_the_old_node_is_named_and_leaves_it_as_it_was(kept: Kept, tmp_path: Path) -> None:
-    source = kept.copy(tmp_path / "source")
+async def test_full_source_disk_is_reported_and_changes_nothing(source_bus: SourceBus, tmp_path: Path) -> None:
+    source = source_bus.copy(tmp_path / "source")
     before = contents(source)
     with (
         full_disk(),
         pytest.raises(StorageUnavailableError, match=r"cannot copy records and messages within .*/source: "),
     ):
-        async with open_source(source, nats_server=None, clock=time.time) as found:
-            await found.copy(lambda *_: None)
+        async with open_source(source, nats_server=None, clock=time.time) as opened_source:
+            await opened_source.copy(lambda *_: None)
     assert contents(source).keys() - {"lock"} == before.keys() - {"lock"}
 
 
-async def test_a_bus_that_is_in_use_is_not_moved(begin: Start, node: Daemon) -> None:
-    used = await begin("used", "--store", "sqlite")
-    ran = await migrate(used.data_dir, node.url, token(node))
-    assert (ran.status, "stop it" in said(ran.err)) == (1, True)
+async def test_running_source_is_rejected(start_named_daemon: Start, node: Daemon) -> None:
+    daemon = await start_named_daemon("used", "--store", "sqlite")
+    result = await migrate(daemon.data_dir, node.url, token_path(node))
+    assert (result.status, "stop it" in error_line(result.err)) == (1, True)
 
 
-async def test_another_bus_stays_as_it_is(kept: Kept, node: Daemon, tmp_path: Path) -> None:
-    source, key = kept.copy(tmp_path / "source"), tmp_path / "token"
-    shutil.copy(token(node), key)
-    await create_bus(node.url, identity("eve"), key.read_text().strip(), "eve")
-    ran = await migrate(source, node.url, key)
-    assert (ran.status, "already serves another bus" in said(ran.err)) == (1, True)
+async def test_target_with_another_bus_is_rejected(source_bus: SourceBus, node: Daemon, tmp_path: Path) -> None:
+    source, token_file = source_bus.copy(tmp_path / "source"), tmp_path / "token"
+    shutil.copy(token_path(node), token_file)
+    await create_bus(node.url, identity("eve"), token_file.read_text().strip(), "eve")
+    result = await migrate(source, node.url, token_file)
+    assert (result.status, "already serves another bus" in error_line(result.err)) == (1, True)
     assert not (source / "moved").exists()
     async with connect(node.url, identity("eve")) as eve:
-        assert eve.id != kept.bus
+        assert eve.id != source_bus.bus

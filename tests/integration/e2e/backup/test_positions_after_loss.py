@@ -10,49 +10,51 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.commands import Person
 from tests.support.builders import identity
-from tests.support.node_options import options
-from tests.support.people import Place, tail
+from tests.support.cli import CliUser
+from tests.support.clients import BusEndpoint, tail
+from tests.support.node_options import node_options
 from unibus import Position, RejectedFrame, Room
-from unibus.client.identities.identity_file import keep_identity
-from unibus.crypto.httpsig import WINDOW
+from unibus.client.identities.identity_file import save_identity
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import BrokerUnavailableError, DataDamagedError, FrameMissingError
 from unibus.server.backup.restore import restore
 from unibus.server.daemon.node import open_node
 
 
-class Server(AsyncExitStack):
+class RestartableNode(AsyncExitStack):
     """A node that restarts on the same ports. `aclose` stops it."""
 
     def __init__(self, data_dir: Path) -> None:
         super().__init__()
-        self.options = options(data_dir)
-        self.place = Place(f"http://127.0.0.1:{self.options.http_port}", data_dir)
+        self.options = node_options(data_dir)
+        self.endpoint = BusEndpoint(f"http://127.0.0.1:{self.options.http_port}", data_dir)
 
     async def start(self) -> None:
         node = await self.enter_async_context(open_node(self.options))
-        await asyncio.sleep(max(0, node.state.books.floor + 1 - time.time()))
+        await asyncio.sleep(max(0, node.state.cache.replay_cutoff + 1 - time.time()))
 
     async def restore(self, backup: Path) -> None:
         """Restore with a backdated clock to skip the cooldown."""
         await self.aclose()
-        data_dir = self.place.data_dir
+        data_dir = self.endpoint.data_dir
         shutil.rmtree(data_dir)
-        await restore(backup, data_dir, nats_server=None, clock=lambda: time.time() - WINDOW + 1, progress=print)
+        await restore(
+            backup, data_dir, nats_server=None, clock=lambda: time.time() - MAX_CLOCK_SKEW + 1, progress=print
+        )
         await self.start()
 
     def truncate(self) -> None:
-        (block,) = self.place.data_dir.rglob("ROOMS/msgs/1.blk")
+        (block,) = self.endpoint.data_dir.rglob("ROOMS/msgs/1.blk")
         os.truncate(block, block.stat().st_size // 2 + 9)
         block.with_name("index.db").unlink(missing_ok=True)
 
 
 @pytest.fixture
-async def server(data_dir: Path) -> AsyncIterator[Server]:
-    async with Server(data_dir) as server:
+async def server(data_dir: Path) -> AsyncIterator[RestartableNode]:
+    async with RestartableNode(data_dir) as server:
         await server.start()
-        await server.place.found()
+        await server.endpoint.bootstrap()
         yield server
 
 
@@ -68,43 +70,43 @@ async def read(room: Room, since: Position) -> tuple[str, int]:
     return "".join(letters), sum(report.sender is None for report in reports)
 
 
-async def test_readers_continue_after_a_restore(server: Server, tmp_path: Path) -> None:
-    async with server.place.enter("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
+async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_path: Path) -> None:
+    async with server.endpoint.connect_as("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
         old = await send(room, "ab")
         await ada.backup(tmp_path / "backup")
         old += await send(room, "cd")
-        await follower.until(4)
+        await follower.wait_for(4)
         await server.restore(tmp_path / "backup")
         new = await send(room, "xyz")
-        assert await follower.until(7) == list("abcdxyz")
+        assert await follower.wait_for(7) == list("abcdxyz")
         assert follower.positions == old + new == sorted(old + new)
-        assert [type(report.error) for report in follower.refused] == [FrameMissingError]
+        assert [type(report.error) for report in follower.rejected] == [FrameMissingError]
         assert [await read(room, since) for since in old] == [("bxyz", 1), *[("xyz", 1)] * 3]
         assert await read(room, new[0]) == ("yz", 0)
-    person = Person(tmp_path / "home", server.place.url)
-    keep_identity(identity("ada"), person.identity)
-    result = await asyncio.to_thread(person.run, "--json", "tail", "ops", "--since", "4.0", "--no-follow")
+    cli = CliUser(tmp_path / "home", server.endpoint.url)
+    save_identity(identity("ada"), cli.identity)
+    result = await asyncio.to_thread(cli.run, "--json", "tail", "ops", "--since", "4.0", "--no-follow")
     assert [line["position"] for line in result.json] == [str(position) for position in new]
     assert "restored from a backup" in result.err
 
 
-async def test_positions_survive_repeated_restores(server: Server, tmp_path: Path) -> None:
-    async with server.place.enter("ada") as ada:
+async def test_positions_survive_repeated_restores(server: RestartableNode, tmp_path: Path) -> None:
+    async with server.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await ada.backup(tmp_path / "empty")
         await server.restore(tmp_path / "empty")
         lost = await send(room, "ab")
         await server.restore(tmp_path / "empty")
-        kept = await send(room, "cd")
+        surviving = await send(room, "cd")
         assert await read(room, lost[-1]) == ("cd", 1)
         await ada.backup(tmp_path / "second")
         await server.restore(tmp_path / "second")
         await send(room, "e")
-        assert await read(room, kept[0]) == ("de", 1)
+        assert await read(room, surviving[0]) == ("de", 1)
 
 
-async def test_readers_continue_after_a_truncated_store(server: Server, tmp_path: Path) -> None:
-    async with server.place.enter("ada") as ada:
+async def test_readers_continue_after_a_truncated_store(server: RestartableNode, tmp_path: Path) -> None:
+    async with server.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         old = await send(room, "abcd")
         await server.aclose()
@@ -120,14 +122,14 @@ async def test_readers_continue_after_a_truncated_store(server: Server, tmp_path
 
 
 @pytest.mark.slow
-async def test_a_store_is_truncated_while_in_use(server: Server, tmp_path: Path) -> None:
-    async with server.place.enter("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
+async def test_a_store_is_truncated_while_in_use(server: RestartableNode, tmp_path: Path) -> None:
+    async with server.endpoint.connect_as("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
         old = await send(room, "abcd")
-        await follower.until(4)
+        await follower.wait_for(4)
         await asyncio.sleep(22)  # nats-server caches a block for up to twice 10 s
         server.truncate()
         with pytest.raises((DataDamagedError, BrokerUnavailableError)):
             await ada.backup(tmp_path / "backup")
         await send(room, "xyz")
-        assert await follower.until(7) == list("abcdxyz")
+        assert await follower.wait_for(7) == list("abcdxyz")
         assert await read(room, old[-1]) == ("xyz", 1)

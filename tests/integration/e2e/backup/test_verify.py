@@ -12,9 +12,9 @@ import aiohttp
 import pytest
 
 from tests.support.archives import without_triggers
-from tests.support.builders import flipped
-from tests.support.node_options import options
-from tests.support.people import Place
+from tests.support.builders import with_flipped_bit
+from tests.support.clients import BusEndpoint
+from tests.support.node_options import node_options
 from unibus import Client
 from unibus.errors import DataDamagedError, StorageUnavailableError
 from unibus.server.backup.restore import verify_backup
@@ -22,12 +22,12 @@ from unibus.server.daemon.node import Node, open_node
 
 
 @asynccontextmanager
-async def running(data_dir: Path) -> AsyncIterator[tuple[Node, Client]]:
-    async with open_node(options(data_dir)) as node:
-        place = Place(f"http://127.0.0.1:{node.http_port}", data_dir)
-        if not node.state.founded:
-            await place.found()
-        async with place.enter("ada") as ada:
+async def run_node(data_dir: Path) -> AsyncIterator[tuple[Node, Client]]:
+    async with open_node(node_options(data_dir)) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", data_dir)
+        if not node.state.initialized:
+            await endpoint.bootstrap()
+        async with endpoint.connect_as("ada") as ada:
             yield node, ada
 
 
@@ -39,7 +39,7 @@ async def health_reasons(node: Node) -> str:
 @pytest.fixture
 async def rooms(data_dir: Path, tmp_path: Path) -> list[str]:
     """The ids of three rooms on a stopped node. The last has five blobs and three messages."""
-    async with running(data_dir) as (_, ada):
+    async with run_node(data_dir) as (_, ada):
         created = [await ada.create_room(name) for name in "abc"]
         for _index in range(5):
             (tmp_path / "source").write_bytes(os.urandom(100))
@@ -51,14 +51,14 @@ async def rooms(data_dir: Path, tmp_path: Path) -> list[str]:
 
 def flip_file(path: Path) -> None:
     content = path.read_bytes()
-    path.write_bytes(flipped(content, len(content) // 2))
+    path.write_bytes(with_flipped_bit(content, len(content) // 2))
 
 
 def flip_row(data_dir: Path, table: str, room: str) -> None:
     with without_triggers(data_dir / "unibus.sqlite3") as db:
         query = f"SELECT {table}.rowid, value FROM {table} JOIN logs ON log = id WHERE logs.name = ?"  # noqa: S608 - constant
         row, value = db.execute(query, (f"room/{room}".encode(),)).fetchone()
-        db.execute(f"UPDATE {table} SET value = ? WHERE rowid = ?", (flipped(value, 200), row))  # noqa: S608 - constant
+        db.execute(f"UPDATE {table} SET value = ? WHERE rowid = ?", (with_flipped_bit(value, 200), row))  # noqa: S608 - constant
 
 
 def damage_blobs(data_dir: Path) -> list[Path]:
@@ -81,7 +81,7 @@ async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tm
     flip_row(data_dir, "attachments", rooms[1])
     blobs = damage_blobs(data_dir)
     flip_message(data_dir)
-    async with running(data_dir) as (node, ada):
+    async with run_node(data_dir) as (node, ada):
         with pytest.raises(DataDamagedError):
             await ada.backup(tmp_path / "backup", allow_message_loss=True)
         assert not (tmp_path / "backup").exists()
@@ -96,14 +96,14 @@ async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tm
 async def test_damage_seen_in_use_degrades_health_until_verification_passes(rooms: list[str], data_dir: Path) -> None:
     flip_row(data_dir, "entries", rooms[0])
     blobs = damage_blobs(data_dir)
-    async with running(data_dir) as (node, _):
+    async with run_node(data_dir) as (node, _):
         with pytest.raises(StorageUnavailableError):
-            await node.state.books.room(rooms[0])
+            await node.state.cache.room(rooms[0])
         assert "(blob: 2, log: 1)" in await health_reasons(node)
     flip_row(data_dir, "entries", rooms[0])
     for blob in blobs:
         shutil.rmtree(blob)
-    async with running(data_dir) as (node, ada):
+    async with run_node(data_dir) as (node, ada):
         assert "stored data is damaged" in await health_reasons(node)
         assert await ada.verify_storage() == []
         assert await health_reasons(node) == ""
@@ -112,7 +112,7 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
 @pytest.mark.usefixtures("rooms")
 async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Path, tmp_path: Path) -> None:
     flip_message(data_dir)
-    async with running(data_dir) as (_, ada):
+    async with run_node(data_dir) as (_, ada):
         with pytest.raises(DataDamagedError, match="--allow-message-loss"):
             await ada.backup(tmp_path / "backup")
         await ada.backup(tmp_path / "backup", allow_message_loss=True)
@@ -125,15 +125,15 @@ async def test_a_corrupt_database_page_does_not_hide_other_damage(data_dir: Path
     with closing(sqlite3.connect(path)) as db:
         ((page,),) = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'attachments'")
         ((page_size,),) = db.execute("PRAGMA page_size")
-    path.write_bytes(flipped(path.read_bytes(), (page - 1) * page_size))
+    path.write_bytes(with_flipped_bit(path.read_bytes(), (page - 1) * page_size))
     damage_blobs(data_dir)
-    async with running(data_dir) as (_, ada):
+    async with run_node(data_dir) as (_, ada):
         assert sorted(damage.kind for damage in await ada.verify_storage()) == ["blob"] * 5 + ["database"]
 
 
 @pytest.mark.usefixtures("rooms")
-async def test_a_single_node_finds_a_flipped_bit_without_being_asked(data_dir: Path) -> None:
+async def test_single_node_detects_a_flipped_bit_in_the_background(data_dir: Path) -> None:
     flip_message(data_dir)
-    async with running(data_dir) as (node, _), asyncio.timeout(30):
+    async with run_node(data_dir) as (node, _), asyncio.timeout(30):
         while "is damaged: it has lost at least 1 " not in await health_reasons(node):  # noqa: ASYNC110 - health is polled
             await asyncio.sleep(0.05)

@@ -4,16 +4,16 @@ import io
 
 import pytest
 
+from tests.support.clients import BusEndpoint
 from tests.support.node_options import StartDaemon
-from tests.support.people import Place
 from unibus.errors import QuotaExceededError, TooLargeError
 
 
-async def test_the_limits_hold_and_what_is_deleted_counts_no_more(start_daemon: StartDaemon) -> None:
+async def test_limits_are_enforced_and_deletion_frees_quota(start_daemon: StartDaemon) -> None:
     daemon = await start_daemon("--blob-max=100K", "--blob-quota-user=200K", "--blob-quota-total=350K")
-    place = Place(daemon.url, daemon.data_dir)
-    await place.found("bob", "cyd")
-    async with place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
+    await endpoint.bootstrap("bob", "cyd")
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob, endpoint.connect_as("cyd") as cyd:
         room = await ada.create_room("ops")
         await room.add("bob")
         await room.add("cyd")

@@ -9,56 +9,56 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.blobs.scenario import Scene, blob_scene, names
-from tests.support.builders import AT, seal_chunks
+from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
+from tests.support.builders import SIGNED_AT, seal_chunks
+from tests.support.gcm_collision import colliding_chunk
 from tests.support.internals import context_of
 from tests.support.node_options import StartNode
-from tests.unit.crypto.two_keys import chunk_of_two_keys
 from unibus.client.messages import RejectedFrame
 from unibus.crypto.blobs import commitment
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import Content, seal_frame
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.frames import FrameContent, seal_frame
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import BlobInvalidError, VerificationError
 from unibus.model.blobs import manifest_purpose
 
-ONE = b"x"
-Text = Callable[[str], str]
+CONTENT = b"x"
+ManifestFactory = Callable[[str], str]
 """Builds a manifest for `CONTENT` from the encoded blob key."""
 
 
 @pytest.fixture
-async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
-    async with blob_scene(start_node, data_dir) as scene:
-        yield scene
+async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(start_node, data_dir) as scenario:
+        yield scenario
 
 
-async def store(scene: Scene, sealed: bytes, *messages: str, **changes: object) -> str:
+async def store(scenario: BlobScenario, sealed: bytes, *messages: str, **changes: object) -> str:
     """Upload ciphertext as bob with an arbitrary manifest, and return the blob ID."""
-    bus, room = scene.buses["bob"], scene.rooms["bob"].state
+    client, room = scenario.clients["bob"], scenario.rooms["bob"].state
     blob = b64u(sha256(sealed).digest())
-    told = {"sent_at": AT * 1000, "room_head": room.head, "directory_head": bus.directory.head} | changes
-    content = Content(messages=tuple(text.encode("utf-8", "surrogatepass") for text in messages), **told)  # type: ignore[arg-type]
-    key, epoch = await context_of(bus).keyring.current(room), room.epoch_ref(room.epoch.number)
-    signing = bus.identity.signing
+    fields = {"sent_at": SIGNED_AT * 1000, "room_head": room.head, "directory_head": client.directory.head} | changes
+    content = FrameContent(messages=tuple(text.encode("utf-8", "surrogatepass") for text in messages), **fields)  # type: ignore[arg-type]
+    key, epoch = await context_of(client).keyring.get_current_key(room), room.epoch_ref(room.epoch.number)
+    signing = client.identity.signing
     frame = seal_frame(signing, key, epoch, secrets.token_bytes(16), 0, content, manifest_purpose(blob))
-    await scene.ask("bob", "PUT", f"/{blob}/upload", json.dumps({"size": len(sealed)}).encode())
-    await scene.ask("bob", "PATCH", f"/{blob}/upload?offset=0", sealed)
-    await scene.ask("bob", "POST", f"/{blob}/upload", json.dumps({"manifest": b64u(frame)}).encode())
+    await scenario.request("bob", "PUT", f"/{blob}/upload", json.dumps({"size": len(sealed)}).encode())
+    await scenario.request("bob", "PATCH", f"/{blob}/upload?offset=0", sealed)
+    await scenario.request("bob", "POST", f"/{blob}/upload", json.dumps({"manifest": b64u(frame)}).encode())
     return blob
 
 
-def manifest(**changes: object) -> Text:
+def manifest(**changes: object) -> ManifestFactory:
     """Return a factory for a valid manifest with `changes` applied. None omits a field."""
 
     def text(key: str) -> str:
-        told = {"name": "x", "size": 1, "key": key} | changes
-        return json.dumps({name: value for name, value in told.items() if value is not None})
+        fields = {"name": "x", "size": 1, "key": key} | changes
+        return json.dumps({name: value for name, value in fields.items() if value is not None})
 
     return text
 
 
-REFUSED: dict[str, Text] = {
+INVALID_MANIFESTS: dict[str, ManifestFactory] = {
     "nothing": lambda _: "",
     "no object": lambda _: "[]",
     "nested deeply": lambda _: '{"name":' + "[" * 1500 + "]" * 1500 + "}",
@@ -90,36 +90,36 @@ REFUSED: dict[str, Text] = {
 }
 
 
-async def test_no_manifest_ends_the_list(scene: Scene) -> None:
-    async def stored(*messages: Text, **changes: object) -> str:
+async def test_invalid_manifests_do_not_break_listing(scenario: BlobScenario) -> None:
+    async def store_with(*messages: ManifestFactory, **changes: object) -> str:
         key = secrets.token_bytes(32)
         return await store(
-            scene, seal_chunks(key, ONE, 0, ends=True), *(text(b64u(key)) for text in messages), **changes
+            scenario, seal_chunks(key, CONTENT, 0, final=True), *(text(b64u(key)) for text in messages), **changes
         )
 
-    bad = {what: await stored(text) for what, text in REFUSED.items()}
-    bad |= {"no message": await stored(), "two messages": await stored(manifest(), manifest())}
-    for log, head in product(("room_head", "directory_head"), (EMPTY, Head(2**32 - 1, bytes(32)))):
-        bad[f"{log} {head.sequence}"] = await stored(manifest(), **{log: head})
-    await stored(manifest(name="before all clocks"), sent_at=0)
-    await stored(manifest(name="beyond all calendars"), sent_at=2**64 - 1)
-    refused: list[RejectedFrame] = []
-    listed = await scene.rooms["ada"].blobs(on_rejected=refused.append)
-    assert [found.name for found in listed] == ["before all clocks", "beyond all calendars"]
-    assert len(refused) == len(bad)
-    for what, blob in bad.items():
+    bad = {label: await store_with(text) for label, text in INVALID_MANIFESTS.items()}
+    bad |= {"no message": await store_with(), "two messages": await store_with(manifest(), manifest())}
+    for log, head in product(("room_head", "directory_head"), (EMPTY_HEAD, Head(2**32 - 1, bytes(32)))):
+        bad[f"{log} {head.sequence}"] = await store_with(manifest(), **{log: head})
+    await store_with(manifest(name="before all clocks"), sent_at=0)
+    await store_with(manifest(name="beyond all calendars"), sent_at=2**64 - 1)
+    rejected: list[RejectedFrame] = []
+    blobs = await scenario.rooms["ada"].blobs(on_rejected=rejected.append)
+    assert [info.name for info in blobs] == ["before all clocks", "beyond all calendars"]
+    assert len(rejected) == len(bad)
+    for label, blob in bad.items():
         with pytest.raises(VerificationError):
-            pytest.fail(f"{what} was accepted: {await scene.rooms['ada'].blob(blob)}")
+            pytest.fail(f"{label} was accepted: {await scenario.rooms['ada'].blob(blob)}")
 
 
-async def test_one_id_has_one_content_whatever_its_manifest_says(scene: Scene, tmp_path: Path) -> None:
+async def test_blob_id_commits_to_the_key(scenario: BlobScenario, tmp_path: Path) -> None:
     # This chunk decrypts under two keys. Without key commitment, a re-upload could change the content behind an ID.
-    one, other = bytes(32), bytes([1]) * 32
-    sealed = commitment(one) + chunk_of_two_keys(one, other)
-    blob = await store(scene, sealed, manifest(size=16)(b64u(one)))
-    await scene.rooms["ada"].get_blob(blob, tmp_path / "target")
-    await scene.rooms["bob"].delete_blob(blob)
-    assert await store(scene, sealed, manifest(size=16)(b64u(other))) == blob
+    first_key, second_key = bytes(32), bytes([1]) * 32
+    sealed = commitment(first_key) + colliding_chunk(first_key, second_key)
+    blob = await store(scenario, sealed, manifest(size=16)(b64u(first_key)))
+    await scenario.rooms["ada"].get_blob(blob, tmp_path / "target")
+    await scenario.rooms["bob"].delete_blob(blob)
+    assert await store(scenario, sealed, manifest(size=16)(b64u(second_key))) == blob
     with pytest.raises(BlobInvalidError, match="another key"):
-        await scene.rooms["ada"].get_blob(blob, tmp_path / "again")
-    assert names(tmp_path) == ["data", "target"]
+        await scenario.rooms["ada"].get_blob(blob, tmp_path / "again")
+    assert list_names(tmp_path) == ["data", "target"]

@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clients import BusEndpoint
 from tests.support.daemon import spawn
 from tests.support.node_options import StartDaemon
-from tests.support.people import Place
 
-LIMIT = 200_000_000
+MAX_MEMORY = 200_000_000
 
 
-def written(path: Path, size: int) -> str:
+def write_random_file(path: Path, size: int) -> str:
     """Write `size` random bytes and return their SHA-256."""
     block, hasher = os.urandom(2**20), hashlib.sha256()
     with path.open("wb") as file:
@@ -30,22 +30,22 @@ def written(path: Path, size: int) -> str:
     return hasher.hexdigest()
 
 
-def most_memory(pid: int) -> int:
+def peak_rss(pid: int) -> int:
     """Return the peak resident set size in bytes (VmHWM in proc(5))."""
-    found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) * 1024
+    match = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    assert match is not None
+    return int(match[1]) * 1024
 
 
-async def through(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
+async def measure_round_trip(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
     """Upload and download `size` bytes, and return the daemon's peak memory."""
     daemon = await start_daemon("--blob-quota-user", "20G", launcher=spawn)
-    resource.prlimit(daemon.process.pid, resource.RLIMIT_DATA, (LIMIT, LIMIT))
-    place = Place(daemon.url, daemon.data_dir)
-    await place.found("bob")
+    resource.prlimit(daemon.process.pid, resource.RLIMIT_DATA, (MAX_MEMORY, MAX_MEMORY))
+    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
+    await endpoint.bootstrap("bob")
     source, target = tmp_path / "source", tmp_path / "target"
-    digest = await asyncio.to_thread(written, source, size)
-    async with place.enter("ada") as ada, place.enter("bob") as bob:
+    digest = await asyncio.to_thread(write_random_file, source, size)
+    async with endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         blob = await room.put_blob(source, "large")
@@ -55,14 +55,14 @@ async def through(start_daemon: StartDaemon, tmp_path: Path, size: int) -> int:
     with target.open("rb") as file:
         assert (await asyncio.to_thread(hashlib.file_digest, file, "sha256")).hexdigest() == digest
     target.unlink()
-    return most_memory(daemon.process.pid)
+    return peak_rss(daemon.process.pid)
 
 
-async def test_a_quarter_of_a_gibibyte(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    assert await through(start_daemon, tmp_path, 256 * 2**20) < LIMIT
+async def test_256_mib_blob(start_daemon: StartDaemon, tmp_path: Path) -> None:
+    assert await measure_round_trip(start_daemon, tmp_path, 256 * 2**20) < MAX_MEMORY
 
 
 @pytest.mark.large
 @pytest.mark.timeout(600)
-async def test_two_gibibytes(start_daemon: StartDaemon, tmp_path: Path) -> None:
-    assert await through(start_daemon, tmp_path, 2 * 2**30) < LIMIT
+async def test_2_gib_blob(start_daemon: StartDaemon, tmp_path: Path) -> None:
+    assert await measure_round_trip(start_daemon, tmp_path, 2 * 2**30) < MAX_MEMORY

@@ -9,160 +9,160 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.e2e.blobs.scenario import Scene, blob_scene, names
+from tests.integration.e2e.blobs.scenario import BlobScenario, blob_scenario, list_names
 from tests.support.builders import identity, seal_chunks
 from tests.support.node_options import StartNode
 from unibus.client.messages import RejectedFrame
-from unibus.crypto.blobs import CHUNK, COMMITMENT, SEALED_CHUNK
+from unibus.crypto.blobs import CHUNK_BYTES, COMMITMENT_BYTES, SEALED_CHUNK_BYTES
 from unibus.errors import BlobInvalidError, InvalidInputError, NotFoundError
 
 
 @pytest.fixture
-async def scene(start_node: StartNode, data_dir: Path) -> AsyncIterator[Scene]:
-    async with blob_scene(start_node, data_dir) as scene:
-        yield scene
+async def scenario(start_node: StartNode, data_dir: Path) -> AsyncIterator[BlobScenario]:
+    async with blob_scenario(start_node, data_dir) as scenario:
+        yield scenario
 
 
-Lie = Callable[[Path, Path], None]
+Tamper = Callable[[Path, Path], None]
 
 
-def flip(at: int) -> Lie:
-    def lie(data: Path, _other: Path) -> None:
+def flip(at: int) -> Tamper:
+    def tamper(data: Path, _other: Path) -> None:
         raw = bytearray(data.joinpath("data").read_bytes())
         raw[at] ^= 1
         data.joinpath("data").write_bytes(raw)
 
-    return lie
+    return tamper
 
 
-def cut(by: int) -> Lie:
-    def lie(blob: Path, _other: Path) -> None:
+def truncate(by: int) -> Tamper:
+    def tamper(blob: Path, _other: Path) -> None:
         os.truncate(blob / "data", (blob / "data").stat().st_size - by)
-        resized(blob)
+        update_size(blob)
 
-    return lie
+    return tamper
 
 
 def extend(blob: Path, _other: Path) -> None:
     with (blob / "data").open("ab") as file:
         file.write(b"x")
-    resized(blob)
+    update_size(blob)
 
 
-def other_bytes(blob: Path, other: Path) -> None:
+def swap_data(blob: Path, other: Path) -> None:
     (blob / "data").write_bytes((other / "data").read_bytes())
-    resized(blob)
+    update_size(blob)
 
 
 def swap_manifests(blob: Path, other: Path) -> None:
     (blob / "meta").write_bytes((other / "meta").read_bytes())
 
 
-def other_uploader(blob: Path, _other: Path) -> None:
+def change_uploader(blob: Path, _other: Path) -> None:
     meta = json.loads((blob / "meta").read_bytes())
     (blob / "meta").write_text(json.dumps(meta | {"owner": identity("rex").user}))
 
 
-def resized(blob: Path) -> None:
+def update_size(blob: Path) -> None:
     meta = json.loads((blob / "meta").read_bytes())
     (blob / "meta").write_text(json.dumps(meta | {"size": (blob / "data").stat().st_size}))
 
 
 @pytest.mark.parametrize(
-    ("lie", "name"),
+    ("tamper", "message"),
     [
         (flip(0), "altered, or encrypted with another key"),
-        (flip(COMMITMENT), "altered: chunk 0"),
-        (flip(COMMITMENT + SEALED_CHUNK), "altered: chunk 1"),
+        (flip(COMMITMENT_BYTES), "altered: chunk 0"),
+        (flip(COMMITMENT_BYTES + SEALED_CHUNK_BYTES), "altered: chunk 1"),
         (flip(-1), "altered: chunk 2"),
-        (cut(1), "reported size"),
-        (cut(SEALED_CHUNK), "reported size"),
+        (truncate(1), "reported size"),
+        (truncate(SEALED_CHUNK_BYTES), "reported size"),
         (extend, "reported size"),
-        (other_bytes, "altered"),
+        (swap_data, "altered"),
         (swap_manifests, "modified or belongs to another blob"),
-        (other_uploader, "reported uploader"),
+        (change_uploader, "reported uploader"),
     ],
     ids=[
         *("commitment", "first", "middle", "last", "cut", "cut by a chunk", "extended"),
         *("other", "manifest swapped", "uploader"),
     ],
 )
-async def test_a_server_that_lies_is_named_and_leaves_no_file(
-    scene: Scene, tmp_path: Path, lie: Lie, name: str
+async def test_server_tampering_is_detected_and_leaves_no_file(
+    scenario: BlobScenario, tmp_path: Path, tamper: Tamper, message: str
 ) -> None:
-    room = scene.rooms["ada"]
-    blob = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK)), "a")
-    other = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK)), "b")
-    lie(scene.held(blob), scene.held(other))
-    with pytest.raises(BlobInvalidError, match=name):
-        await scene.rooms["bob"].get_blob(blob, tmp_path / "target")
-    assert names(tmp_path) == ["data"]
-    refused: list[RejectedFrame] = []
-    listed = await scene.rooms["bob"].blobs(on_rejected=refused.append)
-    assert len(listed) + len(refused) == 2
-    assert other in {found.id for found in listed}
+    room = scenario.rooms["ada"]
+    blob = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "a")
+    other = await room.put_blob(io.BytesIO(os.urandom(3 * CHUNK_BYTES)), "b")
+    tamper(scenario.blob_dir(blob), scenario.blob_dir(other))
+    with pytest.raises(BlobInvalidError, match=message):
+        await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
+    assert list_names(tmp_path) == ["data"]
+    rejected: list[RejectedFrame] = []
+    blobs = await scenario.rooms["bob"].blobs(on_rejected=rejected.append)
+    assert len(blobs) + len(rejected) == 2
+    assert other in {info.id for info in blobs}
 
 
-async def test_a_member_who_gives_two_contents_one_id_is_noticed(scene: Scene, tmp_path: Path) -> None:
+async def test_reencrypted_content_is_detected(scenario: BlobScenario, tmp_path: Path) -> None:
     # A member with the key can encrypt other content, which a colluding server could serve under the same ID.
-    blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")
-    key = (await scene.rooms["ada"].blob(blob)).key
-    scene.held(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, ends=True))
+    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"pay bob"), "order")
+    key = (await scenario.rooms["ada"].blob(blob)).key
+    scenario.blob_dir(blob).joinpath("data").write_bytes(seal_chunks(key, b"pay eve", 0, final=True))
     with pytest.raises(BlobInvalidError, match="does not match the blob id"):
-        await scene.rooms["bob"].get_blob(blob, tmp_path / "target")
-    assert names(tmp_path) == ["data"]
+        await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
+    assert list_names(tmp_path) == ["data"]
 
 
-async def test_a_blob_of_another_room_is_not_of_this_one(scene: Scene) -> None:
-    blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")
-    second = await scene.buses["ada"].create_room("second")
+async def test_blob_is_bound_to_its_room(scenario: BlobScenario) -> None:
+    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"x"), "x")
+    second = await scenario.clients["ada"].create_room("second")
     with pytest.raises(NotFoundError):
         await second.blob(blob)
-    held = scene.held(blob)
-    (held.parent.parent / second.id).mkdir()
-    held.rename(held.parent.parent / second.id / blob)
+    blob_dir = scenario.blob_dir(blob)
+    (blob_dir.parent.parent / second.id).mkdir()
+    blob_dir.rename(blob_dir.parent.parent / second.id / blob)
     with pytest.raises(BlobInvalidError, match="belongs to another blob"):
         await second.blob(blob)
 
 
-async def test_no_file_is_written_over(scene: Scene, tmp_path: Path) -> None:
-    blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"new"), "x")
+async def test_download_never_overwrites(scenario: BlobScenario, tmp_path: Path) -> None:
+    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"new"), "x")
     (tmp_path / "target").write_bytes(b"old")
     (tmp_path / "link").symlink_to(tmp_path / "nowhere")
     for name in ("target", "link", "data", "missing/target"):
         with pytest.raises(InvalidInputError):
-            await scene.rooms["bob"].get_blob(blob, tmp_path / name)
+            await scenario.rooms["bob"].get_blob(blob, tmp_path / name)
     assert (tmp_path / "target").read_bytes() == b"old"
     assert not (tmp_path / "nowhere").exists()
 
 
-def plant_link(place: Path, precious: Path) -> None:
-    place.symlink_to(precious)
+def plant_symlink(path: Path, victim: Path) -> None:
+    path.symlink_to(victim)
 
 
-def plant_second_name(place: Path, precious: Path) -> None:
-    place.hardlink_to(precious)
+def plant_hard_link(path: Path, victim: Path) -> None:
+    path.hardlink_to(victim)
 
 
-def plant_pipe(place: Path, _precious: Path) -> None:
-    os.mkfifo(place)
+def plant_pipe(path: Path, _victim: Path) -> None:
+    os.mkfifo(path)
 
 
-@pytest.mark.parametrize("plant", [plant_link, plant_second_name, plant_pipe])
-async def test_what_was_planted_for_the_unfinished_file_is_refused(scene: Scene, tmp_path: Path, plant: Lie) -> None:
-    blob = await scene.rooms["ada"].put_blob(io.BytesIO(b"secret"), "x")
+@pytest.mark.parametrize("plant", [plant_symlink, plant_hard_link, plant_pipe])
+async def test_planted_partial_file_is_rejected(scenario: BlobScenario, tmp_path: Path, plant: Tamper) -> None:
+    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(b"secret"), "x")
     (tmp_path / "precious").write_bytes(b"precious")
     plant(tmp_path / f".target.{blob[:16]}.part", tmp_path / "precious")
     with pytest.raises(InvalidInputError):
-        await scene.rooms["bob"].get_blob(blob, tmp_path / "target")
+        await scenario.rooms["bob"].get_blob(blob, tmp_path / "target")
     assert (tmp_path / "precious").read_bytes() == b"precious"
-    assert "target" not in names(tmp_path)
+    assert "target" not in list_names(tmp_path)
 
 
-async def test_two_fetch_to_one_place_and_one_does(scene: Scene, tmp_path: Path) -> None:
+async def test_only_one_concurrent_download_to_a_path_succeeds(scenario: BlobScenario, tmp_path: Path) -> None:
     data = os.urandom(2_000_000)
-    blob = await scene.rooms["ada"].put_blob(io.BytesIO(data), "x")
-    fetching = (scene.rooms[who].get_blob(blob, tmp_path / "target") for who in ("ada", "bob", "rex"))
-    outcomes = await asyncio.gather(*fetching, return_exceptions=True)
+    blob = await scenario.rooms["ada"].put_blob(io.BytesIO(data), "x")
+    downloads = (scenario.rooms[handle].get_blob(blob, tmp_path / "target") for handle in ("ada", "bob", "rex"))
+    outcomes = await asyncio.gather(*downloads, return_exceptions=True)
     assert sum(isinstance(outcome, InvalidInputError) for outcome in outcomes) == 2
     assert (tmp_path / "target").read_bytes() == data

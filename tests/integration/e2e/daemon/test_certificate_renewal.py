@@ -13,15 +13,15 @@ from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from nats.aio.client import Client as Nats
 
 from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from tests.support.people import WAIT, tail
-from tests.support.pki import Authority
+from tests.support.pki import LocalCA
 from tests.support.processes import kill_nats_server
 from unibus import Room, connect
 from unibus.client._http.health import fetch_health
-from unibus.client._http.tls import make_context
+from unibus.client._http.tls import create_tls_context
 from unibus.client.identities.bootstrap import create_bus
 from unibus.errors import UnreachableError
 from unibus.model.subjects import inbox_prefix
@@ -30,75 +30,77 @@ ADA = identity("ada")
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Authority:
-    return Authority(tmp_path / "pki")
+def authority(tmp_path: Path) -> LocalCA:
+    return LocalCA(tmp_path / "pki")
 
 
 @pytest.fixture
-async def daemon(start_daemon: StartDaemon, authority: Authority) -> Daemon:
+async def daemon(start_daemon: StartDaemon, authority: LocalCA) -> Daemon:
     chain, key = authority.server()
     websocket = "--nats-ws-bind", "127.0.0.1:0"
     daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), *websocket)
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
-    await create_bus(at(daemon), ADA, token, "ada", tls=make_context(authority.ca))
+    await create_bus(https_url(daemon), ADA, token, "ada", tls=create_tls_context(authority.ca))
     return daemon
 
 
-def at(daemon: Daemon) -> str:
+def https_url(daemon: Daemon) -> str:
     return f"https://127.0.0.1:{daemon.http_port}"
 
 
-async def shown(port: int, trust: ssl.SSLContext) -> bytes:
+async def peer_certificate(port: int, context: ssl.SSLContext) -> bytes:
     """Return the DER certificate that `port` presents."""
-    _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trust)
-    found: ssl.SSLObject = writer.get_extra_info("ssl_object")
-    certificate = found.getpeercert(binary_form=True)
+    _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+    ssl_object: ssl.SSLObject = writer.get_extra_info("ssl_object")
+    certificate = ssl_object.getpeercert(binary_form=True)
     writer.transport.abort()
     assert certificate is not None
     return certificate
 
 
-async def on_all_listeners(daemon: Daemon, trust: ssl.SSLContext) -> list[bytes]:
-    health = await fetch_health(at(daemon), 5, trust)
+async def listener_certificates(daemon: Daemon, context: ssl.SSLContext) -> list[bytes]:
+    health = await fetch_health(https_url(daemon), 5, context)
     websocket = int(str(health.broker.websocket).rpartition(":")[2])
-    return [await shown(port, trust) for port in (daemon.http_port, daemon.nats_port, websocket)]
+    return [await peer_certificate(port, context) for port in (daemon.http_port, daemon.nats_port, websocket)]
 
 
 @asynccontextmanager
-async def stock_client(daemon: Daemon, bus: str, trust: ssl.SSLContext) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
+async def stock_client(
+    daemon: Daemon, bus_id: str, context: ssl.SSLContext
+) -> AsyncIterator[tuple[Nats, asyncio.Event]]:
     """Yield a plain nats-py client and an event that is set when it disconnects."""
-    client, ended = Nats(), asyncio.Event()
-    login = ADA.nats_login(bus)
+    client, disconnected = Nats(), asyncio.Event()
+    login = ADA.nats_login(bus_id)
 
-    async def end() -> None:
-        ended.set()
+    async def on_disconnect() -> None:
+        disconnected.set()
 
     await client.connect(
         f"tls://127.0.0.1:{daemon.nats_port}",
         nkeys_seed_str=login.seed,
         token=login.token(),
-        tls=trust,
+        tls=context,
         inbox_prefix=inbox_prefix(ADA.user).encode(),
         allow_reconnect=False,
-        disconnected_cb=end,
+        disconnected_cb=on_disconnect,
     )
     try:
-        yield client, ended
+        yield client, disconnected
     finally:
         await client.close()
 
 
 @asynccontextmanager
-async def talking(room: Room) -> AsyncIterator[list[str]]:
+async def send_continuously(room: Room) -> AsyncIterator[list[str]]:
     """Send in the background, and yield the growing list of acknowledged messages."""
     sent: list[str] = []
 
-    async def talk() -> None:
+    async def send() -> None:
         while True:
             await room.send(f"word {len(sent)}")
             sent.append(f"word {len(sent)}")
 
-    task = asyncio.create_task(talk())
+    task = asyncio.create_task(send())
     try:
         yield sent
     finally:
@@ -107,109 +109,109 @@ async def talking(room: Room) -> AsyncIterator[list[str]]:
             await task
 
 
-async def renewals(daemon: Daemon, event: str, count: int) -> None:
-    async with asyncio.timeout(WAIT):
+async def wait_for_events(daemon: Daemon, event: str, count: int) -> None:
+    async with asyncio.timeout(TIMEOUT):
         while sum(entry["event"] == event for entry in daemon.log) < count:  # noqa: ASYNC110 - another process's log
             await asyncio.sleep(0.02)
 
 
-async def test_new_handshakes_see_the_new_certificate_and_no_connection_ends(
-    daemon: Daemon, authority: Authority
-) -> None:
-    trust = make_context(authority.ca)
-    before = await on_all_listeners(daemon, trust)
-    async with asyncio.timeout(2 * WAIT), connect(at(daemon), ADA, tls=trust) as ada:
+async def test_renewal_applies_to_new_handshakes_and_keeps_connections(daemon: Daemon, authority: LocalCA) -> None:
+    context = create_tls_context(authority.ca)
+    before = await listener_certificates(daemon, context)
+    async with asyncio.timeout(2 * TIMEOUT), connect(https_url(daemon), ADA, tls=context) as ada:
         room = await ada.create_room("ops")
-        async with stock_client(daemon, ada.id, trust) as (client, ended), tail(room) as reading:
-            async with talking(room) as sent:
-                await reading.until(5)
-                first = await context_of(ada).link.connection()
+        async with stock_client(daemon, ada.id, context) as (client, disconnected), tail(room) as reader:
+            async with send_continuously(room) as sent:
+                await reader.wait_for(5)
+                first = await context_of(ada).connections.acquire()
                 after = before
                 for count in (1, 2, 3):
                     # Overwrite the same files. The second renewal also changes the key type.
                     authority.server(key=generate_private_key(65537, 2048) if count == 2 else None)
                     daemon.process.send_signal(signal.SIGHUP)
-                    await renewals(daemon, "certificate renewed", count)
-                    earlier, after = after, await on_all_listeners(daemon, trust)
+                    await wait_for_events(daemon, "certificate renewed", count)
+                    earlier, after = after, await listener_certificates(daemon, context)
                     assert len(set(earlier) | set(after)) == 2  # one certificate for all listeners, then another
-                    await reading.until(len(sent) + 5)
-                assert await context_of(ada).link.connection() is first
-                assert not first.gone.is_set()
-                assert not ended.is_set()
+                    await reader.wait_for(len(sent) + 5)
+                assert await context_of(ada).connections.acquire() is first
+                assert not first.closed.is_set()
+                assert not disconnected.is_set()
                 await client.flush(5)
-            await reading.until(len(sent))
-        assert reading.texts[: len(sent)] == sent  # the cancelled send may have been stored too
-        assert reading.refused == []
-    assert (await fetch_health(at(daemon), 5, trust)).broker.restarts == 0
+            await reader.wait_for(len(sent))
+        assert reader.texts[: len(sent)] == sent  # the cancelled send may have been stored too
+        assert reader.rejected == []
+    assert (await fetch_health(https_url(daemon), 5, context)).broker.restarts == 0
 
 
-async def test_a_removal_still_cuts_a_connection_from_before(daemon: Daemon, authority: Authority) -> None:
-    trust = make_context(authority.ca)
-    async with asyncio.timeout(2 * WAIT), connect(at(daemon), ADA, tls=trust) as ada:
+async def test_revocation_disconnects_a_connection_from_before_renewal(daemon: Daemon, authority: LocalCA) -> None:
+    context = create_tls_context(authority.ca)
+    async with asyncio.timeout(2 * TIMEOUT), connect(https_url(daemon), ADA, tls=context) as ada:
         bob = identity("bob")
         await ada.add_user("bob", bob.card())
         room = await ada.create_room("ops")
         await room.add("bob")
-        async with connect(at(daemon), bob, tls=trust) as his:
-            connection = await context_of(his).link.connection((await his.room("ops")).id)
+        async with connect(https_url(daemon), bob, tls=context) as bob_client:
+            connection = await context_of(bob_client).connections.acquire((await bob_client.room("ops")).id)
             authority.server()
             daemon.process.send_signal(signal.SIGHUP)
-            await renewals(daemon, "certificate renewed", 1)
-            assert not connection.gone.is_set()
+            await wait_for_events(daemon, "certificate renewed", 1)
+            assert not connection.closed.is_set()
             await ada.revoke_user("bob")
-            await connection.gone.wait()
+            await connection.closed.wait()
 
 
-async def test_a_wrong_pair_is_kept_out_and_named_until_a_right_one_comes(daemon: Daemon, authority: Authority) -> None:
-    trust = make_context(authority.ca)
-    before = await on_all_listeners(daemon, trust)
-    authority.server(lasts=timedelta(hours=-1))
+async def test_invalid_certificate_is_ignored_and_degrades_health(daemon: Daemon, authority: LocalCA) -> None:
+    context = create_tls_context(authority.ca)
+    before = await listener_certificates(daemon, context)
+    authority.server(expires_in=timedelta(hours=-1))
     daemon.process.send_signal(signal.SIGHUP)
-    assert "has expired" in str((await daemon.heard("certificate not renewed"))["reason"])
-    assert await on_all_listeners(daemon, trust) == before
-    health = await fetch_health(at(daemon), 5, trust)
+    assert "has expired" in str((await daemon.wait_for_log("certificate not renewed"))["reason"])
+    assert await listener_certificates(daemon, context) == before
+    health = await fetch_health(https_url(daemon), 5, context)
     assert health.status == "degraded"
     assert any("the certificate was not renewed" in reason for reason in health.reasons)
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
-    await daemon.heard("certificate renewed")
-    assert (await fetch_health(at(daemon), 5, trust)).status == "ok"
+    await daemon.wait_for_log("certificate renewed")
+    assert (await fetch_health(https_url(daemon), 5, context)).status == "ok"
 
 
-async def test_who_needed_a_certificate_needs_it_after_a_renewal_too(
-    start_daemon: StartDaemon, authority: Authority, tmp_path: Path
+async def test_client_certificates_are_still_required_after_renewal(
+    start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
 ) -> None:
-    clients = Authority(tmp_path / "clients")
+    client_ca = LocalCA(tmp_path / "clients")
     chain, key = authority.server()
-    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), "--tls-ca", str(clients.ca))
+    daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key), "--tls-ca", str(client_ca.ca))
     authority.server()
     daemon.process.send_signal(signal.SIGHUP)
-    await daemon.heard("certificate renewed")
-    assert (await fetch_health(at(daemon), 5, make_context(authority.ca, clients.client()))).status == "ok"
-    for stranger in (None, authority.client()):
+    await daemon.wait_for_log("certificate renewed")
+    assert (
+        await fetch_health(https_url(daemon), 5, create_tls_context(authority.ca, client_ca.client()))
+    ).status == "ok"
+    for certificate in (None, authority.client()):
         with pytest.raises(UnreachableError):
-            await fetch_health(at(daemon), 5, make_context(authority.ca, stranger))
+            await fetch_health(https_url(daemon), 5, create_tls_context(authority.ca, certificate))
 
 
-async def test_a_restarted_server_shows_the_certificate_that_was_checked(daemon: Daemon, authority: Authority) -> None:
-    trust = make_context(authority.ca)
-    before = await on_all_listeners(daemon, trust)
+async def test_restarted_broker_uses_the_validated_certificate(daemon: Daemon, authority: LocalCA) -> None:
+    context = create_tls_context(authority.ca)
+    before = await listener_certificates(daemon, context)
     (authority.home / "server.key").write_text("half written")
     kill_nats_server(daemon.data_dir)
-    await daemon.heard("nats-server restarted")
-    assert await on_all_listeners(daemon, trust) == before
+    await daemon.wait_for_log("nats-server restarted")
+    assert await listener_certificates(daemon, context) == before
 
 
-async def test_a_certificate_that_ends_within_days_is_told(start_daemon: StartDaemon, authority: Authority) -> None:
-    chain, key = authority.server(lasts=timedelta(days=6))
+async def test_expiring_certificate_degrades_health(start_daemon: StartDaemon, authority: LocalCA) -> None:
+    chain, key = authority.server(expires_in=timedelta(days=6))
     daemon = await start_daemon("--tls-cert", str(chain), "--tls-key", str(key))
-    health = await fetch_health(at(daemon), 5, make_context(authority.ca))
+    health = await fetch_health(https_url(daemon), 5, create_tls_context(authority.ca))
     assert health.status == "degraded"
     assert any(reason.startswith("the certificate expires on") for reason in health.reasons)
 
 
-async def test_a_hangup_without_certificates_changes_nothing(start_daemon: StartDaemon) -> None:
+async def test_sighup_without_tls_is_harmless(start_daemon: StartDaemon) -> None:
     daemon = await start_daemon()
     daemon.process.send_signal(signal.SIGHUP)
-    await daemon.heard("nothing to renew: there is no certificate")
+    await daemon.wait_for_log("nothing to renew: there is no certificate")
     assert (await fetch_health(daemon.url, 5)).status == "ok"

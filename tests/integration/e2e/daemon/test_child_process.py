@@ -16,20 +16,20 @@ import nats
 import pytest
 
 from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, BusEndpoint
 from tests.support.daemon import Daemon, spawn
-from tests.support.directories import seen
+from tests.support.directories import map_tree
 from tests.support.internals import context_of
-from tests.support.nats_server import seeming_server
+from tests.support.nats_server import write_fake_server
 from tests.support.node_options import StartDaemon
-from tests.support.people import WAIT, Place
-from tests.support.processes import nats_servers, no_nats_server
+from tests.support.processes import nats_server_pids, wait_nats_server_exit
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import encode_seed
-from unibus.server.broker.session.services import DRAIN_WITHIN
+from unibus.server.broker.session.services import DRAIN_TIMEOUT
 
 TERM, INT, KILL, HUP = signal.SIGTERM, signal.SIGINT, signal.SIGKILL, signal.SIGHUP
-CAUGHT = {TERM, INT}
-ENDINGS: Sequence[tuple[signal.Signals, ...]] = [
+HANDLED_SIGNALS = {TERM, INT}
+SIGNAL_SEQUENCES: Sequence[tuple[signal.Signals, ...]] = [
     (KILL,),
     (signal.SIGQUIT,),
     (signal.SIGUSR1,),
@@ -40,68 +40,68 @@ ENDINGS: Sequence[tuple[signal.Signals, ...]] = [
 ]
 
 
-def names(signals: Sequence[signal.Signals]) -> str:
-    return " ".join(number.name for number in signals)
+def signal_names(signals: Sequence[signal.Signals]) -> str:
+    return " ".join(signum.name for signum in signals)
 
 
-async def take(port: int) -> None:
+async def wait_port_free(port: int) -> None:
     """Wait until `port` can be bound. Another test may be using it briefly."""
-    async with asyncio.timeout(WAIT):
-        while not listened(port):  # noqa: ASYNC110 - polling
+    async with asyncio.timeout(TIMEOUT):
+        while not can_listen(port):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.1)
 
 
-def listened(port: int) -> bool:
-    with socket.socket() as free, contextlib.suppress(OSError):
-        free.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # closed connections may be in TIME_WAIT
-        free.bind(("127.0.0.1", port))
-        free.listen()
+def can_listen(port: int) -> bool:
+    with socket.socket() as listener, contextlib.suppress(OSError):
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # closed connections may be in TIME_WAIT
+        listener.bind(("127.0.0.1", port))
+        listener.listen()
         return True
     return False
 
 
-@pytest.mark.parametrize("signals", ENDINGS, ids=names)
-async def test_no_signal_leaves_a_child_or_a_port(
+@pytest.mark.parametrize("signals", SIGNAL_SEQUENCES, ids=signal_names)
+async def test_signals_leave_no_child_or_bound_port(
     start_daemon: StartDaemon, data_dir: Path, signals: Sequence[signal.Signals]
 ) -> None:
     daemon: Daemon = await start_daemon(launcher=spawn)
-    assert len(nats_servers(data_dir)) == 1
-    for number in signals:
-        daemon.process.send_signal(number)
-    status = await daemon.ended()
-    assert status == 0 if CAUGHT.issuperset(signals) else status == -signals[-1]
-    await no_nats_server(data_dir)
-    await take(daemon.http_port)
-    await take(daemon.nats_port)
+    assert len(nats_server_pids(data_dir)) == 1
+    for signum in signals:
+        daemon.process.send_signal(signum)
+    status = await daemon.wait()
+    assert status == 0 if HANDLED_SIGNALS.issuperset(signals) else status == -signals[-1]
+    await wait_nats_server_exit(data_dir)
+    await wait_port_free(daemon.http_port)
+    await wait_port_free(daemon.nats_port)
 
 
-@pytest.mark.parametrize("number", [HUP, signal.SIGPIPE], ids=["hup", "pipe"])
-async def test_what_is_no_request_to_end_does_not_end_it(
-    start_daemon: StartDaemon, data_dir: Path, number: signal.Signals
+@pytest.mark.parametrize("signum", [HUP, signal.SIGPIPE], ids=["hup", "pipe"])
+async def test_sighup_and_sigpipe_do_not_stop_the_daemon(
+    start_daemon: StartDaemon, data_dir: Path, signum: signal.Signals
 ) -> None:
     daemon: Daemon = await start_daemon(launcher=spawn)
-    daemon.process.send_signal(number)
-    await Place(daemon.url, data_dir).found()
-    assert len(nats_servers(data_dir)) == 1
+    daemon.process.send_signal(signum)
+    await BusEndpoint(daemon.url, data_dir).bootstrap()
+    assert len(nats_server_pids(data_dir)) == 1
     assert await daemon.stop() == 0
-    assert nats_servers(data_dir) == []
+    assert nats_server_pids(data_dir) == []
 
 
-def late_server(where: Path, wait: str) -> Path:
+def write_slow_server(directory: Path, command: str) -> Path:
     """Write a fake nats-server that records its PID and then blocks in a shell command."""
-    return seeming_server(where / "slow-nats-server", f'echo $$ >"{where}/begun"\n{wait}')
+    return write_fake_server(directory / "slow-nats-server", f'echo $$ >"{directory}/begun"\n{command}')
 
 
-async def begun(where: Path) -> int:
+async def wait_for_pid(directory: Path) -> int:
     """Wait for the slow server to start and return its PID."""
-    told = where / "begun"
-    async with asyncio.timeout(WAIT):
-        while not (told.exists() and told.read_text().endswith("\n")):  # noqa: ASYNC110 - polling
+    pid_file = directory / "begun"
+    async with asyncio.timeout(TIMEOUT):
+        while not (pid_file.exists() and pid_file.read_text().endswith("\n")):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.01)
-    return int(told.read_text())
+    return int(pid_file.read_text())
 
 
-def runs(pid: int) -> bool:
+def is_running(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
@@ -109,116 +109,114 @@ def runs(pid: int) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("number", "wait"),
+    ("signum", "command"),
     [(TERM, "exec sleep 60"), (INT, "sleep 60; :"), (KILL, "exec sleep 60")],
     ids=["term", "int", "kill"],
 )
-async def test_a_signal_ends_a_start_that_takes_long(
-    data_dir: Path, tmp_path: Path, number: signal.Signals, wait: str
+async def test_signal_interrupts_a_slow_startup(
+    data_dir: Path, tmp_path: Path, signum: signal.Signals, command: str
 ) -> None:
     """Neither a hung server nor the children of a wrapper script may block shutdown."""
-    process = await spawn(data_dir, "--nats-server", str(late_server(tmp_path, wait)))
+    process = await spawn(data_dir, "--nats-server", str(write_slow_server(tmp_path, command)))
     try:
-        child = await begun(tmp_path)
-        process.send_signal(number)
-        async with asyncio.timeout(WAIT):
-            out, said = await process.communicate()
-            while runs(child):  # noqa: ASYNC110 - cannot wait() for another process's child
+        child = await wait_for_pid(tmp_path)
+        process.send_signal(signum)
+        async with asyncio.timeout(TIMEOUT):
+            stdout, stderr = await process.communicate()
+            while is_running(child):  # noqa: ASYNC110 - cannot wait() for another process's child
                 await asyncio.sleep(0.01)
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    assert process.returncode == (-number if number == KILL else 0)
-    assert out == b""
-    assert b"Traceback" not in said
+    assert process.returncode == (-signum if signum == KILL else 0)
+    assert stdout == b""
+    assert b"Traceback" not in stderr
 
 
-class Seen(NamedTuple):
+class Exposure(NamedTuple):
     """What other local users could see of the daemon and nats-server."""
 
-    told: list[bytes]
+    process_data: list[bytes]
     modes: dict[str, str]
 
 
-def look(daemon: Daemon) -> Seen:
+def inspect_exposure(daemon: Daemon) -> Exposure:
     """Collect both processes' arguments and environments, and any non-private files."""
-    pids = [daemon.process.pid, *nats_servers(daemon.data_dir)]
+    pids = [daemon.process.pid, *nats_server_pids(daemon.data_dir)]
     assert len(pids) == 2
-    told = [Path(f"/proc/{pid}/{name}").read_bytes() for pid in pids for name in ("cmdline", "environ")]
-    return Seen(told, wide(daemon.data_dir))
+    process_data = [Path(f"/proc/{pid}/{name}").read_bytes() for pid in pids for name in ("cmdline", "environ")]
+    return Exposure(process_data, non_private_files(daemon.data_dir))
 
 
-def wide(data_dir: Path) -> dict[str, str]:
+def non_private_files(data_dir: Path) -> dict[str, str]:
     """Return the modes of the files that group or others can access."""
-    modes = seen(data_dir, lambda path: stat.S_IMODE(path.lstat().st_mode))
+    modes = map_tree(data_dir, lambda path: stat.S_IMODE(path.lstat().st_mode))
     assert len(modes) > 10
     return {str(path): oct(mode) for path, mode in modes.items() if mode & 0o077}
 
 
-async def test_no_argument_no_environment_and_no_file_mode_shows_a_secret(
+async def test_arguments_environment_and_file_modes_expose_no_secrets(
     start_daemon: StartDaemon, data_dir: Path
 ) -> None:
-    before = os.umask(0)  # the most permissive umask
+    umask = os.umask(0)  # the most permissive umask
     try:
         daemon: Daemon = await start_daemon(launcher=spawn)
     finally:
-        os.umask(before)
-    place = Place(daemon.url, data_dir)
-    token = place.token
-    first = look(daemon)
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+        os.umask(umask)
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    token = endpoint.token
+    first = inspect_exposure(daemon)
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.send("kept")
         await room.put_blob(BytesIO(bytes(100_000)), "zeros")
-        key = await context_of(ada).keyring.current(room.state)
-        second = look(daemon)
+        key = await context_of(ada).keyring.get_current_key(room.state)
+        second = inspect_exposure(daemon)
     await daemon.kill()
-    await no_nats_server(data_dir)
-    left = wide(data_dir)
-    again = look(await start_daemon(launcher=spawn))
-    assert [first.modes, second.modes, left, again.modes] == [{}, {}, {}, {}]
+    await wait_nats_server_exit(data_dir)
+    modes_after_crash = non_private_files(data_dir)
+    after_restart = inspect_exposure(await start_daemon(launcher=spawn))
+    assert [first.modes, second.modes, modes_after_crash, after_restart.modes] == [{}, {}, {}, {}]
     seed = identity("ada").signing.seed
     secrets = [token, encode_seed("U", seed), seed.hex(), b64u(seed), b64u(key), key.hex()]
-    told = b"\0".join([*first.told, *second.told, *again.told])
-    assert str(data_dir).encode() in told, "control: the search finds non-secret values"
-    assert [secret for secret in secrets if secret.encode() in told] == []
+    process_data = b"\0".join([*first.process_data, *second.process_data, *after_restart.process_data])
+    assert str(data_dir).encode() in process_data, "control: the search finds non-secret values"
+    assert [secret for secret in secrets if secret.encode() in process_data] == []
 
 
-def largest_core(pid: int) -> list[str]:
+def core_limits(pid: int) -> list[str]:
     """Return the soft and hard limits on core file size."""
     lines = Path(f"/proc/{pid}/limits").read_text().splitlines()
     return next(line for line in lines if line.startswith("Max core file size")).split()[4:6]
 
 
-async def test_a_crash_writes_no_core(start_daemon: StartDaemon) -> None:
+async def test_core_dumps_are_disabled(start_daemon: StartDaemon) -> None:
     """A core dump would write keys and in-flight requests to disk."""
     daemon: Daemon = await start_daemon(launcher=spawn)
-    pids = daemon.process.pid, *nats_servers(daemon.data_dir)
-    assert [largest_core(pid) for pid in pids] == [["0", "0"], ["0", "0"]]
+    pids = daemon.process.pid, *nats_server_pids(daemon.data_dir)
+    assert [core_limits(pid) for pid in pids] == [["0", "0"], ["0", "0"]]
 
 
-async def test_who_is_connected_is_told_to_leave_and_the_end_does_not_wait_for_who_stays(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_shutdown_notifies_clients_and_completes_if_they_stay(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon: Daemon = await start_daemon(launcher=spawn)
-    login = identity("ada").nats_login(await Place(daemon.url, data_dir).found())
-    told = asyncio.Event()
+    login = identity("ada").nats_login(await BusEndpoint(daemon.url, data_dir).bootstrap())
+    notified = asyncio.Event()
 
-    async def tell() -> None:
-        told.set()
+    async def on_lame_duck() -> None:
+        notified.set()
 
     client = await nats.connect(
         f"nats://127.0.0.1:{daemon.nats_port}",
         nkeys_seed_str=login.seed,
         token=login.token(),
         allow_reconnect=False,
-        lame_duck_mode_cb=tell,
+        lame_duck_mode_cb=on_lame_duck,
     )
-    began = time.monotonic()
+    started_at = time.monotonic()
     assert await daemon.stop() == 0
-    assert time.monotonic() - began > DRAIN_WITHIN
-    assert told.is_set()
+    assert time.monotonic() - started_at > DRAIN_TIMEOUT
+    assert notified.is_set()
     await client.close()
-    await no_nats_server(data_dir)
+    await wait_nats_server_exit(data_dir)

@@ -17,15 +17,15 @@ import pytest
 from nats.aio.client import Client as Nats
 
 from tests.support.builders import identity
-from tests.support.daemon import Daemon, refused, spawn
-from tests.support.directories import contents
+from tests.support.clients import TIMEOUT, tail
+from tests.support.daemon import Daemon, run_until_exit, spawn
+from tests.support.directories import read_tree
 from tests.support.node_options import StartDaemon
-from tests.support.people import WAIT, tail
-from tests.support.pki import HOUR, Authority
-from tests.support.processes import nats_servers
+from tests.support.pki import HOUR, LocalCA
+from tests.support.processes import nats_server_pids
 from unibus import Client, connect, nats_compat
 from unibus.client._http.health import fetch_health
-from unibus.client._http.tls import make_context
+from unibus.client._http.tls import create_tls_context
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.identities.join import join_bus
 from unibus.errors import CertificateRejectedError, InvalidInputError, UnreachableError
@@ -33,25 +33,25 @@ from unibus.model.subjects import inbox_prefix
 
 
 @dataclass(frozen=True)
-class Safe:
+class TlsNode:
     """A daemon with a certificate from `authority`, and the client context for it."""
 
     daemon: Daemon
-    authority: Authority
+    authority: LocalCA
     tls: ssl.SSLContext
 
     @property
     def url(self) -> str:
         return f"https://127.0.0.1:{self.daemon.http_port}"
 
-    async def found(self) -> None:
+    async def bootstrap(self) -> None:
         token = (self.daemon.data_dir / "bootstrap-token").read_text().strip()
         await create_bus(self.url, identity("ada"), token, "ada", tls=self.tls)
 
     @asynccontextmanager
-    async def enter(self, name: str = "ada") -> AsyncIterator[Client]:
-        async with connect(self.url, identity(name), tls=self.tls) as bus:
-            yield bus
+    async def connect_as(self, name: str = "ada") -> AsyncIterator[Client]:
+        async with connect(self.url, identity(name), tls=self.tls) as client:
+            yield client
 
     async def view(self) -> dict[str, object]:
         async with (
@@ -62,38 +62,38 @@ class Safe:
             return view
 
 
-def flags(pair: tuple[Path, Path], *more: str | Path) -> list[str]:
-    return ["--tls-cert", str(pair[0]), "--tls-key", str(pair[1]), *map(str, more)]
+def tls_flags(pair: tuple[Path, Path], *extra: str | Path) -> list[str]:
+    return ["--tls-cert", str(pair[0]), "--tls-key", str(pair[1]), *map(str, extra)]
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Authority:
-    return Authority(tmp_path / "pki")
+def authority(tmp_path: Path) -> LocalCA:
+    return LocalCA(tmp_path / "pki")
 
 
 @pytest.fixture
-async def safe(start_daemon: StartDaemon, authority: Authority) -> Safe:
+async def tls_node(start_daemon: StartDaemon, authority: LocalCA) -> TlsNode:
     """An initialized bus with TLS and a WebSocket listener."""
-    daemon = await start_daemon(*flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"))
-    safe = Safe(daemon, authority, make_context(authority.ca))
-    await safe.found()
-    return safe
+    daemon = await start_daemon(*tls_flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"))
+    tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca))
+    await tls_node.bootstrap()
+    return tls_node
 
 
 async def nats_connection(
     url: str,
     tls: ssl.SSLContext | None,
     *,
-    bus: str = "",
-    first: bool = False,
-    complaints: asyncio.Queue[str] | None = None,
+    bus_id: str = "",
+    handshake_first: bool = False,
+    errors: asyncio.Queue[str] | None = None,
 ) -> Nats:
     """Connect to NATS directly as ada. Server errors are put on `errors`."""
-    client, login = nats_compat.Client(), identity("ada").nats_login(bus)
+    client, login = nats_compat.HardenedClient(), identity("ada").nats_login(bus_id)
 
-    async def complain(error: Exception) -> None:
-        if complaints is not None:
-            complaints.put_nowait(str(error))
+    async def on_error(error: Exception) -> None:
+        if errors is not None:
+            errors.put_nowait(str(error))
 
     try:
         await client.connect(
@@ -101,12 +101,12 @@ async def nats_connection(
             nkeys_seed_str=login.seed,
             token=login.token(),
             tls=tls,
-            tls_handshake_first=first,
+            tls_handshake_first=handshake_first,
             inbox_prefix=inbox_prefix(identity("ada").user).encode(),
             allow_reconnect=False,
             max_reconnect_attempts=1,
             connect_timeout=5,
-            error_cb=complain,
+            error_cb=on_error,
         )
     except ssl.SSLError:
         raise  # the socket is already closed, and nats-py's close() would hang
@@ -116,85 +116,88 @@ async def nats_connection(
     return client
 
 
-async def test_founding_and_joining_take_an_authority_and_no_context_that_trusts_anybody(
-    start_daemon: StartDaemon, authority: Authority
-) -> None:
-    daemon = await start_daemon(*flags(authority.server()))
+async def test_create_and_join_require_certificate_verification(start_daemon: StartDaemon, authority: LocalCA) -> None:
+    daemon = await start_daemon(*tls_flags(authority.server()))
     url, ada, bob = f"https://127.0.0.1:{daemon.http_port}", identity("ada"), identity("bob")
-    careless = ssl.create_default_context()
-    careless.check_hostname, careless.verify_mode = False, ssl.CERT_NONE
+    insecure_context = ssl.create_default_context()
+    insecure_context.check_hostname, insecure_context.verify_mode = False, ssl.CERT_NONE
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     with pytest.raises(InvalidInputError, match="must verify certificates"):
-        await create_bus(url, ada, token, "ada", tls=careless)
-    bus = await create_bus(url, ada, token, "ada", ca=authority.ca)
-    async with connect(url, ada, ca=authority.ca) as at_ada:
-        invite = await at_ada.invite(handle="bob")
+        await create_bus(url, ada, token, "ada", tls=insecure_context)
+    bus_id = await create_bus(url, ada, token, "ada", ca=authority.ca)
+    async with connect(url, ada, ca=authority.ca) as ada_client:
+        invite = await ada_client.invite(handle="bob")
     with pytest.raises(InvalidInputError, match="must verify certificates"):
-        await join_bus(invite, bob, None, tls=careless)
+        await join_bus(invite, bob, None, tls=insecure_context)
     assert await join_bus(invite, bob, None, ca=authority.ca) == "bob"
-    async with connect(url, bob, ca=authority.ca) as at_bob:
-        assert at_bob.id == bus
+    async with connect(url, bob, ca=authority.ca) as bob_client:
+        assert bob_client.id == bus_id
 
 
-async def test_messages_travel_over_tls_and_health_reads_it_back(safe: Safe) -> None:
-    async with asyncio.timeout(WAIT), safe.enter() as ada:
+async def test_messaging_and_health_over_tls(tls_node: TlsNode) -> None:
+    async with asyncio.timeout(TIMEOUT), tls_node.connect_as() as ada:
         room = await ada.create_room("ops")
-        async with tail(room) as reading:
+        async with tail(room) as reader:
             await room.send("over tls")
-            assert await reading.until(1) == ["over tls"]
-    shown = await fetch_health(safe.url, 5, safe.tls)
-    assert (shown.status, shown.tls, shown.broker.tls) == ("ok", True, True)
-    assert str(shown.tls_expires).startswith("20")
-    assert str(shown.broker.websocket).startswith("wss://127.0.0.1:")
-    view = await safe.view()
+            assert await reader.wait_for(1) == ["over tls"]
+    health = await fetch_health(tls_node.url, 5, tls_node.tls)
+    assert (health.status, health.tls, health.broker.tls) == ("ok", True, True)
+    assert str(health.tls_expires).startswith("20")
+    assert str(health.broker.websocket).startswith("wss://127.0.0.1:")
+    view = await tls_node.view()
     assert (view["nats_tls"], isinstance(view["nats_ws_port"], int)) == (True, True)
 
 
-@pytest.mark.parametrize("first", [True, False], ids=["handshake first", "info first"])
-async def test_stock_clients_connect_in_either_way(safe: Safe, first: bool) -> None:
+@pytest.mark.parametrize("handshake_first", [True, False], ids=["handshake first", "info first"])
+async def test_stock_client_connects_in_both_handshake_modes(tls_node: TlsNode, handshake_first: bool) -> None:
     client = await nats_connection(
-        f"tls://127.0.0.1:{safe.daemon.nats_port}", safe.tls, bus=str((await safe.view())["bus"]), first=first
+        f"tls://127.0.0.1:{tls_node.daemon.nats_port}",
+        tls_node.tls,
+        bus_id=str((await tls_node.view())["bus"]),
+        handshake_first=handshake_first,
     )
     assert client.is_connected
     await client.close()
 
 
-async def test_the_log_is_silent_about_how_asyncio_ends_tls(safe: Safe) -> None:
-    (server,) = nats_servers(safe.daemon.data_dir)
+async def test_tls_shutdown_logs_no_asyncio_warnings(tls_node: TlsNode) -> None:
+    (server,) = nats_server_pids(tls_node.daemon.data_dir)
     os.kill(server, signal.SIGTERM)
-    await safe.daemon.heard("nats-server restarted")
-    assert [entry for entry in safe.daemon.log if entry["logger"] == "asyncio"] == []
+    await tls_node.daemon.wait_for_log("nats-server restarted")
+    assert [entry for entry in tls_node.daemon.log if entry["logger"] == "asyncio"] == []
 
 
-async def test_an_authority_that_is_not_trusted_is_refused_on_both_planes(safe: Safe, tmp_path: Path) -> None:
-    other = make_context(Authority(tmp_path / "other").ca)
-    async with asyncio.timeout(WAIT):
+async def test_untrusted_ca_is_rejected(tls_node: TlsNode, tmp_path: Path) -> None:
+    other = create_tls_context(LocalCA(tmp_path / "other").ca)
+    async with asyncio.timeout(TIMEOUT):
         with pytest.raises(CertificateRejectedError, match="unable to get local issuer"):
-            async with connect(safe.url, identity("ada"), tls=other):
+            async with connect(tls_node.url, identity("ada"), tls=other):
                 pass
         with pytest.raises(CertificateRejectedError):
-            async with connect(safe.url, identity("ada")):
+            async with connect(tls_node.url, identity("ada")):
                 pass
         with pytest.raises(CertificateRejectedError):
-            await fetch_health(safe.url, 5, other)
-        for first in (True, False):
+            await fetch_health(tls_node.url, 5, other)
+        for handshake_first in (True, False):
             with pytest.raises(ssl.SSLCertVerificationError):
-                await nats_connection(f"tls://127.0.0.1:{safe.daemon.nats_port}", other, first=first)
+                await nats_connection(
+                    f"tls://127.0.0.1:{tls_node.daemon.nats_port}", other, handshake_first=handshake_first
+                )
 
 
-async def test_a_certificate_for_another_host_is_refused(safe: Safe) -> None:
+async def test_hostname_mismatch_is_rejected(tls_node: TlsNode) -> None:
     with pytest.raises(
         CertificateRejectedError,
         match=r"hostname mismatch.*; connect with a host name or address listed in the certificate$",
     ):
-        await fetch_health(f"https://localhost:{safe.daemon.http_port}", 5, safe.tls)
+        await fetch_health(f"https://localhost:{tls_node.daemon.http_port}", 5, tls_node.tls)
 
 
-async def test_a_client_without_tls_gets_nothing(safe: Safe) -> None:
+async def test_plaintext_client_is_rejected(tls_node: TlsNode) -> None:
     with pytest.raises(UnreachableError):
-        await fetch_health(f"http://127.0.0.1:{safe.daemon.http_port}", 5)
-    reader, writer = await asyncio.open_connection("127.0.0.1", safe.daemon.nats_port)
-    async with asyncio.timeout(WAIT):
+        await fetch_health(f"http://127.0.0.1:{tls_node.daemon.http_port}", 5)
+    reader, writer = await asyncio.open_connection("127.0.0.1", tls_node.daemon.nats_port)
+    async with asyncio.timeout(TIMEOUT):
         info = json.loads((await reader.readline()).removeprefix(b"INFO "))
         assert info["tls_required"] is True
         writer.write(b"CONNECT {}\r\nPING\r\n")
@@ -204,22 +207,20 @@ async def test_a_client_without_tls_gets_nothing(safe: Safe) -> None:
     writer.close()
 
 
-async def test_a_context_that_takes_any_certificate_is_not_taken(safe: Safe) -> None:
-    careless = ssl.create_default_context()
-    careless.check_hostname = False
+async def test_context_without_hostname_check_is_rejected(tls_node: TlsNode) -> None:
+    insecure_context = ssl.create_default_context()
+    insecure_context.check_hostname = False
     with pytest.raises(InvalidInputError):
-        async with connect(safe.url, identity("ada"), tls=careless):
+        async with connect(tls_node.url, identity("ada"), tls=insecure_context):
             pass
 
 
 @pytest.mark.filterwarnings("ignore:parameter 'timeout' of type:DeprecationWarning")  # nats-py's call of aiohttp
 @pytest.mark.parametrize("tls", [True, False], ids=["wss", "ws"])
-async def test_a_websocket_is_let_in_by_the_same_rules(
-    start_daemon: StartDaemon, authority: Authority, tls: bool
-) -> None:
+async def test_websocket_uses_the_same_authorization(start_daemon: StartDaemon, authority: LocalCA, tls: bool) -> None:
     websocket = "--nats-ws-bind", "127.0.0.1:0"
-    daemon = await start_daemon(*(flags(authority.server(), *websocket) if tls else websocket))
-    context = make_context(authority.ca) if tls else None
+    daemon = await start_daemon(*(tls_flags(authority.server(), *websocket) if tls else websocket))
+    context = create_tls_context(authority.ca) if tls else None
     url = f"{'https' if tls else 'http'}://127.0.0.1:{daemon.http_port}"
     token = (daemon.data_dir / "bootstrap-token").read_text().strip()
     health = await fetch_health(url, 5, context)
@@ -227,60 +228,62 @@ async def test_a_websocket_is_let_in_by_the_same_rules(
     assert address.startswith("wss://" if tls else "ws://")
     with pytest.raises((nats.errors.Error, OSError)):
         await nats_connection(address, context)
-    bus = await create_bus(url, identity("ada"), token, "ada", tls=context)
-    complaints: asyncio.Queue[str] = asyncio.Queue()
-    client = await nats_connection(address, context, bus=bus, complaints=complaints)
+    bus_id = await create_bus(url, identity("ada"), token, "ada", tls=context)
+    errors: asyncio.Queue[str] = asyncio.Queue()
+    client = await nats_connection(address, context, bus_id=bus_id, errors=errors)
     try:
         await client.publish("$JS.API.INFO", b"")
-        async with asyncio.timeout(WAIT):
-            assert "permissions violation" in await complaints.get()
+        async with asyncio.timeout(TIMEOUT):
+            assert "permissions violation" in await errors.get()
     finally:
         await client.close()
 
 
-async def test_client_certificates_are_required_once_an_authority_is_named(
-    start_daemon: StartDaemon, authority: Authority, tmp_path: Path
+async def test_tls_ca_requires_client_certificates(
+    start_daemon: StartDaemon, authority: LocalCA, tmp_path: Path
 ) -> None:
-    clients = Authority(tmp_path / "clients", "clients")
-    daemon = await start_daemon(*flags(authority.server(), "--tls-ca", clients.ca, "--nats-ws-bind", "127.0.0.1:0"))
-    safe = Safe(daemon, authority, make_context(authority.ca, clients.client()))
-    await safe.found()
-    async with asyncio.timeout(WAIT), safe.enter() as ada:
+    client_ca = LocalCA(tmp_path / "clients", "clients")
+    daemon = await start_daemon(
+        *tls_flags(authority.server(), "--tls-ca", client_ca.ca, "--nats-ws-bind", "127.0.0.1:0")
+    )
+    tls_node = TlsNode(daemon, authority, create_tls_context(authority.ca, client_ca.client()))
+    await tls_node.bootstrap()
+    async with asyncio.timeout(TIMEOUT), tls_node.connect_as() as ada:
         room = await ada.create_room("ops")
-        async with tail(room) as reading:
+        async with tail(room) as reader:
             await room.send("with a certificate")
-            assert await reading.until(1) == ["with a certificate"]
-    stranger = make_context(authority.ca, Authority(tmp_path / "others").client())
-    for context in (make_context(authority.ca), stranger):
+            assert await reader.wait_for(1) == ["with a certificate"]
+    untrusted_context = create_tls_context(authority.ca, LocalCA(tmp_path / "others").client())
+    for context in (create_tls_context(authority.ca), untrusted_context):
         with pytest.raises(UnreachableError):
-            await fetch_health(safe.url, 5, context)
+            await fetch_health(tls_node.url, 5, context)
         with pytest.raises((nats.errors.Error, OSError)):
-            await nats_connection(f"tls://127.0.0.1:{daemon.nats_port}", context, bus=ada.id, first=True)
+            await nats_connection(f"tls://127.0.0.1:{daemon.nats_port}", context, bus_id=ada.id, handshake_first=True)
 
 
-def amiss(kind: str, authority: Authority) -> list[str]:
+def invalid_tls_flags(kind: str, authority: LocalCA) -> list[str]:
     day = timedelta(days=1)
     chain, key = authority.server()
     if kind == "readable":
         key.chmod(0o640)
-    nonsense = authority.note("nonsense")
+    garbage = authority.write_private_file("nonsense")
     return {
-        "expired": flags(authority.server("old", lasts=-HOUR)),
-        "early": flags(authority.server("new", begins=day, lasts=2 * day)),
-        "nameless": flags(authority.server("nameless", host=None)),
-        "mismatched": flags((chain, authority.server("other")[1])),
-        "readable": flags((chain, key)),
-        "missing": flags((chain, key.with_name("nothing"))),
-        "no certificate": flags((key, key)),
-        "no key": flags((chain, nonsense)),
-        "no authority": flags((chain, key), "--tls-ca", nonsense),
+        "expired": tls_flags(authority.server("old", expires_in=-HOUR)),
+        "early": tls_flags(authority.server("new", starts_in=day, expires_in=2 * day)),
+        "nameless": tls_flags(authority.server("nameless", host=None)),
+        "mismatched": tls_flags((chain, authority.server("other")[1])),
+        "readable": tls_flags((chain, key)),
+        "missing": tls_flags((chain, key.with_name("nothing"))),
+        "no certificate": tls_flags((key, key)),
+        "no key": tls_flags((chain, garbage)),
+        "no authority": tls_flags((chain, key), "--tls-ca", garbage),
         "half": ["--tls-cert", str(chain)],
         "authority alone": ["--tls-ca", str(authority.ca)],
     }[kind]
 
 
 @pytest.mark.parametrize(
-    ("kind", "said"),
+    ("kind", "message"),
     [
         ("expired", "the certificate has expired ("),
         ("early", "the certificate is not valid before"),
@@ -295,28 +298,24 @@ def amiss(kind: str, authority: Authority) -> list[str]:
         ("authority alone", "requires --tls-cert and --tls-key"),
     ],
 )
-async def test_what_no_client_should_take_is_refused_at_the_start(
-    data_dir: Path, authority: Authority, kind: str, said: str
-) -> None:
-    status, line = await refused(data_dir, *amiss(kind, authority))
+async def test_invalid_tls_files_fail_startup(data_dir: Path, authority: LocalCA, kind: str, message: str) -> None:
+    status, line = await run_until_exit(data_dir, *invalid_tls_flags(kind, authority))
     assert (status, line.count("\n")) == (1, 1)
     assert line.startswith("unibus-membershipd: ")
-    assert said in line
+    assert message in line
 
 
-def what_is_open(daemon: Daemon) -> bytes:
+def exposed_bytes(daemon: Daemon) -> bytes:
     """Return the data directory's contents and both processes' arguments and environments."""
-    files = contents(daemon.data_dir).values()
-    pids = daemon.process.pid, *nats_servers(daemon.data_dir)
+    files = read_tree(daemon.data_dir).values()
+    pids = daemon.process.pid, *nats_server_pids(daemon.data_dir)
     assert len(pids) == 2
     return b"".join(
-        [*files, *(Path(f"/proc/{pid}/{what}").read_bytes() for pid in pids for what in ("cmdline", "environ"))]
+        [*files, *(Path(f"/proc/{pid}/{name}").read_bytes() for pid in pids for name in ("cmdline", "environ"))]
     )
 
 
-async def test_the_key_is_in_no_argument_no_environment_and_no_file_of_ours(
-    start_daemon: StartDaemon, authority: Authority
-) -> None:
-    daemon = await start_daemon(*flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"), launcher=spawn)
+async def test_private_key_is_not_exposed(start_daemon: StartDaemon, authority: LocalCA) -> None:
+    daemon = await start_daemon(*tls_flags(authority.server(), "--nats-ws-bind", "127.0.0.1:0"), launcher=spawn)
     secret = (authority.home / "server.key").read_bytes().splitlines()[1]
-    assert secret not in what_is_open(daemon)
+    assert secret not in exposed_bytes(daemon)

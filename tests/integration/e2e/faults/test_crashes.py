@@ -2,51 +2,56 @@
 
 import asyncio
 
+from tests.support.clients import BusEndpoint, tail
 from tests.support.daemon import Daemon
-from tests.support.load import each_once_and_in_order, post
+from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.node_options import StartDaemon
-from tests.support.people import Place, tail
-from tests.support.processes import kill_nats_server, no_nats_server
+from tests.support.processes import kill_nats_server, wait_nats_server_exit
 from unibus.errors import NotFoundError
 
-TOTAL = 6000
-LONG = 45.0  # seconds
+MESSAGE_COUNT = 6000
+TIMEOUT = 45.0  # seconds
 
 
-async def test_the_daemon_is_killed_under_load_and_started_again(start_daemon: StartDaemon) -> None:
+async def test_daemon_crash_under_load(start_daemon: StartDaemon) -> None:
     daemon: Daemon = await start_daemon()
-    place = Place(daemon.url, daemon.data_dir)
-    binds = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
-    await place.found("bob")
-    async with asyncio.timeout(LONG), place.enter("ada") as ada, place.enter("bob") as bob:
+    endpoint = BusEndpoint(daemon.url, daemon.data_dir)
+    bind_flags = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as reading:
-            sending = asyncio.create_task(post(room, TOTAL))
-            await reading.until(TOTAL // 3)
+        async with tail(await bob.room("ops")) as reader:
+            sender = asyncio.create_task(send_numbered(room, MESSAGE_COUNT))
+            await reader.wait_for(MESSAGE_COUNT // 3)
             await daemon.kill()
-            await no_nats_server(place.data_dir)
-            assert not sending.done()
-            await start_daemon(*binds)
-            acknowledged = await sending
-            await reading.until(TOTAL)
-            each_once_and_in_order(acknowledged, reading)
+            await wait_nats_server_exit(endpoint.data_dir)
+            assert not sender.done()
+            await start_daemon(*bind_flags)
+            acknowledged = await sender
+            await reader.wait_for(MESSAGE_COUNT)
+            assert_delivered_once_in_order(acknowledged, reader)
         assert [user.handle for user in await ada.users()] == ["ada", "bob"]
 
 
-async def test_a_removal_while_the_bus_is_down_holds_when_it_is_back(place: Place) -> None:
-    await place.found("bob", "cyd")
-    async with asyncio.timeout(LONG), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+async def test_removal_during_a_broker_outage_takes_effect(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+    ):
         room = await ada.create_room("ops")
         for name in ("bob", "cyd"):
             await room.add(name)
-        async with tail(await bob.room("ops")) as at_bob, tail(await cyd.room("ops")) as at_cyd:
+        async with tail(await bob.room("ops")) as bob_reader, tail(await cyd.room("ops")) as cyd_reader:
             await room.send("before")
-            assert await at_cyd.until(1) == ["before"]
-            kill_nats_server(place.data_dir)
+            assert await cyd_reader.wait_for(1) == ["before"]
+            kill_nats_server(endpoint.data_dir)
             await room.remove("cyd")
             await room.send("after")
-            assert await at_bob.until(2) == ["before", "after"]
-            ended = await at_cyd.end()
-        assert isinstance(ended, NotFoundError)
-        assert at_cyd.texts == ["before"]
+            assert await bob_reader.wait_for(2) == ["before", "after"]
+            error = await cyd_reader.wait_error()
+        assert isinstance(error, NotFoundError)
+        assert cyd_reader.texts == ["before"]

@@ -12,161 +12,173 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity
+from tests.support.clients import BusEndpoint, tail
 from tests.support.daemon import Daemon
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from tests.support.people import Place, tail
-from tests.support.proxies import ProxiedNode, State, proxied
+from tests.support.proxies import ProxiedNode, ProxyState, proxied_nodes
 from unibus import connect
-from unibus.client._blobs.source import PART
+from unibus.client._blobs.source import PART_SIZE
 from unibus.client.identities.join import join_bus
 from unibus.crypto.invites import read_token
 from unibus.errors import UnreachableError
 
 pytestmark = pytest.mark.slow
 
-LONG = 45.0  # seconds
+TIMEOUT = 45.0  # seconds
 
 
-class Cluster:
+class ProxiedCluster:
     """The proxied nodes, and an endpoint that lists them all."""
 
-    def __init__(self, nodes: list[ProxiedNode], place: Place) -> None:
+    def __init__(self, nodes: list[ProxiedNode], endpoint: BusEndpoint) -> None:
         self.nodes = nodes
-        self.place = place
+        self.endpoint = endpoint
 
     @property
     def urls(self) -> str:
         return ",".join(node.url for node in self.nodes)
 
-    def at(self, url: object) -> ProxiedNode:
+    def node_at(self, url: object) -> ProxiedNode:
         return next(node for node in self.nodes if node.url == str(url).rstrip("/"))
 
 
 @pytest.fixture
-async def cluster(start_daemon: StartDaemon, data_dir: Path) -> AsyncIterator[Cluster]:
+async def cluster(start_daemon: StartDaemon, data_dir: Path) -> AsyncIterator[ProxiedCluster]:
     """Three nodes of a bus with ada and bob."""
     daemon: Daemon = await start_daemon()
-    async with proxied(daemon.http_port, daemon.nats_port, 3) as nodes:
-        found = Cluster(nodes, Place(",".join(node.url for node in nodes), data_dir))
-        await found.place.found("bob")
-        yield found
+    async with proxied_nodes(daemon.http_port, daemon.nats_port, 3) as nodes:
+        instance = ProxiedCluster(nodes, BusEndpoint(",".join(node.url for node in nodes), data_dir))
+        await instance.endpoint.bootstrap("bob")
+        yield instance
 
 
-@pytest.mark.parametrize("state", [State.CUT, State.MUTE])
-async def test_writes_and_reads_go_on_without_the_node_that_served(cluster: Cluster, state: State) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada, cluster.place.enter("bob") as bob:
+@pytest.mark.parametrize("state", [ProxyState.DISCONNECTED, ProxyState.STALLED])
+async def test_fails_over_from_the_current_node(cluster: ProxiedCluster, state: ProxyState) -> None:
+    async with (
+        asyncio.timeout(TIMEOUT),
+        cluster.endpoint.connect_as("ada") as ada,
+        cluster.endpoint.connect_as("bob") as bob,
+    ):
         room = await ada.create_room("ops")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as reading:
+        async with tail(await bob.room("ops")) as reader:
             await room.send("before")
-            await reading.until(1)
-            served = context_of(ada).api.url
-            await cluster.at(served).become(state)
+            await reader.wait_for(1)
+            original = context_of(ada).api.url
+            await cluster.node_at(original).set_state(state)
             await ada.set_role("bob", "admin")
-            assert context_of(ada).api.url != served
+            assert context_of(ada).api.url != original
             await room.send("after")
-            assert await reading.until(2) == ["before", "after"]
-            assert reading.refused == []
-        asked = context_of(ada).api.url
-        await cluster.at(served).become(State.OPEN)
+            assert await reader.wait_for(2) == ["before", "after"]
+            assert reader.rejected == []
+        current_url = context_of(ada).api.url
+        await cluster.node_at(original).set_state(ProxyState.OPEN)
         await ada.users()
-        assert context_of(ada).api.url == asked  # it does not fail back
+        assert context_of(ada).api.url == current_url  # it does not fail back
 
 
-async def test_every_node_is_away_in_turn_and_each_message_comes_once_in_order(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada, cluster.place.enter("bob") as bob:
+async def test_rolling_outage_delivers_once_in_order(cluster: ProxiedCluster) -> None:
+    async with (
+        asyncio.timeout(TIMEOUT),
+        cluster.endpoint.connect_as("ada") as ada,
+        cluster.endpoint.connect_as("bob") as bob,
+    ):
         room = await ada.create_room("ops")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as reading:
-            await reading.until(0)
+        async with tail(await bob.room("ops")) as reader:
+            await reader.wait_for(0)
             for node in [*cluster.nodes, *cluster.nodes]:
-                sent = [room.send_nowait(f"{len(reading.got) + number}") for number in range(20)]
-                await sent[0]
-                await node.become(State.CUT)
-                sent += [room.send_nowait(f"{len(reading.got) + number}") for number in range(20)]
-                await asyncio.gather(*(_wait(one) for one in sent))
-                await node.become(State.OPEN)
+                futures = [room.send_nowait(f"{len(reader.messages) + number}") for number in range(20)]
+                await futures[0]
+                await node.set_state(ProxyState.DISCONNECTED)
+                futures += [room.send_nowait(f"{len(reader.messages) + number}") for number in range(20)]
+                await asyncio.gather(*(_wait(future) for future in futures))
+                await node.set_state(ProxyState.OPEN)
             await room.send("the end")
-            assert len(await reading.until(241)) == 241  # no duplicates
-            assert reading.texts[-1] == "the end"
-            assert reading.positions == sorted(set(reading.positions))
-            assert reading.refused == []
-        async with tail(await bob.room("ops")) as again:
-            await again.until(241)
-            assert again.texts == reading.texts
+            assert len(await reader.wait_for(241)) == 241  # no duplicates
+            assert reader.texts[-1] == "the end"
+            assert reader.positions == sorted(set(reader.positions))
+            assert reader.rejected == []
+        async with tail(await bob.room("ops")) as second_reader:
+            await second_reader.wait_for(241)
+            assert second_reader.texts == reader.texts
 
 
-async def _wait(sent: object) -> None:
-    await sent  # type: ignore[misc]  # a PublishFuture is awaitable but not a coroutine
+async def _wait(future: object) -> None:
+    await future  # type: ignore[misc]  # a PublishFuture is awaitable but not a coroutine
 
 
-async def test_no_operation_fails_while_all_nodes_are_away_for_a_while(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
+async def test_operations_survive_a_brief_total_outage(cluster: ProxiedCluster) -> None:
+    async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         for node in cluster.nodes:
-            await node.become(State.CUT)
-        waiting = [asyncio.create_task(room.add("bob")), asyncio.create_task(_wait(room.send_nowait("meanwhile")))]
-        _, pending = await asyncio.wait(waiting, timeout=1.5)
+            await node.set_state(ProxyState.DISCONNECTED)
+        tasks = [asyncio.create_task(room.add("bob")), asyncio.create_task(_wait(room.send_nowait("meanwhile")))]
+        _, pending = await asyncio.wait(tasks, timeout=1.5)
         assert len(pending) == 2
-        await cluster.nodes[1].become(State.OPEN)
-        await asyncio.gather(*waiting)
+        await cluster.nodes[1].set_state(ProxyState.OPEN)
+        await asyncio.gather(*tasks)
         assert room.members == {"ada": "owner", "bob": "member"}
 
 
-async def test_when_all_stay_away_the_deadline_ends_it_by_name(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), connect(cluster.urls, identity("ada"), timeout=1.0) as ada:
+async def test_total_outage_times_out(cluster: ProxiedCluster) -> None:
+    async with asyncio.timeout(TIMEOUT), connect(cluster.urls, identity("ada"), timeout=1.0) as ada:
         for node in cluster.nodes:
-            await node.become(State.CUT)
-        began = time.monotonic()
+            await node.set_state(ProxyState.DISCONNECTED)
+        started_at = time.monotonic()
         with pytest.raises(UnreachableError, match="cannot reach"):
             await ada.add_user("dan", identity("dan").card())
-        assert time.monotonic() - began > 0.3, "the client should retry before it gives up"
+        assert time.monotonic() - started_at > 0.3, "the client should retry before it gives up"
 
 
-async def test_a_change_whose_answer_was_lost_is_made_once(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
+async def test_change_with_a_lost_response_is_applied_once(cluster: ProxiedCluster) -> None:
+    async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
         before = ada.directory.head.sequence
-        served = cluster.at(context_of(ada).api.url)
-        await served.http.become(State.LOSING)
+        original = cluster.node_at(context_of(ada).api.url)
+        await original.http.set_state(ProxyState.DROP_RESPONSES)
         await ada.add_user("dan", identity("dan").card())
         assert ada.directory.head.sequence == before + 1
         assert "dan" in {user.handle for user in await ada.users()}
-        await served.http.become(State.OPEN)
+        await original.http.set_state(ProxyState.OPEN)
 
 
-async def test_a_node_that_is_silent_on_the_bus_only_is_left_too(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
+async def test_fails_over_when_only_nats_stalls(cluster: ProxiedCluster) -> None:
+    async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.send("before")
-        await cluster.at(context_of(ada).api.url).nats.become(State.MUTE)
+        await cluster.node_at(context_of(ada).api.url).nats.set_state(ProxyState.STALLED)
         await room.send("after")
 
 
-async def test_a_blob_goes_on_at_another_node(cluster: Cluster, tmp_path: Path) -> None:
+async def test_blob_transfer_fails_over(cluster: ProxiedCluster, tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
-    source.write_bytes(os.urandom(3 * PART))
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
+    source.write_bytes(os.urandom(3 * PART_SIZE))
+    async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
-        cutting: list[asyncio.Task[None]] = []
+        disconnects: list[asyncio.Task[None]] = []
 
-        def cut_once(done: int, _all: int) -> None:
-            if done and not cutting:
-                cutting.append(asyncio.create_task(cluster.at(context_of(ada).api.url).http.become(State.CUT)))
+        def disconnect_once(done: int, _total: int) -> None:
+            if done and not disconnects:
+                disconnects.append(
+                    asyncio.create_task(
+                        cluster.node_at(context_of(ada).api.url).http.set_state(ProxyState.DISCONNECTED)
+                    )
+                )
 
-        blob = await room.put_blob(source, "source", progress=cut_once)
-        await cutting[0]
-        assert (await room.get_blob(blob, target)).size == 3 * PART
+        blob = await room.put_blob(source, "source", progress=disconnect_once)
+        await disconnects[0]
+        assert (await room.get_blob(blob, target)).size == 3 * PART_SIZE
         assert target.read_bytes() == source.read_bytes()
-        await cluster.at(context_of(ada).api.url).http.become(State.LOSING)
+        await cluster.node_at(context_of(ada).api.url).http.set_state(ProxyState.DROP_RESPONSES)
         await room.delete_blob(blob)  # the response is lost, so the retry must accept "not found"
         assert await room.blobs() == []
 
 
-async def test_an_invite_names_all_nodes_and_is_good_while_one_is_there(cluster: Cluster) -> None:
-    async with asyncio.timeout(LONG), cluster.place.enter("ada") as ada:
+async def test_invite_works_while_any_node_is_up(cluster: ProxiedCluster) -> None:
+    async with asyncio.timeout(TIMEOUT), cluster.endpoint.connect_as("ada") as ada:
         token = read_token((await ada.invite(handle="dan")).text)
         assert token.url == cluster.urls
-        await cluster.nodes[0].become(State.CUT)
-        await cluster.nodes[1].http.become(State.LOSING)
+        await cluster.nodes[0].set_state(ProxyState.DISCONNECTED)
+        await cluster.nodes[1].http.set_state(ProxyState.DROP_RESPONSES)
         assert await join_bus(token, identity("dan"), None) == "dan"

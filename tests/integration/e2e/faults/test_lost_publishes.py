@@ -7,11 +7,11 @@ from itertools import pairwise
 
 import pytest
 
-from tests.integration.e2e.faults.frame_proxy import Fate, meddled
+from tests.integration.e2e.faults.frame_proxy import FrameAction, intercept_frames
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, new_sealer
-from tests.support.people import WAIT, Place, tail
 from unibus import Room
-from unibus.client._sending.outbox import REMEMBERED, Outbox
+from unibus.client._sending.outbox import RETRY_WINDOW_MS, Outbox
 from unibus.client._sending.sealer import unix_ms
 from unibus.client.messages import Position
 from unibus.errors import (
@@ -28,13 +28,13 @@ FRAMES = 12
 BODY = "." * 500_000  # so that each message is a frame
 
 
-async def post_all(room: Room) -> list[Position]:
+async def send_all(room: Room) -> list[Position]:
     """Queue all messages at once; each fills a frame."""
-    return [await one for one in [room.send_nowait(f"{number:02} {BODY}") for number in range(FRAMES)]]
+    return [await future for future in [room.send_nowait(f"{number:02} {BODY}") for number in range(FRAMES)]]
 
 
 @pytest.mark.parametrize(
-    ("kind", "which"),
+    ("kind", "indexes"),
     [
         ("reject", {0}),
         ("reject", {FRAMES - 1}),
@@ -45,41 +45,43 @@ async def post_all(room: Room) -> list[Position]:
     ],
     ids=str,
 )
-async def test_each_message_is_stored_once_and_in_order(node: tuple[Node, Place], kind: Fate, which: set[int]) -> None:
-    running, place = node
-    await place.found("bob")
+async def test_each_message_is_stored_once_and_in_order(
+    node: tuple[Node, BusEndpoint], kind: FrameAction, indexes: set[int]
+) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap("bob")
 
-    def fate(number: int) -> Fate:
-        return kind if number in which else "pass"
+    def action(number: int) -> FrameAction:
+        return kind if number in indexes else "pass"
 
     async with (
-        asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, fate) as (url, meddler),
-        Place(url, place.data_dir).enter("ada") as ada,
-        place.enter("bob") as bob,
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(server.http_port, server.broker.client_port, action) as (url, proxy),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
     ):
         room = await ada.create_room("ops")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as reading:
-            acknowledged = await post_all(room)
-            assert meddler.frames >= FRAMES + len(which)
+        async with tail(await bob.room("ops")) as reader:
+            acknowledged = await send_all(room)
+            assert proxy.frames >= FRAMES + len(indexes)
             after = await room.send("after it")
-            await reading.until(FRAMES + 1)
-            assert [text[:2] for text in reading.texts] == [f"{n:02}" for n in range(FRAMES)] + ["af"]
-            assert reading.positions == [*acknowledged, after]
-            assert reading.refused == []
+            await reader.wait_for(FRAMES + 1)
+            assert [text[:2] for text in reader.texts] == [f"{n:02}" for n in range(FRAMES)] + ["af"]
+            assert reader.positions == [*acknowledged, after]
+            assert reader.rejected == []
 
 
 def rejection(code: int, **details: object) -> bytes:
     return json.dumps({"error": {"code": code, "description": "the limit is 7", **details}}).encode()
 
 
-async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tuple[Node, Place]) -> None:
-    running, place = node
-    await place.found()
+async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap()
     attempts: list[float] = []
 
-    def fate(number: int) -> Fate:
+    def action(number: int) -> FrameAction:
         attempts.append(time.monotonic())
         if number >= 2:
             return "pass"
@@ -87,106 +89,115 @@ async def test_rate_limited_frame_is_retried_after_the_requested_delay(node: tup
         return rejection(429, type="rate-limited", retry_after=0.4)
 
     async with (
-        asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, fate) as (url, _),
-        Place(url, place.data_dir).enter("ada") as ada,
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(server.http_port, server.broker.client_port, action) as (url, _),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
     ):
         room = await ada.create_room("ops")
         await room.send("first")
-        async with tail(room) as reading:
-            assert await reading.until(3) == ["first", "queued 0", "queued 1"]
+        async with tail(room) as reader:
+            assert await reader.wait_for(3) == ["first", "queued 0", "queued 1"]
         assert all(later - earlier > 0.39 for earlier, later in pairwise(attempts[:3]))
 
 
-async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, Place]) -> None:
-    running, place = node
-    await place.found()
-    cases: list[tuple[list[Fate], type[UnibusError], str]] = [
+async def test_rejections_name_the_limit_and_leave_no_gap(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap()
+    cases: list[tuple[list[FrameAction], type[UnibusError], str]] = [
         ([rejection(403)], ForbiddenError, "the limit is 7$"),
         ([rejection(413)], TooLargeError, "the limit is 7$"),
         ([rejection(507)], QuotaExceededError, "the limit is 7$"),
         ([rejection(503), rejection(507)], QuotaExceededError, "earlier attempt may have been stored"),
         ([rejection(429, type="rate-limited", retry_after=10)], RateLimitedError, "the limit is 7$"),
     ]
-    fates: list[Fate] = []
+    actions: list[FrameAction] = []
     async with (
-        asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, lambda _: fates.pop(0) if fates else "pass") as (url, _),
-        Place(url, place.data_dir).enter("ada") as ada,
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(
+            server.http_port, server.broker.client_port, lambda _: actions.pop(0) if actions else "pass"
+        ) as (url, _),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
     ):
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=3)
+        outbox = Outbox(context_of(ada).connections, room.id, ada.user, sealer.prepare, sealer.reset_session, timeout=3)
         try:
             for replies, error, message in cases:
-                fates.extend(replies)
+                actions.extend(replies)
                 with pytest.raises(error, match=message):
-                    await outbox.post(b"rejected")
-                await outbox.post(b"stored")
+                    await outbox.enqueue(b"rejected")
+                await outbox.enqueue(b"stored")
         finally:
             await outbox.close()
-        async with tail(room) as reading:
-            assert await reading.until(len(cases)) == ["stored"] * len(cases)
-            assert reading.refused == []
+        async with tail(room) as reader:
+            assert await reader.wait_for(len(cases)) == ["stored"] * len(cases)
+            assert reader.rejected == []
 
 
-async def test_what_failed_for_good_is_not_missing(node: tuple[Node, Place]) -> None:
-    running, place = node
-    await place.found("bob")
-    losing = True
+async def test_failed_send_is_not_reported_as_a_gap(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap("bob")
+    drop_frames = True
     async with (
-        asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, lambda _: "drop" if losing else "pass") as (url, _),
-        Place(url, place.data_dir).enter("ada") as ada,
-        place.enter("bob") as bob,
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(server.http_port, server.broker.client_port, lambda _: "drop" if drop_frames else "pass") as (
+            url,
+            _,
+        ),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
     ):
         room = await ada.create_room("ops")
         await room.add("bob")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, deadline=0.5)
+        outbox = Outbox(
+            context_of(ada).connections, room.id, ada.user, sealer.prepare, sealer.reset_session, timeout=0.5
+        )
         try:
-            for failing in (True, False, True, False):
-                losing = failing
-                sent = outbox.post(b"lost" if failing else b"stored")
-                if failing:
+            for should_fail in (True, False, True, False):
+                drop_frames = should_fail
+                future = outbox.enqueue(b"lost" if should_fail else b"stored")
+                if should_fail:
                     with pytest.raises(BrokerUnavailableError, match="not acknowledged but may be stored"):
-                        await sent
+                        await future
                 else:
-                    await sent
+                    await future
         finally:
             await outbox.close()
-        async with tail(await bob.room("ops")) as reading:
-            assert await reading.until(2) == ["stored", "stored"]
-            assert reading.refused == []
+        async with tail(await bob.room("ops")) as reader:
+            assert await reader.wait_for(2) == ["stored", "stored"]
+            assert reader.rejected == []
 
 
-async def test_what_the_bus_may_have_forgotten_is_not_sent_again(node: tuple[Node, Place]) -> None:
+async def test_frame_is_not_retried_after_the_deduplication_window(node: tuple[Node, BusEndpoint]) -> None:
     """A laptop suspends before the acknowledgement arrives. A retry after it resumes could store a duplicate."""
-    running, place = node
-    await place.found()
+    server, endpoint = node
+    await endpoint.bootstrap()
     now = unix_ms()
-    fates: list[Fate] = ["drop-ack"]
+    actions: list[FrameAction] = ["drop-ack"]
 
-    def fate(_number: int) -> Fate:
+    def action(_number: int) -> FrameAction:
         nonlocal now
-        now += REMEMBERED + 1  # suspend as soon as the frame is sent
-        return fates.pop() if fates else "pass"
+        now += RETRY_WINDOW_MS + 1  # suspend as soon as the frame is sent
+        return actions.pop() if actions else "pass"
 
     async with (
-        asyncio.timeout(WAIT),
-        meddled(running.http_port, running.bus.client_port, fate) as (url, meddler),
-        Place(url, place.data_dir).enter("ada") as ada,
+        asyncio.timeout(TIMEOUT),
+        intercept_frames(server.http_port, server.broker.client_port, action) as (url, proxy),
+        BusEndpoint(url, endpoint.data_dir).connect_as("ada") as ada,
     ):
         room = await ada.create_room("ops")
         sealer = new_sealer(ada, room)
-        outbox = Outbox(context_of(ada).link, room.id, ada.user, sealer.ready, sealer.abandon, clock=lambda: now)
+        outbox = Outbox(
+            context_of(ada).connections, room.id, ada.user, sealer.prepare, sealer.reset_session, clock=lambda: now
+        )
         try:
             with pytest.raises(BrokerUnavailableError, match="not acknowledged but may be stored"):
-                await outbox.post(b"before")
-            assert meddler.frames == 1
-            await outbox.post(b"after")
+                await outbox.enqueue(b"before")
+            assert proxy.frames == 1
+            await outbox.enqueue(b"after")
         finally:
             await outbox.close()
-        async with tail(room) as reading:
-            assert await reading.until(2) == ["before", "after"]
-            assert reading.refused == []
+        async with tail(room) as reader:
+            assert await reader.wait_for(2) == ["before", "after"]
+            assert reader.rejected == []

@@ -6,52 +6,59 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders import identity, user
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from tests.support.people import WAIT, Place, tail
 from tests.support.processes import kill_nats_server
 from unibus.errors import UnknownUserError
 from unibus.model.bodies import History
 
 
 @pytest.mark.parametrize(
-    ("history", "seen"),
+    ("history", "expected"),
     [("shared", ["one", "two", "three", "four"]), ("since-join", ["three", "four"])],
 )
-async def test_a_late_joiner_sees_what_the_policy_says(place: Place, history: History, seen: list[str]) -> None:
-    await place.found("bob", "cyd")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+async def test_late_joiner_sees_history_according_to_policy(
+    endpoint: BusEndpoint, history: History, expected: list[str]
+) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+    ):
         room = await ada.create_room("ops", history)
         await room.add("cyd")
         await room.send("one")
         await room.rotate()
         await (await cyd.room("ops")).send("two")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as at_bob, tail(await cyd.room("ops")) as at_cyd:
+        async with tail(await bob.room("ops")) as bob_reader, tail(await cyd.room("ops")) as cyd_reader:
             await room.send("three")
-            assert await at_cyd.until(3) == ["one", "two", "three"]
+            assert await cyd_reader.wait_for(3) == ["one", "two", "three"]
             await room.remove("cyd")
             await room.send("four")
-            assert await at_bob.until(len(seen)) == seen
-            assert at_cyd.texts == ["one", "two", "three"]
-        assert at_bob.refused == []
+            assert await bob_reader.wait_for(len(expected)) == expected
+            assert cyd_reader.texts == ["one", "two", "three"]
+        assert bob_reader.rejected == []
 
 
-async def test_who_comes_back_into_a_shared_room_reads_what_was_said_meanwhile(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_rejoining_a_shared_room_reveals_missed_messages(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         await room.remove("bob")
         await room.send("meanwhile")
         await room.add("bob")
-        async with tail(await bob.room("ops")) as at_bob:
-            assert await at_bob.until(1) == ["meanwhile"]
+        async with tail(await bob.room("ops")) as bob_reader:
+            assert await bob_reader.wait_for(1) == ["meanwhile"]
 
 
-async def test_who_comes_back_into_a_since_join_room_does_not(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_rejoining_a_since_join_room_hides_missed_messages(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops", "since-join")
         await room.add("bob")
         await room.send("before")
@@ -59,86 +66,95 @@ async def test_who_comes_back_into_a_since_join_room_does_not(place: Place) -> N
         await room.send("meanwhile")
         await room.add("bob")
         await room.send("after")
-        async with tail(await bob.room("ops")) as at_bob:
-            assert await at_bob.until(2) == ["before", "after"]
+        async with tail(await bob.room("ops")) as bob_reader:
+            assert await bob_reader.wait_for(2) == ["before", "after"]
 
 
-async def test_a_revocation_ends_everything_and_every_room_changes_its_key_first(place: Place) -> None:
-    await place.found("bob", "cyd")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+async def test_revocation_removes_access_and_rotates_every_room_key(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+    ):
         rooms = [await ada.create_room(name) for name in ("ops", "plans")]
         for room in rooms:
             await room.add("bob")
             await room.add("cyd")
-        at_cyd = [await cyd.room(name) for name in ("ops", "plans")]
-        at_bob = [await bob.room(name) for name in ("ops", "plans")]
-        async with tail(at_cyd[0]) as one, tail(at_cyd[1]) as two, tail(at_bob[0]) as bobs:
+        cyd_rooms = [await cyd.room(name) for name in ("ops", "plans")]
+        bob_rooms = [await bob.room(name) for name in ("ops", "plans")]
+        async with (
+            tail(cyd_rooms[0]) as ops_reader,
+            tail(cyd_rooms[1]) as plans_reader,
+            tail(bob_rooms[0]) as bob_reader,
+        ):
             await rooms[0].send("all three")
-            assert await one.until(1) == await bobs.until(1) == ["all three"]
-            live = await context_of(cyd).link.connection()
+            assert await ops_reader.wait_for(1) == await bob_reader.wait_for(1) == ["all three"]
+            connection = await context_of(cyd).connections.acquire()
             await ada.revoke_user("cyd")
-            await asyncio.wait_for(live.gone.wait(), 5)
-            assert isinstance(await one.end(), UnknownUserError)
-            assert isinstance(await two.end(), UnknownUserError)
+            await asyncio.wait_for(connection.closed.wait(), 5)
+            assert isinstance(await ops_reader.wait_error(), UnknownUserError)
+            assert isinstance(await plans_reader.wait_error(), UnknownUserError)
             with pytest.raises(UnknownUserError):
-                await at_cyd[0].send("still here")
+                await cyd_rooms[0].send("still here")
             with pytest.raises(UnknownUserError):
-                await context_of(cyd).link.connection()
+                await context_of(cyd).connections.acquire()
             with pytest.raises(UnknownUserError):
                 await cyd.users()
             # The first sender rotates the key, even if they are not an owner.
             await rooms[0].send("two of us")
-            await at_bob[1].send("here too")
-            assert await bobs.until(2) == ["all three", "two of us"]
+            await bob_rooms[1].send("here too")
+            assert await bob_reader.wait_for(2) == ["all three", "two of us"]
         for room in (await ada.room("ops"), await ada.room("plans")):
             assert room.state.epoch.number == 2
             assert user("cyd") not in room.state.holders()
             assert room.members == {"ada": "owner", "bob": "member"}
-        assert bobs.refused == []
+        assert bob_reader.rejected == []
     with pytest.raises(UnknownUserError):
-        async with place.enter("cyd"):
+        async with endpoint.connect_as("cyd"):
             pytest.fail("a revoked user connected")
 
 
-async def test_an_identity_that_was_revoked_stays_so_and_its_handle_is_free(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+async def test_revocation_frees_the_handle(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         await ada.revoke_user("bob")
         await ada.add_user("bob", identity("robert").card())
-        assert [(found.handle, found.user) for found in await ada.users()] == [
+        assert [(entry.handle, entry.user) for entry in await ada.users()] == [
             ("ada", user("ada")),
             ("bob", user("robert")),
         ]
 
 
-async def test_reading_what_is_stored_ends_though_others_write_on(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_no_follow_finishes_despite_concurrent_writes(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
-        stored = [await room.send(str(number)) for number in range(100)]
+        positions = [await room.send(str(number)) for number in range(100)]
 
-        async def write_on() -> None:
+        async def write_forever() -> None:
             while True:
                 await room.send("more")
 
-        writing = asyncio.create_task(write_on())
+        writer = asyncio.create_task(write_forever())
         try:
-            theirs = await bob.room("ops")
-            got = [message async for message in theirs.messages("start", follow=False)]
-            assert [message.position for message in got[:100]] == stored
-            assert {message.text for message in got[100:]} <= {"more"}
+            bob_room = await bob.room("ops")
+            received = [message async for message in bob_room.messages("start", follow=False)]
+            assert [message.position for message in received[:100]] == positions
+            assert {message.text for message in received[100:]} <= {"more"}
         finally:
-            writing.cancel()
-            await asyncio.wait([writing])
-        rest = [message async for message in theirs.messages(got[-1].position, follow=False)]
+            writer.cancel()
+            await asyncio.wait([writer])
+        rest = [message async for message in bob_room.messages(received[-1].position, follow=False)]
         assert {message.text for message in rest} == {"more"}
-        assert [message async for message in theirs.messages(rest[-1].position, follow=False)] == []
+        assert [message async for message in bob_room.messages(rest[-1].position, follow=False)] == []
 
 
-async def test_reading_what_is_stored_ends_in_an_empty_room(place: Place) -> None:
-    await place.found()
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+async def test_no_follow_finishes_in_an_empty_room(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         assert [message async for message in room.messages("start", follow=False)] == []
         await room.send("one")
@@ -146,20 +162,18 @@ async def test_reading_what_is_stored_ends_in_an_empty_room(place: Place) -> Non
         assert [message.text async for message in room.messages("start", follow=False)] == ["one"]
 
 
-async def test_reading_what_is_stored_goes_on_over_a_new_connection_and_then_ends(
-    start_daemon: StartDaemon, data_dir: Path
-) -> None:
+async def test_no_follow_resumes_after_a_reconnect(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    place = Place(daemon.url, data_dir)
-    await place.found()
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         texts = [f"{number} {'x' * 200_000}" for number in range(60)]  # more than the flow control window
         for text in texts:
             await room.send(text)
-        got: list[str] = []
+        received: list[str] = []
         async for message in room.messages("start", follow=False):
-            if not got:
+            if not received:
                 kill_nats_server(data_dir)
-            got.append(message.text)
-        assert got == texts
+            received.append(message.text)
+        assert received == texts

@@ -10,9 +10,9 @@ import nats.errors
 import pytest
 
 from tests.support.builders import identity, user
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from tests.support.people import WAIT, Place, tail
 from unibus.client.identities.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken, read_token
@@ -31,9 +31,9 @@ from unibus.errors import (
 from unibus.server.daemon.node import Node
 
 
-async def test_an_invite_lets_one_newcomer_in_once(place: Place, tmp_path: Path) -> None:
-    await place.found()
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+async def test_invite_is_single_use(endpoint: BusEndpoint, tmp_path: Path) -> None:
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         token = read_token((await ada.invite()).text)
         assert await join_bus(token, identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
         with pytest.raises(InviteUsedError, match="someone else has used this invite"):
@@ -41,41 +41,41 @@ async def test_an_invite_lets_one_newcomer_in_once(place: Place, tmp_path: Path)
         with pytest.raises(InviteUsedError):
             await join_bus(token, identity("ada"), "ada")
         assert await join_bus(token, identity("zoe"), "zoe", state=tmp_path / "zoe.state") == "zoe"
-        async with place.enter("zoe", tmp_path / "zoe.state") as zoe:
-            assert [found.handle for found in await zoe.users()] == ["ada", "zoe"]
-            assert zoe.directory.invites[token.key.public].used == user("zoe")
-    assert b64u(token.key.seed).encode() not in place.bytes_on_disk()
+        async with endpoint.connect_as("zoe", tmp_path / "zoe.state") as zoe:
+            assert [entry.handle for entry in await zoe.users()] == ["ada", "zoe"]
+            assert zoe.directory.invites[token.key.public].used_by == user("zoe")
+    assert b64u(token.key.seed).encode() not in endpoint.bytes_on_disk()
 
 
-async def test_invites_that_cannot_be_used_are_told_apart(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_unusable_invites_raise_distinct_errors(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         with pytest.raises(ForbiddenError):
             await bob.invite()
 
-        async def refused(token: InviteToken, error: type[UnibusError], handle: str | None = "zoe") -> None:
+        async def assert_rejected(token: InviteToken, error: type[UnibusError], handle: str | None = "zoe") -> None:
             with pytest.raises(error):
                 await join_bus(token, identity("zoe"), handle)
 
         withdrawn = await ada.invite()
         await ada.withdraw_invite(withdrawn.key.public)
-        await refused(withdrawn, InviteRevokedError)
+        await assert_rejected(withdrawn, InviteRevokedError)
         expired = await ada.invite(ttl=1)
         await asyncio.sleep(2.1)
-        await refused(expired, InviteExpiredError)
-        await refused(InviteToken(ada.id, identity("eve").signing, place.url), InviteUnknownError)
-        good = await ada.invite()
-        await refused(InviteToken(b64u(bytes(32)), good.key, place.url), WrongBusError)
-        await refused(good, ConstraintError, "bob")
-        await refused(good, InvalidInputError, None)
-        named = await ada.invite(handle="zoe", role="admin")
-        assert await join_bus(named, identity("zoe"), "somebody-else") == "zoe"
+        await assert_rejected(expired, InviteExpiredError)
+        await assert_rejected(InviteToken(ada.id, identity("eve").signing, endpoint.url), InviteUnknownError)
+        valid_invite = await ada.invite()
+        await assert_rejected(InviteToken(b64u(bytes(32)), valid_invite.key, endpoint.url), WrongBusError)
+        await assert_rejected(valid_invite, ConstraintError, "bob")
+        await assert_rejected(valid_invite, InvalidInputError, None)
+        named_invite = await ada.invite(handle="zoe", role="admin")
+        assert await join_bus(named_invite, identity("zoe"), "somebody-else") == "zoe"
         assert (await context_of(ada).replica.sync_directory()).is_admin(user("zoe"))
 
 
-async def test_an_invite_ends_with_its_inviters_office(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_demoting_an_admin_revokes_their_invites(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         await ada.set_role("bob", "admin")
         await context_of(bob).replica.sync_directory()
         token = await bob.invite()
@@ -84,9 +84,9 @@ async def test_an_invite_ends_with_its_inviters_office(place: Place) -> None:
             await join_bus(token, identity("zoe"), "zoe")
 
 
-async def test_roles_and_handles_change(place: Place) -> None:
-    await place.found("bob", "cyd")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_roles_and_handles_change(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         with pytest.raises(ConstraintError, match="last admin"):
             await ada.set_role("ada", "member")
         with pytest.raises(ForbiddenError):
@@ -95,99 +95,109 @@ async def test_roles_and_handles_change(place: Place) -> None:
             await bob.rename_user("bob", "ada")
         await bob.rename_user("bob", "robert")
         await ada.rename_user("cyd", "bob")
-        assert [(found.handle, found.user) for found in await ada.users()] == [
+        assert [(entry.handle, entry.user) for entry in await ada.users()] == [
             ("ada", user("ada")),
             ("bob", user("cyd")),
             ("robert", user("bob")),
         ]
 
 
-async def test_a_reader_who_becomes_a_member_writes_and_one_who_is_demoted_stops_at_once(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_room_role_changes_apply_immediately(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob", "reader")
-        hers = await bob.room("ops")
-        async with tail(hers) as at_bob:
+        bob_room = await bob.room("ops")
+        async with tail(bob_room) as bob_reader:
             await room.send("one")
-            assert await at_bob.until(1) == ["one"]
+            assert await bob_reader.wait_for(1) == ["one"]
             with pytest.raises(ForbiddenError, match="reader"):
-                await hers.send("may i")
+                await bob_room.send("may i")
             await room.set_role("bob", "member")
-            await hers.send("now i may")
-            live = await context_of(bob).link.connection(room.id)
+            await bob_room.send("now i may")
+            connection = await context_of(bob).connections.acquire(room.id)
             await room.set_role("bob", "reader")
-            await asyncio.wait_for(live.gone.wait(), 5)
+            await asyncio.wait_for(connection.closed.wait(), 5)
             with pytest.raises(ForbiddenError, match="reader"):
-                await hers.send("still?")
+                await bob_room.send("still?")
             await room.send("two")
-            assert await at_bob.until(3) == ["one", "now i may", "two"]
+            assert await bob_reader.wait_for(3) == ["one", "now i may", "two"]
 
 
-async def test_who_leaves_is_out_and_the_key_changes_before_the_next_message(place: Place) -> None:
-    await place.found("bob", "cyd")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+async def test_leaving_rotates_the_key_before_the_next_message(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+    ):
         room = await ada.create_room("ops")
         await room.add("bob")
         await room.add("cyd")
-        bobs, cyds = await bob.room("ops"), await cyd.room("ops")
-        await cyds.leave()
+        bob_room, cyd_room = await bob.room("ops"), await cyd.room("ops")
+        await cyd_room.leave()
         with pytest.raises(NotFoundError):
-            await cyds.send("goodbye")
-        await bobs.send("cyd has left")
-        assert bobs.state.epoch.number == 2
-        assert bobs.state.holders() == {user("ada"), user("bob")}
-        async with tail(room) as at_ada:
-            assert await at_ada.until(1) == ["cyd has left"]
-            assert at_ada.refused == []
-        for going in (room.leave(), room.remove("ada")):
+            await cyd_room.send("goodbye")
+        await bob_room.send("cyd has left")
+        assert bob_room.state.epoch.number == 2
+        assert bob_room.state.holders() == {user("ada"), user("bob")}
+        async with tail(room) as ada_reader:
+            assert await ada_reader.wait_for(1) == ["cyd has left"]
+            assert ada_reader.rejected == []
+        for attempt in (room.leave(), room.remove("ada")):
             with pytest.raises(ConstraintError, match="successor"):
-                await going
+                await attempt
         await room.leave("bob")
         await context_of(bob).replica.sync_room(room.id)
-        assert bobs.members == {"bob": "owner"}
+        assert bob_room.members == {"bob": "owner"}
 
 
-async def test_a_room_that_lost_its_owner_with_the_bus_can_be_taken_over_by_a_member(place: Place) -> None:
-    await place.found("bob", "cyd", "dan")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("cyd") as cyd:
+async def test_member_can_take_over_from_a_revoked_owner(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd", "dan")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+    ):
         room = await bob.create_room("ops")
         await room.add("cyd")
         await room.add("dan", "reader")
-        cyds = await cyd.room("ops")
+        cyd_room = await cyd.room("ops")
         with pytest.raises(ForbiddenError):
-            await cyds.set_role("cyd", "owner")
+            await cyd_room.set_role("cyd", "owner")
         await ada.revoke_user("bob")
         await context_of(cyd).replica.sync_directory()
         with pytest.raises(ForbiddenError):
-            await cyds.set_role("dan", "member")
-        await cyds.set_role("cyd", "owner")
-        await cyds.remove("dan")
-        assert cyds.members == {"cyd": "owner"}
+            await cyd_room.set_role("dan", "member")
+        await cyd_room.set_role("cyd", "owner")
+        await cyd_room.remove("dan")
+        assert cyd_room.members == {"cyd": "owner"}
 
 
-async def test_an_archived_room_is_read_and_not_written(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_archived_room_is_read_only(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
-        bobs = await bob.room("ops")
-        await bobs.send("before")
-        live = await context_of(bob).link.connection(room.id)
+        bob_room = await bob.room("ops")
+        await bob_room.send("before")
+        connection = await context_of(bob).connections.acquire(room.id)
         await room.archive()
-        await asyncio.wait_for(live.gone.wait(), 5)
-        for closed in (room, bobs):
+        await asyncio.wait_for(connection.closed.wait(), 5)
+        for archived_room in (room, bob_room):
             with pytest.raises(ForbiddenError, match="archived"):
-                await closed.send("after")
+                await archived_room.send("after")
             with pytest.raises(ConstraintError, match="archived"):
-                await closed.rotate()
-        async with tail(bobs) as at_bob:
-            assert await at_bob.until(1) == ["before"]
+                await archived_room.rotate()
+        async with tail(bob_room) as bob_reader:
+            assert await bob_reader.wait_for(1) == ["before"]
 
 
-async def test_what_a_room_keeps_is_enforced_on_the_bus(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_retention_is_enforced(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         for number in range(4):
@@ -195,27 +205,27 @@ async def test_what_a_room_keeps_is_enforced_on_the_bus(place: Place) -> None:
         with pytest.raises(ForbiddenError):
             await (await bob.room("ops")).set_retention(max_age=None, max_bytes=70_000)
         await room.set_retention(max_age=None, max_bytes=70_000)
-        async with tail(await bob.room("ops")) as at_bob:
-            assert [text[0] for text in await at_bob.until(2)] == ["2", "3"]
+        async with tail(await bob.room("ops")) as bob_reader:
+            assert [text[0] for text in await bob_reader.wait_for(2)] == ["2", "3"]
 
 
-async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node: tuple[Node, Place]) -> None:
-    running, place = node
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         with pytest.raises(ForbiddenError):
             await bob.rename_user("ada", "eve")
         with pytest.raises(NotFoundError):
             await context_of(bob).replica.sync_room(room.id)
         with pytest.raises(ForbiddenError):
-            await context_of(bob).api.audit(0, 0)
-        waiting = asyncio.create_task(context_of(ada).api.audit((await _settled(running)), 20))
+            await context_of(bob).api.get_audit_log(0, 0)
+        long_poll = asyncio.create_task(context_of(ada).api.get_audit_log((await _flush_audit_log(server)), 20))
         await room.rename("operations")
-        assert [entry.action for entry in (await waiting).entries] == ["room.rename"]
-        trail = (await context_of(ada).api.audit(0, 0)).entries
-    seen = [(entry.actor, entry.action, entry.outcome, entry.facts.get("code")) for entry in trail]
-    assert seen == [
+        assert [entry.action for entry in (await long_poll).entries] == ["room.rename"]
+        audit_log = (await context_of(ada).api.get_audit_log(0, 0)).entries
+    entries = [(entry.actor, entry.action, entry.outcome, entry.facts.get("code")) for entry in audit_log]
+    assert entries == [
         (user("ada"), "bus.create", "ok", None),
         (user("ada"), "user.admit", "ok", None),
         (user("ada"), "room.create", "ok", None),
@@ -224,64 +234,66 @@ async def test_the_trail_says_who_did_what_from_where_and_what_was_refused(node:
         (user("bob"), "GET /v1/audit", "refused", "forbidden"),
         (user("ada"), "room.rename", "ok", None),
     ]
-    assert [entry.number for entry in trail] == list(range(1, 8))
-    assert {entry.origin for entry in trail} == {"127.0.0.1"}
+    assert [entry.number for entry in audit_log] == list(range(1, 8))
+    assert {entry.origin for entry in audit_log} == {"127.0.0.1"}
 
 
-async def _settled(node: Node) -> int:
+async def _flush_audit_log(node: Node) -> int:
     """Write pending audit entries and return the number of the last one."""
     await node.state.audit.close()
     return len(await node.state.audit.read(0, 1000))
 
 
-async def test_no_secret_and_no_message_is_in_any_log(start_daemon: StartDaemon, data_dir: Path) -> None:
+async def test_logs_contain_no_secrets_or_messages(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
-    place = Place(daemon.url, data_dir)
-    bootstrap = place.token
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+    endpoint = BusEndpoint(daemon.url, data_dir)
+    bootstrap_token = endpoint.token
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         invite = await ada.invite()
         await join_bus(invite, identity("zoe"), "zoe")
         await room.send("the quick brown fox")
-        keys = [await context_of(ada).keyring.key(room.state, number) for number in room.state.epochs]
-        async with tail(await bob.room("ops")) as at_bob:
-            await at_bob.until(1)
-        trail = "\n".join(entry.model_dump_json() for entry in (await context_of(ada).api.audit(0, 0)).entries)
+        keys = [await context_of(ada).keyring.get_key(room.state, number) for number in room.state.epochs]
+        async with tail(await bob.room("ops")) as bob_reader:
+            await bob_reader.wait_for(1)
+        audit_log = "\n".join(
+            entry.model_dump_json() for entry in (await context_of(ada).api.get_audit_log(0, 0)).entries
+        )
     await daemon.stop()
-    logged = trail + "\n".join(map(str, daemon.log))
-    assert room.id in logged  # control: the search finds non-secret values
-    secrets = [bootstrap, invite.text, b64u(invite.key.seed), "quick brown", *(b64u(key) for key in keys)]
+    log_text = audit_log + "\n".join(map(str, daemon.log))
+    assert room.id in log_text  # control: the search finds non-secret values
+    secrets = [bootstrap_token, invite.text, b64u(invite.key.seed), "quick brown", *(b64u(key) for key in keys)]
     secrets += [identity(name).seed for name in ("ada", "bob", "zoe")]
-    assert [secret for secret in secrets if secret in logged] == []
+    assert [secret for secret in secrets if secret in log_text] == []
 
 
-async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[Node, Place]) -> None:
-    running, place = node
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node, BusEndpoint]) -> None:
+    server, endpoint = node
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.send("counted")
         login = identity("eve").nats_login(ada.id)
-        stranger = nats.aio.client.Client()
+        unknown_client = nats.aio.client.Client()
         with pytest.raises(nats.errors.Error):
-            await stranger.connect(
-                f"nats://127.0.0.1:{running.bus.client_port}",
+            await unknown_client.connect(
+                f"nats://127.0.0.1:{server.broker.client_port}",
                 nkeys_seed_str=login.seed,
                 token=login.token(),
                 allow_reconnect=False,
                 max_reconnect_attempts=1,
             )
-        await asyncio.wait_for(stranger.close(), 5)  # a failed connect leaves its socket open
-        await _settled(running)
-        last = (await context_of(ada).api.audit(0, 0)).entries[-1]
+        await asyncio.wait_for(unknown_client.close(), 5)  # a failed connect leaves its socket open
+        await _flush_audit_log(server)
+        last = (await context_of(ada).api.get_audit_log(0, 0)).entries[-1]
         assert (last.action, last.outcome, last.actor) == ("bus.connect", "refused", user("eve"))
         assert last.facts["code"] == "unknown-user"
         with pytest.raises(ForbiddenError):
-            await context_of(bob).api.audit(0, 0)
-        async with aiohttp.ClientSession() as session, session.get(f"{place.url}/metrics") as answer:
-            shown = await answer.text()
+            await context_of(bob).api.get_audit_log(0, 0)
+        async with aiohttp.ClientSession() as session, session.get(f"{endpoint.url}/metrics") as response:
+            metrics = await response.text()
     for line in (
         'unibus_broker_auth_total{outcome="unknown-user"} 1.0',
         'unibus_broker_auth_total{outcome="ok"} 1.0',
@@ -291,22 +303,22 @@ async def test_a_refused_connection_to_the_bus_is_noted_and_counted(node: tuple[
         "unibus_broker_up 1.0",
         "unibus_broker_restarts_total 0.0",
     ):
-        assert line in shown.splitlines()
-    assert user("ada") not in shown
-    assert room.id not in shown
+        assert line in metrics.splitlines()
+    assert user("ada") not in metrics
+    assert room.id not in metrics
     assert {"unibus_rooms", "unibus_records", "unibus_blob_bytes", "unibus_event_loop_lag_seconds"} <= {
-        line.split()[0] for line in shown.splitlines()
+        line.split()[0] for line in metrics.splitlines()
     }
 
 
-async def test_only_who_proved_who_they_are_counts_as_such(place: Place) -> None:
-    await place.found()
+async def test_unverified_signatures_are_not_counted_as_authenticated(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
     async with aiohttp.ClientSession(headers={"Signature": "made up"}) as session:
         for path, status in (("/livez", 200), ("/v1/nothing", 404), ("/v1/rooms", 401)):
-            async with session.get(place.url + path) as answer:
-                assert answer.status == status
-        async with session.get(f"{place.url}/metrics") as answer:
-            shown = re.findall(
-                r'^unibus_http_auth_total{outcome="([^"]+)"} ([0-9.]+)', await answer.text(), re.MULTILINE
+            async with session.get(endpoint.url + path) as response:
+                assert response.status == status
+        async with session.get(f"{endpoint.url}/metrics") as response:
+            metrics = re.findall(
+                r'^unibus_http_auth_total{outcome="([^"]+)"} ([0-9.]+)', await response.text(), re.MULTILINE
             )
-    assert dict(shown) == {"signature-missing": "1.0"}
+    assert dict(metrics) == {"signature-missing": "1.0"}

@@ -3,18 +3,18 @@
 import gc
 import sys
 
+from tests.support.clients import BusEndpoint
 from tests.support.internals import context_of
-from tests.support.people import Place
 
 
-async def test_closing_the_client_releases_its_room_keys(place: Place) -> None:
-    await place.found()
-    async with place.enter("ada") as ada:
+async def test_closing_the_client_releases_its_room_keys(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap()
+    async with endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
         await room.send("stored")
         await room.signal("ephemeral")
         assert [message.text async for message in room.messages("start", follow=False)] == ["stored"]
-        key = await context_of(ada).keyring.current(room.state)
+        key = await context_of(ada).keyring.get_current_key(room.state)
     gc.collect()
     unshared = bytes(bytearray(key))
     references, baseline = sys.getrefcount(key), sys.getrefcount(unshared)

@@ -7,12 +7,19 @@ from itertools import pairwise
 import pytest
 
 from tests.support.builders import identity, seal_chunks
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of, new_sealer
-from tests.support.people import WAIT, Place, tail
-from unibus.client._sending.sealer import Session
-from unibus.crypto.blobs import CHUNK, MAX_CHUNKS, chunks
-from unibus.crypto.frames import MAX_COUNTER, MAX_FRAME, SESSION_BYTES, Content, read_envelope, seal_frame
-from unibus.crypto.heads import EMPTY
+from unibus.client._sending.sealer import SenderSession
+from unibus.crypto.blobs import CHUNK_BYTES, MAX_CHUNKS, chunk_count
+from unibus.crypto.frames import (
+    MAX_COUNTER,
+    MAX_FRAME_BYTES,
+    MAX_SESSION_BYTES,
+    FrameContent,
+    read_envelope,
+    seal_frame,
+)
+from unibus.crypto.heads import EMPTY_HEAD
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import InvalidInputError, TooLargeError
 from unibus.model.subjects import room_signals
@@ -20,89 +27,89 @@ from unibus.model.subjects import room_signals
 EPOCH = EpochRef("b" * 43, "r" * 26, 1)
 
 
-async def test_a_session_ends_before_its_budget_and_no_nonce_is_used_twice(place: Place) -> None:
+async def test_sessions_roll_over_without_nonce_reuse(endpoint: BusEndpoint) -> None:
     """With a budget of three large frames, ten frames need four sessions."""
-    await place.found()
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada:
+    await endpoint.bootstrap()
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
-        sealer = new_sealer(ada, room, session_bytes=3 * MAX_FRAME)
-        frames = [(await sealer.ready(doubt=False))([bytes(900_000)]) for _ in range(10)]
+        sealer = new_sealer(ada, room, session_bytes=3 * MAX_FRAME_BYTES)
+        frames = [(await sealer.prepare(force_sync=False))([bytes(900_000)]) for _ in range(10)]
         nonces = [(frame.session, frame.counter) for frame in map(read_envelope, frames)]
         assert len(set(nonces)) == 10
         assert len({session for session, _ in nonces}) == 4
-        assert all(now[0] != then[0] or now[1] == then[1] + 1 for then, now in pairwise(nonces))
-        connection = await context_of(ada).link.connection(room.id)
+        assert all(current[0] != previous[0] or current[1] == previous[1] + 1 for previous, current in pairwise(nonces))
+        connection = await context_of(ada).connections.acquire(room.id)
         for frame in frames:
             await connection.nats.publish(f"room.{room.id}.msg.{ada.user}", frame)
-        async with tail(room) as reading:
-            assert [len(text) for text in await reading.until(10)] == [900_000] * 10
-            assert reading.refused == []
+        async with tail(room) as reader:
+            assert [len(text) for text in await reader.wait_for(10)] == [900_000] * 10
+            assert reader.rejected == []
 
 
-async def test_neither_a_fork_nor_another_thread_takes_a_programs_nonces(place: Place) -> None:
+async def test_forks_and_threads_cannot_reuse_nonces(endpoint: BusEndpoint) -> None:
     """A fork inherits the nonce counter, and `multiprocessing` forks by default."""
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         room = await ada.create_room("ops")
         await room.add("bob")
         frames = list[bytes]()
-        connection = await context_of(bob).link.connection((await bob.room(room.id)).id)
+        connection = await context_of(bob).connections.acquire((await bob.room(room.id)).id)
         await connection.nats.listen(room_signals(room.id), lambda msg: frames.append(msg.data))
-        await connection.subscribed()
+        await connection.flush_subscriptions()
         await room.signal("before")
         child = os.fork()
         if child == 0:
-            refused = False
+            rejected = False
             try:
                 asyncio.run(room.signal("from the fork"))
             except InvalidInputError:
-                refused = True
+                rejected = True
             finally:
-                os._exit(0 if refused else 1)
+                os._exit(0 if rejected else 1)
         _, status = await asyncio.to_thread(os.waitpid, child, 0)
         with pytest.raises(InvalidInputError, match="thread"):
             await asyncio.to_thread(asyncio.run, room.signal("from a thread"))
         await room.signal("after")
-        for way in (await context_of(ada).link.connection(room.id), connection):
-            await way.flush(5)
+        for peer in (await context_of(ada).connections.acquire(room.id), connection):
+            await peer.flush(5)
         assert [read_envelope(frame).counter for frame in frames] == [0, 1]
         assert os.waitstatus_to_exitcode(status) == 0
 
 
 @pytest.mark.parametrize(
-    ("counter", "size", "spent"),
+    ("counter", "size", "exhausted"),
     [
         (0, 0, False),
         (MAX_COUNTER - 1, 0, False),
         (MAX_COUNTER, 0, True),
-        (1, SESSION_BYTES - MAX_FRAME, False),
-        (1, SESSION_BYTES - MAX_FRAME + 1, True),
+        (1, MAX_SESSION_BYTES - MAX_FRAME_BYTES, False),
+        (1, MAX_SESSION_BYTES - MAX_FRAME_BYTES + 1, True),
     ],
 )
-def test_a_session_is_spent_when_another_frame_might_exceed_either_budget(counter: int, size: int, spent: bool) -> None:
-    session = Session(1, SESSION_BYTES)
+def test_session_is_exhausted_before_either_limit(counter: int, size: int, exhausted: bool) -> None:
+    session = SenderSession(1, MAX_SESSION_BYTES)
     session.counter, session.bytes = counter, size
-    assert session.spent is spent
+    assert session.exhausted is exhausted
 
 
-def test_each_session_has_an_id_of_its_own() -> None:
-    assert len({Session(1, SESSION_BYTES).id for _ in range(1000)}) == 1000
+def test_session_ids_are_unique() -> None:
+    assert len({SenderSession(1, MAX_SESSION_BYTES).id for _ in range(1000)}) == 1000
 
 
-def test_nothing_is_sealed_beyond_a_budget() -> None:
-    content, key = Content(0, EMPTY, EMPTY, (b"x",)), bytes(32)
+def test_sealing_beyond_a_limit_fails() -> None:
+    content, key = FrameContent(0, EMPTY_HEAD, EMPTY_HEAD, (b"x",)), bytes(32)
     seal_frame(identity("ada").signing, key, EPOCH, bytes(16), MAX_COUNTER - 1, content)
     with pytest.raises(TooLargeError, match="start a new session"):
         seal_frame(identity("ada").signing, key, EPOCH, bytes(16), MAX_COUNTER, content)
-    seal_chunks(key, b"x", MAX_CHUNKS - 1, ends=True)
+    seal_chunks(key, b"x", MAX_CHUNKS - 1, final=True)
     with pytest.raises(TooLargeError, match="2\\^32 chunks"):
-        seal_chunks(key, b"x", MAX_CHUNKS, ends=True)
+        seal_chunks(key, b"x", MAX_CHUNKS, final=True)
     with pytest.raises(TooLargeError):
-        chunks(MAX_CHUNKS * CHUNK + 1)
+        chunk_count(MAX_CHUNKS * CHUNK_BYTES + 1)
 
 
-def test_the_budgets_are_those_that_are_written_down() -> None:
-    assert (MAX_COUNTER, SESSION_BYTES) == (2**32, 2**40)
+def test_limits_give_the_documented_security_bounds() -> None:
+    assert (MAX_COUNTER, MAX_SESSION_BYTES) == (2**32, 2**40)
     # The birthday bound for n 16-byte blocks under one key is n^2 / 2^129.
-    assert (SESSION_BYTES // 16) ** 2 / 2**129 == 2**-57
-    assert (MAX_CHUNKS * CHUNK // 16) ** 2 / 2**129 == 2**-41
+    assert (MAX_SESSION_BYTES // 16) ** 2 / 2**129 == 2**-57
+    assert (MAX_CHUNKS * CHUNK_BYTES // 16) ** 2 / 2**129 == 2**-41

@@ -4,77 +4,77 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from tests.support.people import WAIT
+from tests.support.clients import TIMEOUT
 from unibus import Room
 from unibus.client._signals.requests import Request
 from unibus.client._signals.rules import EphemeralMessage
 from unibus.client.messages import RejectedFrame
 
 
-class Ear:
+class SignalListener:
     """Collects a room's signals and rejected frames in the background."""
 
     def __init__(self, room: Room) -> None:
-        self.refused: asyncio.Queue[RejectedFrame] = asyncio.Queue()
-        self._heard: asyncio.Queue[EphemeralMessage] = asyncio.Queue()
-        self.task = asyncio.create_task(self._hear(room), name="signal-listener")
+        self.rejected: asyncio.Queue[RejectedFrame] = asyncio.Queue()
+        self._signals: asyncio.Queue[EphemeralMessage] = asyncio.Queue()
+        self.task = asyncio.create_task(self._listen(room), name="signal-listener")
 
-    async def _hear(self, room: Room) -> None:
-        async for signal in room.signals(on_rejected=self.refused.put_nowait):
-            self._heard.put_nowait(signal)
+    async def _listen(self, room: Room) -> None:
+        async for signal in room.signals(on_rejected=self.rejected.put_nowait):
+            self._signals.put_nowait(signal)
 
     async def next(self) -> EphemeralMessage:
-        async with asyncio.timeout(WAIT):
-            return await self._heard.get()
+        async with asyncio.timeout(TIMEOUT):
+            return await self._signals.get()
 
-    async def refusal(self) -> RejectedFrame:
-        async with asyncio.timeout(WAIT):
-            return await self.refused.get()
+    async def next_rejection(self) -> RejectedFrame:
+        async with asyncio.timeout(TIMEOUT):
+            return await self.rejected.get()
 
-    async def end(self) -> BaseException | None:
+    async def wait_error(self) -> BaseException | None:
         """Wait until listening stops and return the exception that stopped it."""
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             await asyncio.wait([self.task])
         return self.task.exception()
 
     @property
-    def silent(self) -> bool:
-        return self._heard.empty()
+    def empty(self) -> bool:
+        return self._signals.empty()
 
 
 @asynccontextmanager
-async def hearing(room: Room) -> AsyncIterator[Ear]:
+async def listen_for_signals(room: Room) -> AsyncIterator[SignalListener]:
     """Listen to `room` for the duration of the block."""
-    ear = Ear(room)
+    listener = SignalListener(room)
     try:
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             await asyncio.sleep(0)
             await room.listen()
-        yield ear
+        yield listener
     finally:
-        ear.task.cancel()
-        await asyncio.gather(ear.task, return_exceptions=True)
+        listener.task.cancel()
+        await asyncio.gather(listener.task, return_exceptions=True)
 
 
 @asynccontextmanager
-async def answering(room: Room, *, silent: bool = False, decline: bool = False) -> AsyncIterator[list[Request]]:
+async def serve_requests(room: Room, *, silent: bool = False, decline: bool = False) -> AsyncIterator[list[Request]]:
     """Reply to each request with its text in upper case, and yield the list of received requests."""
-    asked: list[Request] = []
+    requests: list[Request] = []
 
-    async def answer() -> None:
-        async for question in room.requests():
-            asked.append(question)
+    async def respond() -> None:
+        async for request in room.requests():
+            requests.append(request)
             if decline:
-                await question.decline("ask tomorrow")
+                await request.decline("ask tomorrow")
             elif not silent:
-                await question.respond(question.text.upper())
+                await request.respond(request.text.upper())
 
-    task = asyncio.create_task(answer(), name="responder")
+    task = asyncio.create_task(respond(), name="responder")
     try:
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             await asyncio.sleep(0)
             await room.listen()
-        yield asked
+        yield requests
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

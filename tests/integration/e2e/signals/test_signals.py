@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
-from tests.integration.e2e.signals.listeners import answering, hearing
+from tests.integration.e2e.signals.listeners import listen_for_signals, serve_requests
 from tests.support.builders import user
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
-from tests.support.people import WAIT, Place, tail
 from tests.support.processes import kill_nats_server
-from unibus.client._nats.manager import ROOMS_HEARD
-from unibus.client._signals.rules import MAX_SIGNAL
+from unibus.client._nats.manager import MAX_PINNED_ROOMS
+from unibus.client._signals.rules import MAX_SIGNAL_BYTES
 from unibus.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -24,61 +24,70 @@ from unibus.errors import (
 )
 
 
-async def test_signals_reach_who_listens_and_leave_nothing_behind(place: Place) -> None:
-    await place.found("bob", "rex", "eve")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob, place.enter("rex") as rex:
+async def test_signals_are_delivered_and_not_stored(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "rex", "eve")
+    async with (
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("rex") as rex,
+    ):
         plans = await ada.create_room("plans")
         await plans.add("bob")
         await plans.add("rex", "reader")
-        bobs, rexs = await bob.room("plans"), await rex.room("plans")
-        async with hearing(plans) as at_ada, hearing(bobs) as at_bob, hearing(rexs) as at_rex:
-            await bobs.signal("typing-so-nobody-stores-it")
-            for ear in (at_ada, at_rex):
-                signal = await ear.next()
+        bob_room, rex_room = await bob.room("plans"), await rex.room("plans")
+        async with (
+            listen_for_signals(plans) as ada_listener,
+            listen_for_signals(bob_room) as bob_listener,
+            listen_for_signals(rex_room) as rex_listener,
+        ):
+            await bob_room.signal("typing-so-nobody-stores-it")
+            for listener in (ada_listener, rex_listener):
+                signal = await listener.next()
                 assert (signal.room, signal.sender, signal.handle) == (plans.id, user("bob"), "bob")
                 assert signal.text == "typing-so-nobody-stores-it"
             await plans.signal(b"\xff\x00")
-            assert (await at_bob.next()).data == (await at_rex.next()).data == b"\xff\x00"
-            assert at_ada.silent
+            assert (await bob_listener.next()).data == (await rex_listener.next()).data == b"\xff\x00"
+            assert ada_listener.empty
             with pytest.raises(ForbiddenError, match="you are a reader"):
-                await rexs.signal("me too")
+                await rex_room.signal("me too")
             with pytest.raises(TooLargeError):
-                await plans.signal(bytes(MAX_SIGNAL + 1))
-            await plans.signal(bytes(MAX_SIGNAL))
-            assert len((await at_bob.next()).data) == MAX_SIGNAL
-        async with tail(bobs) as stored:
+                await plans.signal(bytes(MAX_SIGNAL_BYTES + 1))
+            await plans.signal(bytes(MAX_SIGNAL_BYTES))
+            assert len((await bob_listener.next()).data) == MAX_SIGNAL_BYTES
+        async with tail(bob_room) as reader:
             await plans.send("kept")
-            assert await stored.until(1) == ["kept"]
-            assert [message.position.sequence for message in stored.got] == [1]
-    assert b"typing-so-nobody-stores-it" not in place.bytes_on_disk()
-    assert b".sig." not in place.bytes_on_disk()
+            assert await reader.wait_for(1) == ["kept"]
+            assert [message.position.sequence for message in reader.messages] == [1]
+    assert b"typing-so-nobody-stores-it" not in endpoint.bytes_on_disk()
+    assert b".sig." not in endpoint.bytes_on_disk()
 
 
-async def test_a_question_is_heard_and_answered_by_one_member(place: Place) -> None:
-    await place.found("bob", "cyd", "rex")
+async def test_request_reaches_only_its_recipient(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd", "rex")
     async with (
-        asyncio.timeout(WAIT),
-        place.enter("ada") as ada,
-        place.enter("bob") as bob,
-        place.enter("cyd") as cyd,
-        place.enter("rex") as rex,
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
+        endpoint.connect_as("rex") as rex,
     ):
         plans = await ada.create_room("plans")
         for name in ("bob", "cyd"):
             await plans.add(name)
         await plans.add("rex", "reader")
-        bobs, cyds = await bob.room("plans"), await cyd.room("plans")
-        async with answering(bobs) as to_bob, answering(cyds, silent=True) as to_cyd:
-            answers = await asyncio.gather(
-                *(plans.request("bob", f"are you there {n}", timeout=WAIT) for n in range(20))
+        bob_room, cyd_room = await bob.room("plans"), await cyd.room("plans")
+        async with serve_requests(bob_room) as bob_requests, serve_requests(cyd_room, silent=True) as cyd_requests:
+            replies = await asyncio.gather(
+                *(plans.request("bob", f"are you there {n}", timeout=TIMEOUT) for n in range(20))
             )
-            assert answers == [b"ARE YOU THERE %d" % n for n in range(20)]
-            assert {question.handle for question in to_bob} == {"ada"}
-            assert to_cyd == []
+            assert replies == [b"ARE YOU THERE %d" % n for n in range(20)]
+            assert {request.handle for request in bob_requests} == {"ada"}
+            assert cyd_requests == []
             with pytest.raises(ReplyTimeoutError, match=r"cyd did not reply within 0\.2 s"):
                 await plans.request("cyd", "and you?", timeout=0.2)
-            assert await cyds.request("bob", "hi", timeout=WAIT) == b"HI"
-            assert [question.text for question in to_cyd] == ["and you?"]  # it arrived before bob's reply
+            assert await cyd_room.request("bob", "hi", timeout=TIMEOUT) == b"HI"
+            assert [request.text for request in cyd_requests] == ["and you?"]  # it arrived before bob's reply
         with pytest.raises(ForbiddenError, match="rex cannot reply without write access"):
             await plans.request("rex", "hello?")
         with pytest.raises(InvalidInputError):
@@ -89,167 +98,171 @@ async def test_a_question_is_heard_and_answered_by_one_member(place: Place) -> N
             await (await rex.room("plans")).request("bob", "hello?")
 
 
-async def test_who_is_not_there_or_will_not_answer_is_told_apart(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_no_responders_and_declined_are_distinct_errors(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        bobs = await bob.room("plans")
+        bob_room = await bob.room("plans")
         with pytest.raises(NoRespondersError, match="bob is not listening"):
-            await plans.request("bob", "hello?", timeout=WAIT)
-        async with hearing(bobs):
+            await plans.request("bob", "hello?", timeout=TIMEOUT)
+        async with listen_for_signals(bob_room):
             with pytest.raises(RequestDeclinedError, match="no request handler is running"):
-                await plans.request("bob", "hello?", timeout=WAIT)
-        async with answering(bobs, decline=True):
+                await plans.request("bob", "hello?", timeout=TIMEOUT)
+        async with serve_requests(bob_room, decline=True):
             with pytest.raises(RequestDeclinedError, match="bob declined the request: ask tomorrow"):
-                await plans.request("bob", "hello?", timeout=WAIT)
+                await plans.request("bob", "hello?", timeout=TIMEOUT)
 
 
-async def test_a_room_that_was_asked_in_takes_no_place_from_others(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_finished_request_releases_its_room_slot(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        async with answering(await bob.room("plans")):
-            assert await plans.request("bob", "one", timeout=WAIT) == b"ONE"
-            for number in range(ROOMS_HEARD - 1):
-                context_of(ada).link.hold(f"another room {number}")
-            await (await context_of(ada).link.connection()).close()
-            assert await plans.request("bob", "two", timeout=WAIT) == b"TWO"
-            context_of(ada).link.hold("the last one")
+        async with serve_requests(await bob.room("plans")):
+            assert await plans.request("bob", "one", timeout=TIMEOUT) == b"ONE"
+            for number in range(MAX_PINNED_ROOMS - 1):
+                context_of(ada).connections.pin_room(f"another room {number}")
+            await (await context_of(ada).connections.acquire()).close()
+            assert await plans.request("bob", "two", timeout=TIMEOUT) == b"TWO"
+            context_of(ada).connections.pin_room("the last one")
             with pytest.raises(LimitReachedError):
                 await plans.request("bob", "three")
 
 
-async def test_being_added_needs_no_more_than_asking_for_the_room(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_newly_added_member_can_listen(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans, party = await ada.create_room("plans"), await ada.create_room("party")
         await plans.add("bob")
-        async with hearing(await bob.room("plans")) as before:
+        async with listen_for_signals(await bob.room("plans")) as plans_listener:
             await plans.signal("one")
-            assert (await before.next()).text == "one"
+            assert (await plans_listener.next()).text == "one"
             await party.add("bob", "reader")
-            bobs = await bob.room("party")
-            async with hearing(bobs) as after:
+            bob_room = await bob.room("party")
+            async with listen_for_signals(bob_room) as party_listener:
                 await party.signal("two")
-                assert (await after.next()).text == "two"
+                assert (await party_listener.next()).text == "two"
                 await party.set_role("bob", "member")
-                async with answering(bobs):
-                    assert await party.request("bob", "now?", timeout=WAIT) == b"NOW?"
+                async with serve_requests(bob_room):
+                    assert await party.request("bob", "now?", timeout=TIMEOUT) == b"NOW?"
                     await party.signal("three")
-                    assert (await after.next()).text == "three"
+                    assert (await party_listener.next()).text == "three"
             await (await bob.room("plans")).listen()
             await plans.signal("four")
-            assert (await before.next()).text == "four"
+            assert (await plans_listener.next()).text == "four"
 
 
-async def test_removal_ends_hearing_and_asking_at_once(place: Place) -> None:
-    await place.found("bob", "cyd")
+async def test_removal_stops_signals_and_requests(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob", "cyd")
     async with (
-        asyncio.timeout(WAIT),
-        place.enter("ada") as ada,
-        place.enter("bob") as bob,
-        place.enter("cyd") as cyd,
+        asyncio.timeout(TIMEOUT),
+        endpoint.connect_as("ada") as ada,
+        endpoint.connect_as("bob") as bob,
+        endpoint.connect_as("cyd") as cyd,
     ):
         plans = await ada.create_room("plans")
         await plans.add("bob", "reader")
         await plans.add("cyd")
-        bobs, cyds = await bob.room("plans"), await cyd.room("plans")
-        async with hearing(bobs) as at_bob, hearing(cyds) as at_cyd, answering(plans, silent=True):
+        bob_room, cyd_room = await bob.room("plans"), await cyd.room("plans")
+        async with (
+            listen_for_signals(bob_room) as bob_listener,
+            listen_for_signals(cyd_room) as cyd_listener,
+            serve_requests(plans, silent=True),
+        ):
             await plans.signal("all of you")
-            assert (await at_bob.next()).text == (await at_cyd.next()).text == "all of you"
-            asking = asyncio.create_task(cyds.request("ada", "may I stay?", timeout=WAIT))
-            live = await context_of(bob).link.connection()
+            assert (await bob_listener.next()).text == (await cyd_listener.next()).text == "all of you"
+            request_task = asyncio.create_task(cyd_room.request("ada", "may I stay?", timeout=TIMEOUT))
+            connection = await context_of(bob).connections.acquire()
             await plans.remove("bob")
             # The server has already disconnected bob, but his client notices slightly later.
-            await live.gone.wait()
-            assert isinstance(await at_bob.end(), NotFoundError)
+            await connection.closed.wait()
+            assert isinstance(await bob_listener.wait_error(), NotFoundError)
             await plans.signal("without bob")
-            assert (await at_cyd.next()).text == "without bob"
+            assert (await cyd_listener.next()).text == "without bob"
             await plans.remove("cyd")
             with pytest.raises(NotFoundError):
-                await asking
-            assert isinstance(await at_cyd.end(), NotFoundError)
+                await request_task
+            assert isinstance(await cyd_listener.wait_error(), NotFoundError)
             with pytest.raises(NotFoundError):
-                await cyds.signal("still here?")
-        assert at_bob.silent
+                await cyd_room.signal("still here?")
+        assert bob_listener.empty
         await plans.add("bob")
-        async with hearing(bobs) as again:
+        async with listen_for_signals(bob_room) as new_listener:
             await plans.signal("welcome back")
-            assert (await again.next()).text == "welcome back"
+            assert (await new_listener.next()).text == "welcome back"
 
 
-async def test_who_becomes_a_reader_hears_on_and_says_nothing(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_demoted_member_can_listen_but_not_send(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        bobs = await bob.room("plans")
-        async with hearing(bobs) as at_bob, answering(bobs):
-            assert await plans.request("bob", "here?", timeout=WAIT) == b"HERE?"
-            live = await context_of(bob).link.connection()
+        bob_room = await bob.room("plans")
+        async with listen_for_signals(bob_room) as bob_listener, serve_requests(bob_room):
+            assert await plans.request("bob", "here?", timeout=TIMEOUT) == b"HERE?"
+            connection = await context_of(bob).connections.acquire()
             await plans.set_role("bob", "reader")
-            await live.gone.wait()
+            await connection.closed.wait()
             with pytest.raises(ForbiddenError):
-                await bobs.signal("am I?")
+                await bob_room.signal("am I?")
             with pytest.raises(ForbiddenError):
                 await plans.request("bob", "here?")
             # Signals are lost until bob's client has reconnected.
-            while at_bob.silent:
+            while bob_listener.empty:
                 await plans.signal("listen")
                 await asyncio.sleep(0.02)
-            assert (await at_bob.next()).text == "listen"
+            assert (await bob_listener.next()).text == "listen"
             await plans.set_role("bob", "member")
-            assert (await bobs.send("I may speak again")).offset == 0
-            async with hearing(plans) as at_ada:
-                await bobs.signal("back")
-                assert (await at_ada.next()).text == "back"
+            assert (await bob_room.send("I may speak again")).offset == 0
+            async with listen_for_signals(plans) as ada_listener:
+                await bob_room.signal("back")
+                assert (await ada_listener.next()).text == "back"
 
 
-async def test_an_archived_room_carries_no_signals(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_archived_room_rejects_signals(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        async with hearing(await bob.room("plans")) as at_bob:
+        async with listen_for_signals(await bob.room("plans")) as bob_listener:
             await plans.archive()
-            assert isinstance(await at_bob.end(), ForbiddenError)
+            assert isinstance(await bob_listener.wait_error(), ForbiddenError)
         with pytest.raises(ForbiddenError, match="archived"):
             await plans.signal("anybody?")
 
 
-async def test_revocation_ends_hearing_and_asking(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_revocation_stops_signals_and_requests(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        bobs = await bob.room("plans")
-        async with hearing(bobs) as at_bob, answering(plans, silent=True) as asked:
-            asking = asyncio.create_task(bobs.request("ada", "may I stay?", timeout=WAIT))
-            async with hearing(plans) as at_ada:
-                while not asked:
-                    await bobs.signal("asked?")
-                    await at_ada.next()
+        bob_room = await bob.room("plans")
+        async with listen_for_signals(bob_room) as bob_listener, serve_requests(plans, silent=True) as requests:
+            request_task = asyncio.create_task(bob_room.request("ada", "may I stay?", timeout=TIMEOUT))
+            async with listen_for_signals(plans) as ada_listener:
+                while not requests:
+                    await bob_room.signal("asked?")
+                    await ada_listener.next()
             await ada.revoke_user("bob")
-            assert isinstance(await at_bob.end(), UnknownUserError)
+            assert isinstance(await bob_listener.wait_error(), UnknownUserError)
             with pytest.raises(UnknownUserError):
-                await asking
+                await request_task
 
 
-async def test_hearing_goes_on_after_the_bus_was_killed(place: Place) -> None:
-    await place.found("bob")
-    async with asyncio.timeout(WAIT), place.enter("ada") as ada, place.enter("bob") as bob:
+async def test_listening_resumes_after_a_broker_crash(endpoint: BusEndpoint) -> None:
+    await endpoint.bootstrap("bob")
+    async with asyncio.timeout(TIMEOUT), endpoint.connect_as("ada") as ada, endpoint.connect_as("bob") as bob:
         plans = await ada.create_room("plans")
         await plans.add("bob")
-        bobs = await bob.room("plans")
-        async with hearing(bobs) as at_bob, answering(bobs):
+        bob_room = await bob.room("plans")
+        async with listen_for_signals(bob_room) as bob_listener, serve_requests(bob_room):
             await plans.signal("before")
-            assert (await at_bob.next()).text == "before"
-            lost = await context_of(bob).link.connection()
-            kill_nats_server(place.data_dir)
-            await lost.gone.wait()
-            await bobs.listen()
+            assert (await bob_listener.next()).text == "before"
+            connection = await context_of(bob).connections.acquire()
+            kill_nats_server(endpoint.data_dir)
+            await connection.closed.wait()
+            await bob_room.listen()
             await plans.signal("after")
-            assert (await at_bob.next()).text == "after"
-            assert await plans.request("bob", "still here?", timeout=WAIT) == b"STILL HERE?"
+            assert (await bob_listener.next()).text == "after"
+            assert await plans.request("bob", "still here?", timeout=TIMEOUT) == b"STILL HERE?"

@@ -6,65 +6,70 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.integration.server.services.running import TOKEN, Node, running
+from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
 from tests.support.archives import without_triggers
-from tests.support.builders import AT
+from tests.support.builders import SIGNED_AT
 from unibus.crypto.encoding import b64u
 from unibus.errors import ConstraintError
-from unibus.model.backup import Header, Line, Messages, Records, StoredBlob, write_line
-from unibus.server.backup.export import measure, write_heads
-from unibus.server.backup.migration_target import Moving
+from unibus.model.backup import BackupHeader, BlobPart, ManifestLine, MessagesPart, RecordsPart, write_line
+from unibus.server.backup.export import hash_file, write_heads
+from unibus.server.backup.migration_target import MigrationService
 from unibus.server.services.interfaces import StreamState
-from unibus.server.store.blobs.files import FileBlobs
+from unibus.server.store.blobs.files import FileBlobStore
 
-ENDED = AT + 10
+STOPPED_AT = SIGNED_AT + 10
 """When the source stopped, in Unix seconds."""
-NOW = AT + 20
+NOW = SIGNED_AT + 20
 FRAMES = b"stream snapshot"
-HELD = StreamState(3, 99, 1, 3)
+STREAM_STATE = StreamState(3, 99, 1, 3)
 
 
 @dataclass
-class NotedMessages:
+class FakeMessageImporter:
     """An in-memory `MessageImporter`."""
 
     state: StreamState = field(default_factory=lambda: StreamState(0, 0, 1, 0))
 
-    async def holds(self, state: StreamState) -> bool:
+    async def matches(self, state: StreamState) -> bool:
         return self.state == state
 
-    async def take_in(self, path: Path, state: StreamState) -> None:
+    async def import_snapshot(self, path: Path, state: StreamState) -> None:
         if self.state.last and self.state != state:
             raise ConstraintError("the bus has messages already")
         assert await asyncio.to_thread(path.read_bytes) == FRAMES
         self.state = state
 
 
-class Sent:
+class Export:
     """The data to migrate, based on the store snapshot `records`."""
 
     def __init__(self, records: Path, bus: str) -> None:
         self.records = records
-        self.header = Header(bus=bus, at=ENDED, node="")
+        self.header = BackupHeader(bus=bus, at=STOPPED_AT, node="")
         self.frames = FRAMES
-        self.blobs: list[StoredBlob] = []
+        self.blobs: list[BlobPart] = []
 
     @classmethod
-    async def of(cls, node: Node, records: Path) -> "Sent":
+    async def from_node(cls, node: ServiceHarness, records: Path) -> "Export":
         await node.store.snapshot(records)
-        return cls(records, str(node.books.directory.bus))
+        return cls(records, str(node.cache.directory.bus))
 
     def manifest(self) -> bytes:
-        held = self.records.with_suffix(".messages")
-        held.write_bytes(FRAMES)
-        size, digest = measure(held)
-        frames = Messages(
-            size=size, sha256=digest, messages=HELD.messages, bytes=HELD.bytes, first=HELD.first, last=HELD.last
+        snapshot = self.records.with_suffix(".messages")
+        snapshot.write_bytes(FRAMES)
+        size, digest = hash_file(snapshot)
+        frames = MessagesPart(
+            size=size,
+            sha256=digest,
+            messages=STREAM_STATE.messages,
+            bytes=STREAM_STATE.bytes,
+            first=STREAM_STATE.first,
+            last=STREAM_STATE.last,
         )
-        size, digest = measure(self.records)
+        size, digest = hash_file(self.records)
         path = self.records.with_suffix(".manifest")
         with path.open("wb") as file:
-            lines: list[Line] = [self.header, frames, *self.blobs, Records(size=size, sha256=digest)]
+            lines: list[ManifestLine] = [self.header, frames, *self.blobs, RecordsPart(size=size, sha256=digest)]
             file.write(b"".join(map(write_line, lines)))
             write_heads(self.records, file)
         return path.read_bytes()
@@ -76,25 +81,25 @@ class Sent:
 
 
 @dataclass
-class Place:
+class Target:
     """The target node of a migration."""
 
-    node: Node
-    moving: Moving
-    messages: NotedMessages
+    node: ServiceHarness
+    service: MigrationService
+    messages: FakeMessageImporter
 
-    async def begin(self, sent: Sent) -> None:
+    async def begin(self, export: Export) -> None:
         """Send the manifest and the records, which starts the migration."""
-        await self.moving.take_manifest(TOKEN, blocks(sent.manifest()))
-        await self.moving.take_records(TOKEN, blocks(sent.records.read_bytes()))
-        await self.node.books.load()
+        await self.service.receive_manifest(TOKEN, blocks(export.manifest()))
+        await self.service.receive_records(TOKEN, blocks(export.records.read_bytes()))
+        await self.node.cache.load()
 
-    async def take(self, sent: Sent) -> None:
+    async def migrate(self, export: Export) -> None:
         """Run a complete migration."""
-        await self.begin(sent)
-        await self.moving.take_messages(TOKEN, blocks(sent.frames))
-        await self.moving.finish(TOKEN)
-        await self.node.books.load()
+        await self.begin(export)
+        await self.service.receive_messages(TOKEN, blocks(export.frames))
+        await self.service.finish(TOKEN)
+        await self.node.cache.load()
 
 
 async def blocks(data: bytes) -> AsyncIterator[bytes]:
@@ -103,22 +108,22 @@ async def blocks(data: bytes) -> AsyncIterator[bytes]:
 
 
 @asynccontextmanager
-async def place(path: Path, *, token: str | None = TOKEN, shared: bool = True) -> AsyncIterator[Place]:
+async def open_target(path: Path, *, token: str | None = TOKEN, shared: bool = True) -> AsyncIterator[Target]:
     await asyncio.to_thread(path.mkdir)
-    async with running(path / "unibus.db", now=NOW, bootstrap=token) as node:
-        messages = NotedMessages()
-        moving = Moving(
-            books=node.books,
+    async with open_services(path / "unibus.db", now=NOW, bootstrap=token) as node:
+        messages = FakeMessageImporter()
+        service = MigrationService(
+            cache=node.cache,
             store=node.store,
-            blobs=await FileBlobs.open(path / "blobs"),
+            blobs=await FileBlobStore.open(path / "blobs"),
             messages=messages,
             audit=node.audit,
             bootstrap=lambda: token,
             clock=lambda: NOW,
-            work=path / "moving",
+            work_dir=path / "moving",
             shared=shared,
         )
-        yield Place(node, moving, messages)
+        yield Target(node, service, messages)
 
 
-NO_BLOB = b64u(bytes(32))
+UNKNOWN_BLOB = b64u(bytes(32))

@@ -6,37 +6,37 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.broker.stage import Clock, Logbook, Stage, TablePolicy
+from tests.support.broker.harness import BrokerHarness, LogRecorder, SettableClock, TablePolicy
 from unibus.deploy.ports import free_ports
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions, BusAuth
+from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 
-StartStage = Callable[[BusAuth], Awaitable[Stage]]
+StartHarness = Callable[[BusAuth], Awaitable[BrokerHarness]]
 
 
 @pytest.fixture
-def clock() -> Clock:
+def clock() -> SettableClock:
     """The broker's wall clock."""
-    return Clock()
+    return SettableClock()
 
 
 @pytest.fixture
-async def start_stage(tmp_path: Path, clock: Clock) -> AsyncIterator[StartStage]:
+async def start_harness(tmp_path: Path, clock: SettableClock) -> AsyncIterator[StartHarness]:
     """A function that starts a broker in a given auth mode."""
-    async with AsyncExitStack() as ending:
+    async with AsyncExitStack() as stack:
 
-        async def start(mode: BusAuth) -> Stage:
-            log, policy = Logbook(), TablePolicy()
+        async def start(mode: BusAuth) -> BrokerHarness:
+            log, policy = LogRecorder(), TablePolicy()
             (port,) = free_ports(1)
-            plane = Broker(BrokerOptions(tmp_path, port=port, mode=mode), policy, log.logger, clock=clock)
-            await plane.start()
-            ending.push_async_callback(plane.stop)
-            return Stage(plane, policy, log)
+            broker = Broker(BrokerOptions(tmp_path, port=port, mode=mode), policy, log.logger, clock=clock)
+            await broker.start()
+            stack.push_async_callback(broker.stop)
+            return BrokerHarness(broker, policy, log)
 
         yield start
 
 
 @pytest.fixture
-async def stage(start_stage: StartStage) -> Stage:
+async def harness(start_harness: StartHarness) -> BrokerHarness:
     """A broker in enforce mode."""
-    return await start_stage(BusAuth.ENFORCE)
+    return await start_harness(BusAuth.ENFORCE)

@@ -11,26 +11,26 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.broker.cluster_stage import SECRET, ClusterStage, until
-from tests.integration.server.broker.stage import WAIT
-from tests.support.directories import contents
-from tests.support.pki import Authority
-from unibus.server.broker.cluster_settings import ROUTE_USER, Cluster
+from tests.support.broker.cluster import SECRET, BrokerCluster, wait_until
+from tests.support.broker.harness import TIMEOUT
+from tests.support.directories import read_tree
+from tests.support.pki import LocalCA
+from unibus.server.broker.settings.cluster import ROUTE_USER, ClusterOptions
 
 CLOSED = "closed"
 SPECIAL_CHARACTERS = 'a"b:c@d/e?f#g%h&i\\j $k{l}'
 
 
 @pytest.fixture
-async def lone(tmp_path: Path) -> AsyncIterator[ClusterStage]:
+async def cluster(tmp_path: Path) -> AsyncIterator[BrokerCluster]:
     """A three-node cluster of which only one node runs."""
     async with AsyncExitStack() as stack:
-        cluster = ClusterStage(tmp_path, stack)
+        cluster = BrokerCluster(tmp_path, stack)
         await cluster.start("one")
         yield cluster
 
 
-async def knock(port: int, context: ssl.SSLContext | None, secret: str) -> str:
+async def try_route_login(port: int, context: ssl.SSLContext | None, secret: str) -> str:
     """Log in to a route port and return the server's verdict."""
     async with AsyncExitStack() as stack:
         try:
@@ -38,7 +38,7 @@ async def knock(port: int, context: ssl.SSLContext | None, secret: str) -> str:
             stack.callback(writer.transport.abort)
             login = {"user": ROUTE_USER, "pass": secret, "name": "N" * 56, "cluster": "trio", "verbose": False}
             writer.write(b"CONNECT " + json.dumps(login).encode() + b"\r\nPING\r\n")
-            async with asyncio.timeout(WAIT):
+            async with asyncio.timeout(TIMEOUT):
                 while (line := await reader.readline()).startswith((b"INFO", b"PING")):
                     pass
         except (ConnectionError, ssl.SSLError):
@@ -46,7 +46,7 @@ async def knock(port: int, context: ssl.SSLContext | None, secret: str) -> str:
         return line.decode().strip() or CLOSED
 
 
-def showing(authority: Authority, certificate: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
+def peer_context(authority: LocalCA, certificate: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
     """Build a peer's TLS context. Without `key`, the certificate file contains it."""
     context = ssl.create_default_context(cafile=authority.ca)
     if certificate is not None:
@@ -54,61 +54,63 @@ def showing(authority: Authority, certificate: Path | None = None, key: Path | N
     return context
 
 
-async def test_only_a_route_certificate_with_the_secret_opens_a_route(lone: ClusterStage) -> None:
-    port, routes = lone.routes[0], lone.authority
-    clients = Authority(lone.home / "clients", "clients")
-    good = showing(routes, *routes.route("peer"))
-    assert await knock(port, good, SECRET) == "PONG"
-    assert "Authorization" in await knock(port, good, SECRET[:-1] + "0")
-    assert "Authorization" in await knock(port, good, "")
-    assert await knock(port, showing(routes), SECRET) == CLOSED
-    assert await knock(port, showing(routes, clients.client()), SECRET) == CLOSED
-    assert await knock(port, showing(routes, *clients.route("other")), SECRET) == CLOSED
-    assert await knock(port, None, SECRET) == CLOSED
-    view = lone.stages["one"].plane.status().cluster
-    assert view is not None
-    assert view.peers == []
+async def test_route_needs_certificate_and_password(cluster: BrokerCluster) -> None:
+    port, routes = cluster.route_ports[0], cluster.authority
+    clients = LocalCA(cluster.home / "clients", "clients")
+    valid_peer = peer_context(routes, *routes.route("peer"))
+    assert await try_route_login(port, valid_peer, SECRET) == "PONG"
+    assert "Authorization" in await try_route_login(port, valid_peer, SECRET[:-1] + "0")
+    assert "Authorization" in await try_route_login(port, valid_peer, "")
+    assert await try_route_login(port, peer_context(routes), SECRET) == CLOSED
+    assert await try_route_login(port, peer_context(routes, clients.client()), SECRET) == CLOSED
+    assert await try_route_login(port, peer_context(routes, *clients.route("other")), SECRET) == CLOSED
+    assert await try_route_login(port, None, SECRET) == CLOSED
+    cluster_status = cluster.nodes["one"].broker.status().cluster
+    assert cluster_status is not None
+    assert cluster_status.peers == []
 
 
-async def test_the_secret_is_in_one_private_file_and_nowhere_else(lone: ClusterStage) -> None:
-    stage = lone.stages["one"]
-    await until(lambda: stage.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
-    await knock(lone.routes[0], showing(lone.authority, *lone.authority.route("peer")), "wrong")
-    process = Path("/proc") / str(lone.pid("one"))
+async def test_password_appears_only_in_private_config(cluster: BrokerCluster) -> None:
+    harness = cluster.nodes["one"]
+    await wait_until(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
+    await try_route_login(
+        cluster.route_ports[0], peer_context(cluster.authority, *cluster.authority.route("peer")), "wrong"
+    )
+    process = Path("/proc") / str(cluster.pid("one"))
     assert SECRET.encode() not in (process / "cmdline").read_bytes()
     assert SECRET.encode() not in (process / "environ").read_bytes()
-    assert SECRET not in repr(stage.plane.status())
-    assert SECRET not in str(stage.log.entries)
-    assert SECRET not in repr(lone.cluster("one"))
-    (found,) = [path for path, content in contents(lone.home / "one").items() if SECRET.encode() in content]
-    assert stat.S_IMODE(found.stat().st_mode) == 0o600
-    assert stat.S_IMODE(found.parent.stat().st_mode) == 0o700
+    assert SECRET not in repr(harness.broker.status())
+    assert SECRET not in str(harness.log.entries)
+    assert SECRET not in repr(cluster.options("one"))
+    (config_path,) = [path for path, content in read_tree(cluster.home / "one").items() if SECRET.encode() in content]
+    assert stat.S_IMODE(config_path.stat().st_mode) == 0o600
+    assert stat.S_IMODE(config_path.parent.stat().st_mode) == 0o700
 
 
-async def test_a_node_without_its_peers_waits_and_hinders_nobody(lone: ClusterStage) -> None:
-    stage = lone.stages["one"]
-    pid = lone.pid("one")
-    await until(lambda: stage.plane.status().reason == "waiting for the cluster: 1 of 3 nodes")
-    client = await stage.plane.core_dial()
+async def test_node_waits_for_peers(cluster: BrokerCluster) -> None:
+    harness = cluster.nodes["one"]
+    pid = cluster.pid("one")
+    await wait_until(lambda: harness.broker.status().reason == "waiting for the cluster: 1 of 3 nodes")
+    client = await harness.broker.connect_core()
     assert client.is_connected
     await client.close()
-    await stage.plane.retain("a" * 26, 3600, None)
-    assert not stage.plane.status().ready
+    await harness.broker.apply_retention("a" * 26, 3600, None)
+    assert not harness.broker.status().ready
     os.kill(pid, 0)
-    assert stage.plane.status().restarts == 0
+    assert harness.broker.status().restarts == 0
 
 
 async def test_password_with_special_characters(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
-        cluster = ClusterStage(tmp_path, stack)
+        cluster = BrokerCluster(tmp_path, stack)
         await cluster.start("one", SPECIAL_CHARACTERS)
-        peer = showing(cluster.authority, *cluster.authority.route("peer"))
-        assert await knock(cluster.routes[0], peer, SPECIAL_CHARACTERS) == "PONG"
-        assert "Authorization" in await knock(cluster.routes[0], peer, SPECIAL_CHARACTERS[:-1])
+        peer = peer_context(cluster.authority, *cluster.authority.route("peer"))
+        assert await try_route_login(cluster.route_ports[0], peer, SPECIAL_CHARACTERS) == "PONG"
+        assert "Authorization" in await try_route_login(cluster.route_ports[0], peer, SPECIAL_CHARACTERS[:-1])
 
 
 def test_password_is_percent_encoded_in_route_urls() -> None:
-    block = Cluster("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), SPECIAL_CHARACTERS).settings()
+    block = ClusterOptions("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), SPECIAL_CHARACTERS).settings()
     assert block["no_advertise"] is True
     assert block["routes"] == [
         f"nats-route://unibus:a%22b%3Ac%40d%2Fe%3Ff%23g%25h%26i%5Cj%20%24k%7Bl%7D@{address}"
@@ -116,6 +118,6 @@ def test_password_is_percent_encoded_in_route_urls() -> None:
     ]
 
 
-async def test_nodes_with_different_secrets_say_so(lone: ClusterStage) -> None:
-    one, two = lone.stages["one"].plane, (await lone.start("two", SECRET[::-1])).plane
-    await until(lambda: all("--cluster-pass-file" in str(plane.status().reasons) for plane in (one, two)))
+async def test_password_mismatch_is_reported(cluster: BrokerCluster) -> None:
+    one, two = cluster.nodes["one"].broker, (await cluster.start("two", SECRET[::-1])).broker
+    await wait_until(lambda: all("--cluster-pass-file" in str(broker.status().reasons) for broker in (one, two)))

@@ -5,75 +5,75 @@ import secrets
 
 import pytest
 
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, Connection, Stage, eventually
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, MemberConnection, eventually
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.consumers.manager import MOST_AT_ONCE, MOST_OF_ONE, OPENED_AT_ONCE
-from unibus.server.broker.consumers.registry import MOST_PER_USER
+from unibus.server.broker.consumers.manager import MAX_CONCURRENT_REQUESTS, MAX_USER_REQUESTS, OPEN_BURST
+from unibus.server.broker.consumers.registry import MAX_DELIVERIES_PER_USER
 from unibus.server.broker.process.config import MAX_PENDING
 
 
-def _code(answer: dict[str, object]) -> object:
-    error = answer["error"]
+def _code(response: dict[str, object]) -> object:
+    error = response["error"]
     assert isinstance(error, dict)
     return error["code"]
 
 
-async def test_a_delivery_begins_after_the_sequence_asked_for(stage: Stage) -> None:
-    async with stage.connect(stage.member(ROOM)) as a:
+async def test_starts_after_requested_sequence(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
         for body in (b"one", b"two", b"three"):
-            await a.publish(data=body)
-        reading = await a.read(after=1)
-        assert reading.answer == {"after": 1}
-        assert await reading.bodies(2) == [b"two", b"three"]
+            await alice_conn.publish(data=body)
+        delivery = await alice_conn.read(after=1)
+        assert delivery.response == {"after": 1}
+        assert await delivery.bodies(2) == [b"two", b"three"]
 
 
-async def test_a_delivery_from_now_says_where_now_is(stage: Stage) -> None:
-    async with stage.connect(stage.member(ROOM)) as a:
-        await a.publish(data=b"before")
-        reading = await a.read(after=None)
-        assert reading.answer == {"after": 1}
-        await a.publish(data=b"later")
-        assert await reading.bodies(1) == [b"later"]
+async def test_starts_at_end_by_default(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
+        await alice_conn.publish(data=b"before")
+        delivery = await alice_conn.read(after=None)
+        assert delivery.response == {"after": 1}
+        await alice_conn.publish(data=b"later")
+        assert await delivery.bodies(1) == [b"later"]
 
 
-async def test_a_sequence_beyond_the_end_becomes_the_end(stage: Stage) -> None:
+async def test_start_is_clamped_to_end(harness: BrokerHarness) -> None:
     """After a rollback, readers must not wait silently for a sequence that they saw before."""
-    async with stage.connect(stage.member(ROOM)) as a:
-        await a.publish(data=b"before")
-        reading = await a.read(after=1_000_000)
-        assert reading.answer == {"after": 1}
-        await a.publish(data=b"later")
-        assert await reading.bodies(1) == [b"later"]
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
+        await alice_conn.publish(data=b"before")
+        delivery = await alice_conn.read(after=1_000_000)
+        assert delivery.response == {"after": 1}
+        await alice_conn.publish(data=b"later")
+        assert await delivery.bodies(1) == [b"later"]
 
 
-async def test_a_delivery_carries_one_room_only(stage: Stage) -> None:
-    async with stage.connect(stage.member(ROOM, OTHER_ROOM)) as a:
-        reading = await a.read(ROOM)
-        await a.publish(OTHER_ROOM, b"elsewhere")
-        await a.publish(ROOM, b"here")
-        assert await reading.bodies(1) == [b"here"]
+async def test_a_delivery_carries_one_room_only(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM, OTHER_ROOM)) as alice_conn:
+        delivery = await alice_conn.read(ROOM)
+        await alice_conn.publish(OTHER_ROOM, b"elsewhere")
+        await alice_conn.publish(ROOM, b"here")
+        assert await delivery.bodies(1) == [b"here"]
 
 
-async def test_a_reader_without_write_gets_a_delivery(stage: Stage) -> None:
-    alice, reader = stage.member(ROOM), stage.member()
-    stage.policy.readers[reader.user] = {ROOM}
-    async with stage.connect(alice) as a, stage.connect(reader) as r:
-        reading = await r.read()
-        await a.publish(data=b"for all")
-        assert await reading.bodies(1) == [b"for all"]
+async def test_a_reader_without_write_gets_a_delivery(harness: BrokerHarness) -> None:
+    alice, reader = harness.member(ROOM), harness.member()
+    harness.policy.readers[reader.user] = {ROOM}
+    async with harness.connect(alice) as alice_conn, harness.connect(reader) as reader_conn:
+        delivery = await reader_conn.read()
+        await alice_conn.publish(data=b"for all")
+        assert await delivery.bodies(1) == [b"for all"]
 
 
-async def test_a_foreign_room_is_refused_and_never_delivered(stage: Stage) -> None:
-    alice, mallory = stage.member(ROOM), stage.member(OTHER_ROOM)
-    async with stage.connect(alice) as a, stage.connect(mallory) as m:
-        reading = await m.read(ROOM)
-        assert _code(reading.answer) == "not-found"
-        await a.publish()
-        own = await m.read(OTHER_ROOM)
-        await m.publish(OTHER_ROOM, b"own")
-        await own.next()
-        assert reading.waiting == 0
+async def test_foreign_room_is_rejected(harness: BrokerHarness) -> None:
+    alice, mallory = harness.member(ROOM), harness.member(OTHER_ROOM)
+    async with harness.connect(alice) as alice_conn, harness.connect(mallory) as mallory_conn:
+        delivery = await mallory_conn.read(ROOM)
+        assert _code(delivery.response) == "not-found"
+        await alice_conn.publish()
+        own_delivery = await mallory_conn.read(OTHER_ROOM)
+        await mallory_conn.publish(OTHER_ROOM, b"own")
+        await own_delivery.next()
+        assert delivery.pending == 0
 
 
 TOKEN = "t" * 22
@@ -104,131 +104,140 @@ TOKEN = "t" * 22
     ],
     ids=lambda request: str(request)[:60],
 )
-async def test_a_malformed_request_is_refused_by_name(stage: Stage, request_: object) -> None:
-    async with stage.connect(stage.member(ROOM)) as a:
-        assert _code(await a.ask(request_)) == "invalid-input"
+async def test_malformed_request_is_rejected(harness: BrokerHarness, request_: object) -> None:
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
+        assert _code(await alice_conn.request_delivery(request_)) == "invalid-input"
 
 
-async def test_one_user_cannot_take_all_deliveries(stage: Stage) -> None:
-    alice, bob = stage.member(ROOM), stage.member(ROOM)
-    async with stage.connect(alice) as a, stage.connect(bob) as b:
-        for _ in range(MOST_PER_USER // 50):
-            answers = await asyncio.gather(*(_open(a) for _ in range(50)))
-            assert all(answer == {"after": 0} for answer in answers)
-        assert _code(await _open(a)) == "limit-reached"
-        assert await _open(b) == {"after": 0}
-        assert stage.plane.status().consumers == MOST_PER_USER + 1
-        await stage.plane.withdraw(alice.user, ROOM)
-        assert stage.plane.status().consumers == 1
+async def test_delivery_limit_is_per_user(harness: BrokerHarness) -> None:
+    alice, bob = harness.member(ROOM), harness.member(ROOM)
+    async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
+        for _ in range(MAX_DELIVERIES_PER_USER // 50):
+            responses = await asyncio.gather(*(_open(alice_conn) for _ in range(50)))
+            assert all(response == {"after": 0} for response in responses)
+        assert _code(await _open(alice_conn)) == "limit-reached"
+        assert await _open(bob_conn) == {"after": 0}
+        assert harness.broker.status().consumers == MAX_DELIVERIES_PER_USER + 1
+        await harness.broker.revoke_room(alice.user, ROOM)
+        assert harness.broker.status().consumers == 1
 
 
-async def test_a_delivery_takes_the_place_of_the_one_before(stage: Stage) -> None:
-    alice, bob = stage.member(ROOM), stage.member(ROOM)
-    async with stage.connect(alice) as a, stage.connect(bob) as b:
-        first = await a.read()
+async def test_delivery_replaces_previous_one(harness: BrokerHarness) -> None:
+    alice, bob = harness.member(ROOM), harness.member(ROOM)
+    async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
+        first = await alice_conn.read()
         second = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": first.token}
-        assert await b.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}
-        assert stage.plane.status().consumers == 2  # users cannot replace each other's deliveries
-        assert await a.ask(second) == {"after": 0}
-        assert stage.plane.status().consumers == 2
-        assert await a.ask({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}  # it is gone already
-        assert stage.plane.status().consumers == 3
+        assert await bob_conn.request_delivery({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}
+        assert harness.broker.status().consumers == 2  # users cannot replace each other's deliveries
+        assert await alice_conn.request_delivery(second) == {"after": 0}
+        assert harness.broker.status().consumers == 2
+        assert await alice_conn.request_delivery({**second, "token": secrets.token_urlsafe(16)}) == {
+            "after": 0
+        }  # it is gone already
+        assert harness.broker.status().consumers == 3
 
 
-async def test_who_asks_when_too_many_do_is_told_to_ask_again(stage: Stage) -> None:
+async def test_concurrency_limit_is_retryable(harness: BrokerHarness) -> None:
     """After an outage all readers send requests at once. One user alone cannot exhaust the limit."""
-    members = [stage.member(ROOM) for _ in range(3)]
-    async with stage.connect(members[0]) as a, stage.connect(members[1]) as b, stage.connect(members[2]) as c:
-        while not stage.policy.asked.empty():
-            stage.policy.asked.get_nowait()
-        stage.policy.gate.clear()
-        asking = []
-        for greedy in (a, b):
-            asking += [asyncio.create_task(_open(greedy)) for _ in range(MOST_OF_ONE)]
-            for _ in range(MOST_OF_ONE):
-                assert await stage.policy.asked.get() == greedy.member.user
+    members = [harness.member(ROOM) for _ in range(3)]
+    async with (
+        harness.connect(members[0]) as alice_conn,
+        harness.connect(members[1]) as bob_conn,
+        harness.connect(members[2]) as connection,
+    ):
+        while not harness.policy.calls.empty():
+            harness.policy.calls.get_nowait()
+        harness.policy.gate.clear()
+        pending = []
+        for greedy in (alice_conn, bob_conn):
+            pending += [asyncio.create_task(_open(greedy)) for _ in range(MAX_USER_REQUESTS)]
+            for _ in range(MAX_USER_REQUESTS):
+                assert await harness.policy.calls.get() == greedy.member.user
             assert _code(await _open(greedy)) == BrokerUnavailableError.code
-        assert _code(await _open(c)) == BrokerUnavailableError.code
-        stage.policy.gate.set()
-        assert await asyncio.gather(*asking) == [{"after": 0}] * MOST_AT_ONCE
-        assert await _open(c) == {"after": 0}
+        assert _code(await _open(connection)) == BrokerUnavailableError.code
+        harness.policy.gate.set()
+        assert await asyncio.gather(*pending) == [{"after": 0}] * MAX_CONCURRENT_REQUESTS
+        assert await _open(connection) == {"after": 0}
 
 
-async def test_who_asks_without_a_pause_is_told_to_ask_again(stage: Stage) -> None:
-    async with stage.connect(stage.member(ROOM)) as mallory, stage.connect(stage.member(ROOM)) as b:
-        answered = 0
+async def test_rate_limit_is_retryable(harness: BrokerHarness) -> None:
+    async with harness.connect(harness.member(ROOM)) as mallory, harness.connect(harness.member(ROOM)) as bob_conn:
+        handled = 0
         while True:
-            codes = [_code(answer) for answer in await asyncio.gather(*(mallory.ask({}) for _ in range(MOST_OF_ONE)))]
-            answered += codes.count("invalid-input")
+            codes = [
+                _code(response)
+                for response in await asyncio.gather(*(mallory.request_delivery({}) for _ in range(MAX_USER_REQUESTS)))
+            ]
+            handled += codes.count("invalid-input")
             if BrokerUnavailableError.code in codes:
                 break
-        assert answered >= OPENED_AT_ONCE
-        assert await _open(b) == {"after": 0}
+        assert handled >= OPEN_BURST
+        assert await _open(bob_conn) == {"after": 0}
 
 
-async def _open(connection: Connection) -> dict[str, object]:
-    return await connection.ask({"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0})
+async def _open(connection: MemberConnection) -> dict[str, object]:
+    return await connection.request_delivery({"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0})
 
 
-async def test_a_slow_reader_gets_everything_in_order(stage: Stage) -> None:
+async def test_a_slow_reader_gets_everything_in_order(harness: BrokerHarness) -> None:
     """The backlog exceeds `MAX_PENDING`, so flow control has to work across accounts."""
-    count, at_once = 360, 20
-    filling = b"x" * 200_000
-    assert count * len(filling) > MAX_PENDING
-    async with stage.connect(stage.member(ROOM)) as a, stage.connect(stage.member(ROOM)) as b:
+    count, batch_size = 360, 20
+    padding = b"x" * 200_000
+    assert count * len(padding) > MAX_PENDING
+    async with harness.connect(harness.member(ROOM)) as alice_conn, harness.connect(harness.member(ROOM)) as bob_conn:
         # Publish first: nats-server delivers nothing from a stream while it has frames to store.
-        for first in range(0, count, at_once):
-            bodies = [b"%06d" % number + filling for number in range(first, first + at_once)]
-            await asyncio.gather(*(b.publish(data=body) for body in bodies))
-        reading = await a.read()
+        for first in range(0, count, batch_size):
+            bodies = [b"%06d" % number + padding for number in range(first, first + batch_size)]
+            await asyncio.gather(*(bob_conn.publish(data=body) for body in bodies))
+        delivery = await alice_conn.read()
         for number in range(count):
-            frame = await reading.next()
+            frame = await delivery.next()
             assert frame.data[:6] == b"%06d" % number
             assert frame.reply.split(".")[5] == str(number + 1)
-        assert reading.flow_answers > 0
+        assert delivery.flow_responses > 0
 
 
-async def test_an_ended_delivery_is_forgotten(stage: Stage) -> None:
-    alice = stage.member(ROOM)
-    async with stage.connect(alice) as a:
-        await a.read()
-        assert stage.plane.status().consumers == 1
-        await stage.plane.withdraw(alice.user, ROOM)
-        await eventually(lambda: stage.plane.status().consumers == 0)
+async def test_revoked_delivery_is_unregistered(harness: BrokerHarness) -> None:
+    alice = harness.member(ROOM)
+    async with harness.connect(alice) as alice_conn:
+        await alice_conn.read()
+        assert harness.broker.status().consumers == 1
+        await harness.broker.revoke_room(alice.user, ROOM)
+        await eventually(lambda: harness.broker.status().consumers == 0)
 
 
-async def test_a_delivery_that_is_falsely_said_to_have_ended_does_end(stage: Stage) -> None:
+async def test_stale_deletion_advisory_deletes_consumer(harness: BrokerHarness) -> None:
     """A late advisory about an earlier consumer with the same token must not leave an untracked one."""
-    async with stage.connect(stage.member(ROOM)) as a:
-        reading = await a.read()
-        daemon = await stage.plane.core_dial()
-        await daemon.publish(f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{STREAM}.{reading.token}", b"{}")
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
+        delivery = await alice_conn.read()
+        daemon = await harness.broker.connect_core()
+        await daemon.publish(f"$JS.EVENT.ADVISORY.CONSUMER.DELETED.{STREAM}.{delivery.token}", b"{}")
         await daemon.flush()
         await daemon.close()
-        await eventually(lambda: stage.plane.status().consumers == 0)
-        async with stage.connect(stage.member(ROOM)) as b:
-            await b.publish(data=b"too late")
-            assert await (await b.read()).bodies(1) == [b"too late"]
-        assert reading.waiting == 0
+        await eventually(lambda: harness.broker.status().consumers == 0)
+        async with harness.connect(harness.member(ROOM)) as bob_conn:
+            await bob_conn.publish(data=b"too late")
+            assert await (await bob_conn.read()).bodies(1) == [b"too late"]
+        assert delivery.pending == 0
 
 
-async def test_nothing_is_remembered_of_deliveries_that_were_ended(stage: Stage) -> None:
-    reader = stage.member()
-    stage.policy.readers[reader.user] = {ROOM}
-    session = stage.plane.supervisor.running()
-    deliveries = session.deliveries
-    async with stage.connect(reader) as r:
+async def test_revoked_deliveries_leak_no_memory(harness: BrokerHarness) -> None:
+    reader = harness.member()
+    harness.policy.readers[reader.user] = {ROOM}
+    session = harness.broker.supervisor.running()
+    deliveries = session.consumers
+    async with harness.connect(reader) as reader_conn:
         for _ in range(5):
-            await r.read()
-        await stage.plane.withdraw(reader.user, ROOM)
-        await r.closed.wait()
-    assert [name for name, kept in vars(deliveries).items() if isinstance(kept, set | dict) and kept] == []
+            await reader_conn.read()
+        await harness.broker.revoke_room(reader.user, ROOM)
+        await reader_conn.closed.wait()
+    assert [name for name, value in vars(deliveries).items() if isinstance(value, set | dict) and value] == []
 
 
-async def test_an_event_that_comes_as_the_server_ends_leaves_no_work(stage: Stage) -> None:
-    session = stage.plane.supervisor.running()
-    async with stage.connect(stage.member(ROOM)) as a:
-        reading = await a.read()
-    await stage.plane.stop()
-    session.deliveries.gone(reading.token)
+async def test_advisory_after_shutdown_leaves_no_task(harness: BrokerHarness) -> None:
+    session = harness.broker.supervisor.running()
+    async with harness.connect(harness.member(ROOM)) as alice_conn:
+        delivery = await alice_conn.read()
+    await harness.broker.stop()
+    session.consumers.on_deleted(delivery.token)
     await eventually(lambda: "consumer deletion retry" not in {task.get_name() for task in asyncio.all_tasks()})

@@ -10,138 +10,143 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
-from tests.integration.server.broker.stage import WAIT, Logbook
-from tests.integration.server.broker.watched import Watched, watched
-from unibus.server.broker.cluster.peers import UNREACHED, WITHIN, Peers, subject
+from tests.support.broker.harness import TIMEOUT, LogRecorder
+from tests.support.broker.privileged import PrivilegedHarness, privileged_harness
+from unibus.server.broker.cluster.peers import (
+    CONFIRM_TIMEOUT,
+    NO_RESPONDERS_TIMEOUT,
+    PeerConfirmations,
+    confirmation_subject,
+)
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 LOG = "directory"
 UNCONFIRMED = "node did not confirm a removal"
 
 
-class Records:
+class AppliedRecords:
     """The records that one node has applied."""
 
     def __init__(self) -> None:
         self.changed = asyncio.Condition()
         self.done: set[tuple[str, int]] = set()
 
-    async def until(self, log: str, position: int) -> None:
+    async def wait_applied(self, log: str, position: int) -> None:
         async with self.changed:
             await self.changed.wait_for(lambda: (log, position) in self.done)
 
-    async def end(self, position: int) -> None:
+    async def apply(self, position: int) -> None:
         async with self.changed:
             self.done.add((LOG, position))
             self.changed.notify_all()
 
 
-class Meeting:
+class PeerGroup:
     """Daemons on one server. `live_nodes` are those with a heartbeat."""
 
-    def __init__(self, bus: Watched, stack: AsyncExitStack) -> None:
+    def __init__(self, bus: PrivilegedHarness, stack: AsyncExitStack) -> None:
         self._bus, self._stack = bus, stack
-        self.there: set[str] = set()
-        self.log = Logbook()
+        self.live_nodes: set[str] = set()
+        self.log = LogRecorder()
 
-    async def links(self) -> SystemConnections:
-        address = f"nats://127.0.0.1:{self._bus.stage.plane.client_port}"
-        links = await SystemConnections.connect(address, self._bus.keys, self.log.logger)
-        self._stack.push_async_callback(links.close)
-        return links
+    async def connect(self) -> SystemConnections:
+        address = f"nats://127.0.0.1:{self._bus.harness.broker.client_port}"
+        conns = await SystemConnections.connect(address, self._bus.keys, self.log.logger)
+        self._stack.push_async_callback(conns.close)
+        return conns
 
-    async def come(self, node: str) -> tuple[Peers, Records]:
+    async def add(self, node: str) -> tuple[PeerConfirmations, AppliedRecords]:
         """Add a daemon."""
-        records = Records()
-        peers = Peers(node, lambda: self.there, records.until, self.log.logger)
-        self._stack.push_async_callback(await peers.listen(await self.links()))
-        self.there.add(node)
+        records = AppliedRecords()
+        peers = PeerConfirmations(node, lambda: self.live_nodes, records.wait_applied, self.log.logger)
+        self._stack.push_async_callback(await peers.listen(await self.connect()))
+        self.live_nodes.add(node)
         return peers, records
 
 
 @pytest.fixture
-async def meeting(tmp_path: Path) -> AsyncIterator[Meeting]:
-    async with watched(tmp_path) as bus, AsyncExitStack() as stack:
-        yield Meeting(bus, stack)
+async def group(tmp_path: Path) -> AsyncIterator[PeerGroup]:
+    async with privileged_harness(tmp_path) as bus, AsyncExitStack() as stack:
+        yield PeerGroup(bus, stack)
 
 
-async def took(peers: Peers, position: int) -> float:
+async def confirm(peers: PeerConfirmations, position: int) -> float:
     """Wait for a record's confirmations and return the elapsed seconds."""
-    began = time.monotonic()
-    await asyncio.wait_for(peers.took_effect(LOG, position, ()), WAIT)
-    return time.monotonic() - began
+    started_at = time.monotonic()
+    await asyncio.wait_for(peers.wait_confirmed(LOG, position, ()), TIMEOUT)
+    return time.monotonic() - started_at
 
 
-async def record_requests(group: Meeting, node: str) -> list[int]:
+async def record_requests(group: PeerGroup, node: str) -> list[int]:
     """Collect the positions that `node` is asked to confirm, without responding."""
     positions: list[int] = []
 
     async def on_request(message: Msg) -> None:
         positions.append(json.loads(message.data)["position"])
 
-    core = (await group.links()).core
-    await core.subscribe(subject(node), cb=on_request)
+    core = (await group.connect()).core
+    await core.subscribe(confirmation_subject(node), cb=on_request)
     await core.flush()
     return positions
 
 
-async def test_a_node_alone_waits_for_nobody(meeting: Meeting) -> None:
-    one, _ = await meeting.come("one")
-    await took(one, 1)
-    assert meeting.log.entries == []
+async def test_single_node_needs_no_confirmation(group: PeerGroup) -> None:
+    one, _ = await group.add("one")
+    await confirm(one, 1)
+    assert group.log.entries == []
 
 
-async def test_all_others_have_to_say_so(meeting: Meeting) -> None:
-    one, _ = await meeting.come("one")
-    (_, two), (_, three) = await meeting.come("two"), await meeting.come("three")
-    await two.end(1)
-    waiting = asyncio.create_task(took(one, 1))
+async def test_waits_for_all_peers(group: PeerGroup) -> None:
+    one, _ = await group.add("one")
+    (_, two), (_, three) = await group.add("two"), await group.add("three")
+    await two.apply(1)
+    waiting = asyncio.create_task(confirm(one, 1))
     try:
         done, _ = await asyncio.wait([waiting], timeout=0.2)
         assert not done
-        await three.end(1)
+        await three.apply(1)
         await waiting
-        await took(one, 1)
-        assert meeting.log.entries == []
+        await confirm(one, 1)
+        assert group.log.entries == []
     finally:
-        await end_tasks(waiting)
+        await cancel_tasks(waiting)
 
 
-async def test_a_node_that_is_not_there_is_waited_for_once_and_not_for_long(meeting: Meeting) -> None:
-    one, _ = await meeting.come("one")
-    meeting.there.add("two")
-    assert await took(one, 1) > UNREACHED
-    positions = await record_requests(meeting, "two")
-    await took(one, 2)
-    meeting.there.remove("two")
-    await took(one, 3)
+async def test_unreachable_peer_is_awaited_only_once(group: PeerGroup) -> None:
+    one, _ = await group.add("one")
+    group.live_nodes.add("two")
+    assert await confirm(one, 1) > NO_RESPONDERS_TIMEOUT
+    positions = await record_requests(group, "two")
+    await confirm(one, 2)
+    group.live_nodes.remove("two")
+    await confirm(one, 3)
     assert set(positions) <= {1}
-    assert [entry["event"] for entry in meeting.log.entries] == [UNCONFIRMED]
+    assert [entry["event"] for entry in group.log.entries] == [UNCONFIRMED]
 
 
-async def test_a_silent_node_is_waited_for_again_once_it_has_answered(meeting: Meeting) -> None:
-    one, _ = await meeting.come("one")
-    _, two = await meeting.come("two")
-    positions = await record_requests(meeting, "two")
-    assert await took(one, 1) > WITHIN - 1
-    await took(one, 2)
+async def test_unresponsive_peer_is_skipped_until_it_responds(group: PeerGroup) -> None:
+    one, _ = await group.add("one")
+    _, two = await group.add("two")
+    positions = await record_requests(group, "two")
+    assert await confirm(one, 1) > CONFIRM_TIMEOUT - 1
+    await confirm(one, 2)
     assert set(positions) == {1}
-    await meeting.log.heard("node did not confirm a removal", node="two")
-    await two.end(1)
-    await two.end(3)
-    async with asyncio.timeout(WAIT):
+    await group.log.wait_for("node did not confirm a removal", node="two")
+    await two.apply(1)
+    await two.apply(3)
+    async with asyncio.timeout(TIMEOUT):
         while 3 not in positions:
-            await took(one, 3)
+            await confirm(one, 3)
 
 
-async def test_a_daemon_that_cannot_ask_fails_no_removal(meeting: Meeting) -> None:
-    peers = Peers("one", lambda: meeting.there, Records().until, meeting.log.logger)
-    links = await meeting.links()
-    close = await peers.listen(links)
-    meeting.there.add("two")
-    await links.core.close()
-    await took(peers, 1)
+async def test_closed_connection_does_not_fail_removal(group: PeerGroup) -> None:
+    peers = PeerConfirmations("one", lambda: group.live_nodes, AppliedRecords().wait_applied, group.log.logger)
+    conns = await group.connect()
+    close = await peers.listen(conns)
+    group.live_nodes.add("two")
+    await conns.core.close()
+    await confirm(peers, 1)
     await close()
-    await took(peers, 1)
-    assert [entry["event"] for entry in meeting.log.entries] == ["cannot request removal confirmation"]
+    await confirm(peers, 1)
+    assert [entry["event"] for entry in group.log.entries] == ["cannot request removal confirmation"]

@@ -7,54 +7,54 @@ from pathlib import Path
 import pytest
 import structlog
 
-from tests.support.node_options import options
-from tests.support.store.kv_servers import WAIT, Server, put_raw, quiet, running
-from unibus.crypto.httpsig import WINDOW
+from tests.support.node_options import node_options
+from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, null_logger, put_raw, run_servers
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
 from unibus.errors import StorageUnavailableError
-from unibus.server.daemon.cluster_join import Joining
-from unibus.server.daemon.heartbeats import Beat, Rules
+from unibus.server.daemon.cluster_join import PeerTracker
+from unibus.server.daemon.heartbeats import Heartbeat, SharedSettings
 from unibus.server.store.kv.engine import KvStore
 
-RULES = Rules(cluster="c", bus_auth="enforce", tls=False, route_tls=False)
+SETTINGS = SharedSettings(cluster="c", bus_auth="enforce", tls=False, route_tls=False)
 
 
-async def say(server: Server, kv: KvStore, ahead: float) -> None:
+async def publish_heartbeats(server: JetStreamServer, kv: KvStore, ahead: float) -> None:
     """Publish heartbeats of two peers whose clocks are `ahead`, and wait until `kv` has them."""
-    word = Beat(instance="i", version="1", rules=RULES, now=time.time() + ahead).encoded()
+    payload = Heartbeat(instance="i", version="1", rules=SETTINGS, now=time.time() + ahead).encode()
     for name in ("b", "c"):
-        await put_raw(server, "unibus", f"node.{name}", word)
-    async with asyncio.timeout(WAIT):
-        while any(name not in kv.nodes() or kv.nodes()[name].value != word for name in ("b", "c")):  # noqa: ASYNC110 - no event to wait for
+        await put_raw(server, "unibus", f"node.{name}", payload)
+    async with asyncio.timeout(TIMEOUT):
+        while any(name not in kv.nodes() or kv.nodes()[name].value != payload for name in ("b", "c")):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.02)
 
 
-async def test_a_clock_is_judged_anew_at_each_new_word(tmp_path: Path) -> None:
-    joining = Joining(options(tmp_path), structlog.get_logger("unibus"))
-    with running(tmp_path / "servers", 1) as (server,):
+async def test_clock_skew_is_reevaluated_on_each_heartbeat(tmp_path: Path) -> None:
+    tracker = PeerTracker(node_options(tmp_path), structlog.get_logger("unibus"))
+    with run_servers(tmp_path / "servers", 1) as (server,):
         store = await KvStore.open(
             tmp_path / "replica",
             server.dial,
             node="here",
             replicas=1,
-            log=quiet(),
+            log=null_logger(),
             clock=time.time,
-            beat=joining.beat,
+            heartbeat=tracker.heartbeat,
             durable=server.durable,
         )
         try:
             await store.wait_current()
-            joining.kv = store
-            joining.check_clock()
-            assert not joining.clock_right()  # unknown before joining
-            joining.joined = True
+            tracker.kv = store
+            tracker.check_clock()
+            assert not tracker.is_clock_in_sync()  # unknown before joining
+            tracker.joined = True
             for _ in range(2):
-                await say(server, store, 2 * WINDOW)
-                assert not joining.clock_right()
+                await publish_heartbeats(server, store, 2 * MAX_CLOCK_SKEW)
+                assert not tracker.is_clock_in_sync()
                 for _ in range(2):
                     with pytest.raises(StorageUnavailableError, match="behind the other nodes'"):
-                        joining.check_clock()
-                await say(server, store, 0.0)
-                joining.check_clock()
-                assert joining.clock_right()
+                        tracker.check_clock()
+                await publish_heartbeats(server, store, 0.0)
+                tracker.check_clock()
+                assert tracker.is_clock_in_sync()
         finally:
             await store.close()

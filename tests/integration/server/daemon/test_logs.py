@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 
-_SAYS = """
+_SCRIPT = """
 import structlog
 from unibus.server.daemon.logs import configure
 configure()
@@ -12,14 +12,14 @@ structlog.stdlib.get_logger("unibus").warning("event", line="a\x1b[2J\x9b31m\u20
 """
 
 
-def test_what_a_stranger_chose_does_not_reach_the_terminal_as_it_is() -> None:
-    ours, theirs = os.openpty()
+def test_control_characters_are_escaped() -> None:
+    master, slave = os.openpty()
     try:
-        subprocess.run([sys.executable, "-c", _SAYS], stderr=theirs, check=True, timeout=30)
-        shown = os.read(ours, 65_536).decode()
+        subprocess.run([sys.executable, "-c", _SCRIPT], stderr=slave, check=True, timeout=30)
+        output = os.read(master, 65_536).decode()
     finally:
-        os.close(ours)
-        os.close(theirs)
-    assert r"a\x1b[2J\x9b31m\u202eb" in shown
-    assert "\x1b[2J" not in shown
-    assert not {"\x9b", "\x07", "\u202e"} & set(shown)
+        os.close(master)
+        os.close(slave)
+    assert r"a\x1b[2J\x9b31m\u202eb" in output
+    assert "\x1b[2J" not in output
+    assert not {"\x9b", "\x07", "\u202e"} & set(output)

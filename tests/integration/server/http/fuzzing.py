@@ -21,20 +21,20 @@ from unibus.crypto.encoding import b64u
 from unibus.crypto.nkeys import SigningKey
 
 # Schema-valid input can still be rejected, for example as an unsigned record or for its size.
-_REFUSALS = ["400", "401", "403", "404", "405", "409", "413", "422"]
+_CLIENT_ERRORS = ["400", "401", "403", "404", "405", "409", "413", "422"]
 _SETTINGS: Mapping[str, Any] = {
     "generation": {"deterministic": True, "database": "none"},
     "phases": {"stateful": {"enabled": False}},
     "checks": {
-        "positive_data_acceptance": {"expected-statuses": ["2xx", "3xx", *_REFUSALS]},
-        "negative_data_rejection": {"expected-statuses": _REFUSALS},
+        "positive_data_acceptance": {"expected-statuses": ["2xx", "3xx", *_CLIENT_ERRORS]},
+        "negative_data_rejection": {"expected-statuses": _CLIENT_ERRORS},
         # A missing bootstrap token gets the same response as a wrong one.
         "missing_required_header": {"enabled": False},
     },
 }
 
 
-class Signing(AuthBase):
+class RequestSigner(AuthBase):
     """Signs requests for the `requests` library, which Schemathesis uses."""
 
     def __init__(self, key: SigningKey, bus: str) -> None:
@@ -57,15 +57,15 @@ class Findings:
     """Status counts per operation, and one line per failed check."""
 
     statuses: dict[str, Counter[int]] = field(default_factory=lambda: defaultdict(Counter))
-    wrong: set[str] = field(default_factory=set)
+    failures: set[str] = field(default_factory=set)
 
 
-def explore(url: str, document: Mapping[str, Any], signing: Signing, examples: int) -> Findings:
+def fuzz(url: str, document: Mapping[str, Any], signer: RequestSigner, examples: int) -> Findings:
     """Send `examples` requests per operation and phase. Blocking."""
     settings = {**_SETTINGS, "generation": {**_SETTINGS["generation"], "max-examples": examples}}
     schema = schemathesis.openapi.from_dict(dict(document), config=SchemathesisConfig.from_dict(settings))
     schema.config.update(base_url=url)
-    schema.auth.set_from_requests(signing)
+    schema.auth.set_from_requests(signer)
     findings = Findings()
     for event in from_schema(schema).execute():
         match event:
@@ -76,7 +76,7 @@ def explore(url: str, document: Mapping[str, Any], signing: Signing, examples: i
                 for check in (check for checks in recorder.checks.values() for check in checks):
                     if check.failure_info is not None:
                         failure = check.failure_info.failure
-                        findings.wrong.add(f"{recorder.label}: {check.name}: {failure.title}: {failure.message}")
+                        findings.failures.add(f"{recorder.label}: {check.name}: {failure.title}: {failure.message}")
             case events.NonFatalError() | events.FatalError():
-                findings.wrong.add(str(event))
+                findings.failures.add(str(event))
     return findings

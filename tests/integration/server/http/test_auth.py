@@ -21,19 +21,19 @@ from tests.integration.server.http.attacks import (
     LIMIT,
     NONCE,
     NOW,
+    OUTSIDER,
     POST,
-    STRANGER,
     Attack,
-    Edit,
+    HeaderEdit,
     Headers,
-    instead,
-    plus,
-    put,
-    request,
-    same,
-    without,
+    add_header,
+    build_request,
+    remove_headers,
+    replace_in_header,
+    set_header,
+    unchanged,
 )
-from tests.integration.server.http.serving import Answer, Server, raw, read_answer, serving
+from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request, read_response, serve
 from unibus.crypto import httpsig
 from unibus.errors import NoQuorumError, UnibusError
 from unibus.server.http.auth import Authenticator
@@ -41,11 +41,11 @@ from unibus.server.http.nonces import HEADER, ServerNonces
 
 
 @dataclass
-class Claimed:
+class FakeClaims:
     """In-memory claims. `catch_up` raises `error` if it is set."""
 
     names: dict[str, int] = field(default_factory=dict)
-    trouble: UnibusError | None = None
+    error: UnibusError | None = None
 
     async def claim(self, name: str, expires_at: int) -> bool:
         if name in self.names:
@@ -54,41 +54,41 @@ class Claimed:
         return True
 
     async def catch_up(self) -> None:
-        if self.trouble is not None:
-            raise self.trouble
+        if self.error is not None:
+            raise self.error
 
 
-def some_nonces(most: int = 1000) -> ServerNonces:
-    return ServerNonces(secrets.token_bytes, lambda: 0.0, most=most)
+def create_nonces(max_claims: int = 1000) -> ServerNonces:
+    return ServerNonces(secrets.token_bytes, lambda: 0.0, max_claims=max_claims)
 
 
 @dataclass(frozen=True)
-class Bus:
-    server: Server
-    claims: Claimed
+class AuthHarness:
+    server: RunningServer
+    claims: FakeClaims
     nonces: ServerNonces
-    paced: list[str]
+    charged: list[str]
     """The signer of each request that counted against a rate limit."""
     times: dict[str, float]
     """The node's clock (`now`) and its signature cutoff after a restore (`floor`)."""
 
-    def named(self, number: int = 0) -> dict[str, Any]:
+    def with_server_nonce(self, number: int = 0) -> dict[str, Any]:
         """Return signing options with the current server nonce and a request nonce derived from `number`."""
-        return {"nonce": f"{number:022}", "server_nonce": self.nonces.newest()}
+        return {"nonce": f"{number:022}", "server_nonce": self.nonces.current()}
 
-    async def told(self, sign: dict[str, Any]) -> tuple[int, str | None]:
+    async def outcome(self, sign: dict[str, Any]) -> tuple[int, str | None]:
         """The status and the problem's code of a request."""
-        answer = await self.ask(sign, {}, same)
-        assert answer is not None
-        return answer.status, answer.problem
+        response = await self.send_request(sign, {}, unchanged)
+        assert response is not None
+        return response.status, response.problem
 
-    async def ask(self, sign: dict[str, Any], send: dict[str, Any], edit: Edit) -> Answer | None:
-        return await self.server.send(request(self.server.host, sign, send, edit))
+    async def send_request(self, sign: dict[str, Any], send: dict[str, Any], edit: HeaderEdit) -> RawResponse | None:
+        return await self.server.send(build_request(self.server.host, sign, send, edit))
 
 
 @pytest.fixture
-async def bus() -> AsyncIterator[Bus]:
-    claims, nonces, paced = Claimed(), some_nonces(most=4), list[str]()
+async def harness() -> AsyncIterator[AuthHarness]:
+    claims, nonces, charged = FakeClaims(), create_nonces(max_claims=4), list[str]()
     times: dict[str, float] = {"now": NOW, "floor": 0}
     authenticator = Authenticator(
         claims,
@@ -96,256 +96,263 @@ async def bus() -> AsyncIterator[Bus]:
         bus_id=lambda: BUS,
         is_user=lambda user: user in (ALICE.public, BOB.public),
         clock=lambda: times["now"],
-        body_seconds=1,
-        pace=paced.append,
-        unpace=paced.remove,
-        floor=lambda: int(times["floor"]),
+        body_timeout=1,
+        charge=charged.append,
+        refund=charged.remove,
+        signature_cutoff=lambda: int(times["floor"]),
     )
 
-    async def thing(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         caller = await authenticator.authenticate(request, LIMIT)
         return web.json_response({"user": caller.user, "body": caller.body.decode()})
 
-    async with serving([web.route("*", "/{tail:.*}", thing)], nonces=nonces) as server:
-        yield Bus(server, claims, nonces, paced, times)
+    async with serve([web.route("*", "/{tail:.*}", handler)], nonces=nonces) as server:
+        yield AuthHarness(server, claims, nonces, charged, times)
         assert [entry for entry in server.log if entry["log_level"] in ("error", "critical")] == []
 
 
-async def test_after_a_restore_who_is_told_to_wait_need_not_be_told_twice(bus: Bus) -> None:
-    bus.times.update(floor=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
-    refused = await bus.ask({"created": NOW}, {}, same)
-    assert refused is not None
-    assert (refused.problem, refused.members["retry_after"]) == ("restore-cooldown", 1.0)
-    bus.times["now"] += 0.5
-    assert await bus.told({"created": NOW}) == (401, "signature-stale")
-    assert await bus.told({"created": NOW + 1}) == (200, None)
+async def test_retry_after_covers_the_restore_cooldown(harness: AuthHarness) -> None:
+    harness.times.update(floor=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
+    rejected = await harness.send_request({"created": NOW}, {}, unchanged)
+    assert rejected is not None
+    assert (rejected.problem, rejected.body["retry_after"]) == ("restore-cooldown", 1.0)
+    harness.times["now"] += 0.5
+    assert await harness.outcome({"created": NOW}) == (401, "signature-stale")
+    assert await harness.outcome({"created": NOW + 1}) == (200, None)
 
 
 @pytest.mark.parametrize("attack", ATTACKS, ids=lambda attack: attack.name)
-async def test_attacks_are_refused_and_claim_nothing(bus: Bus, attack: Attack) -> None:
-    answer = await bus.ask(attack.sign, attack.send, attack.edit)
-    assert answer is not None
-    assert (answer.status, answer.problem) == (attack.status, attack.problem)
-    assert answer.headers["content-type"] == "application/problem+json"
-    assert bus.claims.names == {}
+async def test_attack_is_rejected_without_claiming(harness: AuthHarness, attack: Attack) -> None:
+    response = await harness.send_request(attack.sign, attack.send, attack.edit)
+    assert response is not None
+    assert (response.status, response.problem) == (attack.status, attack.problem)
+    assert response.headers["content-type"] == "application/problem+json"
+    assert harness.claims.names == {}
     # The valid request with the same nonce still works.
-    genuine = await bus.ask({}, {}, same)
-    assert genuine is not None
-    assert (genuine.status, genuine.members) == (200, {"user": ALICE.public, "body": ""})
+    valid = await harness.send_request({}, {}, unchanged)
+    assert valid is not None
+    assert (valid.status, valid.body) == (200, {"user": ALICE.public, "body": ""})
 
 
-async def test_a_request_works_once(bus: Bus) -> None:
-    first = await bus.ask(POST, {}, same)
+async def test_a_request_works_once(harness: AuthHarness) -> None:
+    first = await harness.send_request(POST, {}, unchanged)
     assert first is not None
-    assert first.members == {"user": ALICE.public, "body": "hello"}
-    again = await bus.ask(POST, {}, same)
-    assert again is not None
-    assert (again.status, again.problem) == (401, "nonce-replayed")
-    assert again.headers["www-authenticate"].startswith("Signature")
-    assert list(bus.claims.names) == [f"nonce/{ALICE.public}/{NONCE}"]
-    assert bus.claims.names.popitem()[1] >= NOW + 2 * httpsig.WINDOW
+    assert first.body == {"user": ALICE.public, "body": "hello"}
+    replay = await harness.send_request(POST, {}, unchanged)
+    assert replay is not None
+    assert (replay.status, replay.problem) == (401, "nonce-replayed")
+    assert replay.headers["www-authenticate"].startswith("Signature")
+    assert list(harness.claims.names) == [f"nonce/{ALICE.public}/{NONCE}"]
+    assert harness.claims.names.popitem()[1] >= NOW + 2 * httpsig.MAX_CLOCK_SKEW
 
 
-async def test_of_many_at_once_one_works(bus: Bus) -> None:
-    answers = await asyncio.gather(*(bus.ask(POST, {}, same) for _ in range(20)))
-    assert sorted(answer.status for answer in answers if answer) == [200] + [401] * 19
+async def test_concurrent_replays(harness: AuthHarness) -> None:
+    responses = await asyncio.gather(*(harness.send_request(POST, {}, unchanged) for _ in range(20)))
+    assert sorted(response.status for response in responses if response) == [200] + [401] * 19
 
 
-async def test_a_request_that_names_the_nodes_nonce_works_once_and_writes_nothing(bus: Bus) -> None:
-    request = POST | bus.named()
-    assert await bus.told(request) == (200, None)
-    assert await bus.told(request) == (401, "nonce-replayed")
-    assert bus.claims.names == {}
-    assert bus.paced == [ALICE.public]  # the replay was refunded
+async def test_server_nonce_is_claimed_in_memory(harness: AuthHarness) -> None:
+    request = POST | harness.with_server_nonce()
+    assert await harness.outcome(request) == (200, None)
+    assert await harness.outcome(request) == (401, "nonce-replayed")
+    assert harness.claims.names == {}
+    assert harness.charged == [ALICE.public]  # the replay was refunded
 
 
-async def test_of_many_that_name_the_nodes_nonce_one_works(bus: Bus) -> None:
-    request = POST | bus.named()
-    answers = await asyncio.gather(*(bus.told(request) for _ in range(20)))
-    assert sorted(status for status, _ in answers) == [200] + [401] * 19
+async def test_concurrent_replays_with_server_nonce(harness: AuthHarness) -> None:
+    request = POST | harness.with_server_nonce()
+    responses = await asyncio.gather(*(harness.outcome(request) for _ in range(20)))
+    assert sorted(status for status, _ in responses) == [200] + [401] * 19
 
 
-async def test_with_and_without_the_nodes_nonce_are_two_requests_and_so_two_claims(bus: Bus) -> None:
-    named = bus.named()
-    for sign in ({"nonce": named["nonce"]}, named):
-        assert await bus.told(sign) == (200, None)
-        assert await bus.told(sign) == (401, "nonce-replayed")
-    assert list(bus.claims.names) == [f"nonce/{ALICE.public}/{named['nonce']}"]
+async def test_memory_and_store_claims_are_independent(harness: AuthHarness) -> None:
+    with_server_nonce = harness.with_server_nonce()
+    for sign in ({"nonce": with_server_nonce["nonce"]}, with_server_nonce):
+        assert await harness.outcome(sign) == (200, None)
+        assert await harness.outcome(sign) == (401, "nonce-replayed")
+    assert list(harness.claims.names) == [f"nonce/{ALICE.public}/{with_server_nonce['nonce']}"]
 
 
-async def test_a_replay_is_refused_under_the_next_nonce_and_under_the_one_after(bus: Bus) -> None:
+async def test_replay_fails_across_rotations(harness: AuthHarness) -> None:
     """A flood forces rotations, so others have to sign again, but it never enables a replay."""
-    captured, meanwhile = bus.named(), bus.named(1)
-    assert await bus.told(captured) == (200, None)
+    captured, delayed = harness.with_server_nonce(), harness.with_server_nonce(1)
+    assert await harness.outcome(captured) == (200, None)
     outcomes = []
     for number in range(10):
-        assert await bus.told({"key": BOB} | bus.named(100 + number)) == (200, None)
-        outcomes.append((await bus.told(captured))[1])
+        assert await harness.outcome({"key": BOB} | harness.with_server_nonce(100 + number)) == (200, None)
+        outcomes.append((await harness.outcome(captured))[1])
     assert outcomes == ["nonce-replayed"] * 6 + ["nonce-unknown"] * 4
-    paced = len(bus.paced)
-    assert await bus.told(meanwhile) == (401, "nonce-unknown")
-    assert len(bus.paced) == paced  # not charged to her rate limit
-    assert await bus.told(bus.named(1)) == (200, None)
+    charged = len(harness.charged)
+    assert await harness.outcome(delayed) == (401, "nonce-unknown")
+    assert len(harness.charged) == charged  # not charged to her rate limit
+    assert await harness.outcome(harness.with_server_nonce(1)) == (200, None)
 
 
-async def test_every_answer_names_the_nodes_newest_nonce(bus: Bus) -> None:
+async def test_every_response_has_the_server_nonce(harness: AuthHarness) -> None:
     for sign, send, status in [
-        (bus.named(), {}, 200),
+        (harness.with_server_nonce(), {}, 200),
         ({"server_nonce": "B" * 22}, {}, 401),
-        ({"key": STRANGER}, {}, 403),
+        ({"key": OUTSIDER}, {}, 403),
         ({}, {"host": "a/b"}, 400),
     ]:
-        answer = await bus.ask(sign, send, same)
-        assert answer is not None
-        assert (answer.status, answer.headers[HEADER.lower()]) == (status, bus.nonces.newest())
+        response = await harness.send_request(sign, send, unchanged)
+        assert response is not None
+        assert (response.status, response.headers[HEADER.lower()]) == (status, harness.nonces.current())
 
 
-async def test_a_body_is_not_waited_for_where_the_nonce_is_not_known(bus: Bus) -> None:
-    data = request(bus.server.host, POST | {"server_nonce": "B" * 22}, {}, instead("Content-Length", "900"))
-    answer = await bus.server.send(data.removesuffix(b"hello"))
-    assert answer is not None
-    assert (answer.status, answer.problem) == (401, "nonce-unknown")
+async def test_unknown_nonce_is_rejected_before_the_body(harness: AuthHarness) -> None:
+    data = build_request(
+        harness.server.host, POST | {"server_nonce": "B" * 22}, {}, set_header("Content-Length", "900")
+    )
+    response = await harness.server.send(data.removesuffix(b"hello"))
+    assert response is not None
+    assert (response.status, response.problem) == (401, "nonce-unknown")
 
 
-async def test_a_nodes_nonce_put_into_what_was_signed_makes_it_another_request(bus: Bus) -> None:
-    answer = await bus.ask({}, {}, put(INPUT, NONCE, f"{NONCE}.{bus.nonces.newest()}"))
-    assert answer is not None
-    assert (answer.status, answer.problem) == (401, "signature-invalid")
+async def test_inserted_server_nonce_breaks_the_signature(harness: AuthHarness) -> None:
+    response = await harness.send_request(
+        {}, {}, replace_in_header(INPUT, NONCE, f"{NONCE}.{harness.nonces.current()}")
+    )
+    assert response is not None
+    assert (response.status, response.problem) == (401, "signature-invalid")
 
 
-async def test_of_a_copy_no_body_is_waited_for(bus: Bus) -> None:
-    sign = POST | bus.named()
-    assert await bus.told(sign) == (200, None)
-    copy = request(bus.server.host, sign, {}, instead("Content-Length", "900"))
-    answer = await bus.server.send(copy)
-    assert answer is not None
-    assert (answer.status, answer.problem) == (401, "nonce-replayed")
-    assert bus.paced == [ALICE.public]
+async def test_replay_is_rejected_before_the_body(harness: AuthHarness) -> None:
+    sign = POST | harness.with_server_nonce()
+    assert await harness.outcome(sign) == (200, None)
+    copy = build_request(harness.server.host, sign, {}, set_header("Content-Length", "900"))
+    response = await harness.server.send(copy)
+    assert response is not None
+    assert (response.status, response.problem) == (401, "nonce-replayed")
+    assert harness.charged == [ALICE.public]
 
 
-OTHER_BODIES: dict[str, tuple[dict[str, Any], Edit]] = {
-    "another": ({"body": b"hallo"}, same),
-    "too large": ({}, instead("Content-Length", str(LIMIT + 1))),
-    "never whole": ({}, instead("Content-Length", "6")),
-    "coded": ({}, plus("Content-Encoding", "gzip")),
+OTHER_BODIES: dict[str, tuple[dict[str, Any], HeaderEdit]] = {
+    "another": ({"body": b"hallo"}, unchanged),
+    "too large": ({}, set_header("Content-Length", str(LIMIT + 1))),
+    "never whole": ({}, set_header("Content-Length", "6")),
+    "coded": ({}, add_header("Content-Encoding", "gzip")),
 }
 
 
 @pytest.mark.parametrize(("send", "edit"), OTHER_BODIES.values(), ids=OTHER_BODIES)
-async def test_who_repeats_headers_with_another_body_takes_nothing_from_their_signer(
-    bus: Bus, send: dict[str, Any], edit: Edit
-) -> None:
-    answer = await bus.ask(POST, send, edit)
-    assert answer is not None
-    assert answer.status in (400, 401, 408, 413)
-    assert bus.paced == []
+async def test_replay_with_other_body_is_refunded(harness: AuthHarness, send: dict[str, Any], edit: HeaderEdit) -> None:
+    response = await harness.send_request(POST, send, edit)
+    assert response is not None
+    assert response.status in (400, 401, 408, 413)
+    assert harness.charged == []
 
 
-async def test_a_body_that_is_cut_or_another_has_claimed_no_nonce(bus: Bus) -> None:
-    sign = POST | bus.named()
-    cut = request(bus.server.host, sign, {}, instead("Content-Length", "6"))
-    assert await bus.server.send(cut, then_close=True) is None
-    other = await bus.ask(sign, {"body": b"hallo"}, same)
+async def test_bad_body_claims_no_server_nonce(harness: AuthHarness) -> None:
+    sign = POST | harness.with_server_nonce()
+    truncated = build_request(harness.server.host, sign, {}, set_header("Content-Length", "6"))
+    assert await harness.server.send(truncated, then_close=True) is None
+    other = await harness.send_request(sign, {"body": b"hallo"}, unchanged)
     assert other is not None
     assert other.problem == "signature-invalid"
-    assert await bus.told(sign) == (200, None)
+    assert await harness.outcome(sign) == (200, None)
 
 
-async def test_what_cannot_be_decided_on_the_newest_state_is_not_answered(bus: Bus) -> None:
+async def test_request_fails_without_quorum(harness: AuthHarness) -> None:
     """An in-memory claim cannot detect a partition, so catching up must."""
-    bus.claims.trouble = NoQuorumError("cut off")
-    assert await bus.told(bus.named()) == (503, "no-quorum")
-    bus.claims.trouble = None
-    assert await bus.told(bus.named()) == (401, "nonce-replayed")
-    assert await bus.told(bus.named(1)) == (200, None)
+    harness.claims.error = NoQuorumError("cut off")
+    assert await harness.outcome(harness.with_server_nonce()) == (503, "no-quorum")
+    harness.claims.error = None
+    assert await harness.outcome(harness.with_server_nonce()) == (401, "nonce-replayed")
+    assert await harness.outcome(harness.with_server_nonce(1)) == (200, None)
 
 
-async def test_one_user_cannot_fill_the_memory_with_bodies_that_never_end() -> None:
+async def test_in_flight_bytes_are_limited_per_user() -> None:
     """The nonce is claimed after the body, so one signature can start any number of uploads."""
-    begun = asyncio.Event()
+    started = asyncio.Event()
     authenticator = Authenticator(
-        Claimed(),
-        some_nonces(),
+        FakeClaims(),
+        create_nonces(),
         bus_id=lambda: BUS,
         is_user=lambda _: True,
         clock=lambda: NOW,
-        pace=lambda _: begun.set(),
-        held_bodies=8,
+        charge=lambda _: started.set(),
+        max_in_flight_bytes=8,
     )
 
-    async def thing(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         return web.json_response({"user": (await authenticator.authenticate(request, LIMIT)).user})
 
-    async with serving([web.route("*", "/{tail:.*}", thing)]) as server:
-        whole = request(server.host, POST, {}, same)
-        chunked = request(
+    async with serve([web.route("*", "/{tail:.*}", handler)]) as server:
+        complete = build_request(server.host, POST, {}, unchanged)
+        chunked = build_request(
             server.host,
             POST,
             {"body": b"5\r\nhello\r\n0\r\n\r\n"},
-            lambda sent: [*without("Content-Length")(sent), ("Transfer-Encoding", "chunked")],
+            lambda sent: [*remove_headers("Content-Length")(sent), ("Transfer-Encoding", "chunked")],
         )
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(whole[:-1])
-        await begun.wait()
-        for again in (whole, chunked):
-            answer = await server.send(again)
-            assert answer is not None
-            assert (answer.status, answer.problem) == (429, "rate-limited")
-        other = await server.send(request(server.host, {**POST, "key": BOB}, {}, same))
+        writer.write(complete[:-1])
+        await started.wait()
+        for replay in (complete, chunked):
+            response = await server.send(replay)
+            assert response is not None
+            assert (response.status, response.problem) == (429, "rate-limited")
+        other = await server.send(build_request(server.host, {**POST, "key": BOB}, {}, unchanged))
         assert other is not None
-        assert other.members == {"user": BOB.public}
-        writer.write(whole[-1:])
-        first = await read_answer(reader)
+        assert other.body == {"user": BOB.public}
+        writer.write(complete[-1:])
+        first = await read_response(reader)
         writer.close()
         assert first is not None
-        assert first.members == {"user": ALICE.public}
-        free = await server.send(request(server.host, {**POST, "nonce": "n" * 21 + "A"}, {}, same))
-        assert free is not None
-        assert free.status == 200
+        assert first.body == {"user": ALICE.public}
+        after_release = await server.send(build_request(server.host, {**POST, "nonce": "n" * 21 + "A"}, {}, unchanged))
+        assert after_release is not None
+        assert after_release.status == 200
 
 
-async def test_a_nonce_belongs_to_its_user(bus: Bus) -> None:
+async def test_a_nonce_belongs_to_its_user(harness: AuthHarness) -> None:
     for key in (ALICE, BOB):
-        answer = await bus.ask({"key": key}, {}, same)
-        assert answer is not None
-        assert answer.members["user"] == key.public
-    assert len(bus.claims.names) == 2
+        response = await harness.send_request({"key": key}, {}, unchanged)
+        assert response is not None
+        assert response.body["user"] == key.public
+    assert len(harness.claims.names) == 2
 
 
-async def test_before_there_is_a_bus_no_signature_holds() -> None:
-    claims = Claimed()
-    authenticator = Authenticator(claims, some_nonces(), bus_id=lambda: None, is_user=lambda _: True, clock=lambda: NOW)
+async def test_signatures_are_rejected_before_bus_creation() -> None:
+    claims = FakeClaims()
+    authenticator = Authenticator(
+        claims, create_nonces(), bus_id=lambda: None, is_user=lambda _: True, clock=lambda: NOW
+    )
 
-    async def thing(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         await authenticator.authenticate(request)
         return web.Response()
 
-    async with serving([web.get("/{tail:.*}", thing)]) as server:
-        answer = await server.send(request(server.host, {}, {}, same))
-    assert answer is not None
-    assert answer.problem == "wrong-bus"
+    async with serve([web.get("/{tail:.*}", handler)]) as server:
+        response = await server.send(build_request(server.host, {}, {}, unchanged))
+    assert response is not None
+    assert response.problem == "wrong-bus"
     assert claims.names == {}
 
 
 @pytest.mark.parametrize(
-    "refused", [{"sign": {"key": STRANGER}}, {"send": {"method": "PUT"}}], ids=["stranger", "badly signed"]
+    "rejected", [{"sign": {"key": OUTSIDER}}, {"send": {"method": "PUT"}}], ids=["stranger", "badly signed"]
 )
-async def test_the_body_of_a_stranger_is_not_waited_for(bus: Bus, refused: dict[str, Any]) -> None:
-    data = request(
-        bus.server.host, POST | refused.get("sign", {}), refused.get("send", {}), instead("Content-Length", "900")
+async def test_unauthenticated_body_is_not_read(harness: AuthHarness, rejected: dict[str, Any]) -> None:
+    data = build_request(
+        harness.server.host,
+        POST | rejected.get("sign", {}),
+        rejected.get("send", {}),
+        set_header("Content-Length", "900"),
     )
-    answer = await bus.server.send(data.removesuffix(b"hello"))
-    assert answer is not None
-    assert answer.status in (401, 403)
+    response = await harness.server.send(data.removesuffix(b"hello"))
+    assert response is not None
+    assert response.status in (401, 403)
 
 
-async def test_a_cut_body_claims_nothing_and_breaks_nothing(bus: Bus) -> None:
-    data = request(bus.server.host, POST, {}, instead("Content-Length", "6"))
-    assert await bus.server.send(data, then_close=True) is None
-    assert bus.claims.names == {}
-    genuine = await bus.ask(POST, {}, same)
-    assert genuine is not None
-    assert genuine.status == 200
+async def test_truncated_body_claims_no_nonce(harness: AuthHarness) -> None:
+    data = build_request(harness.server.host, POST, {}, set_header("Content-Length", "6"))
+    assert await harness.server.send(data, then_close=True) is None
+    assert harness.claims.names == {}
+    valid = await harness.send_request(POST, {}, unchanged)
+    assert valid is not None
+    assert valid.status == 200
 
 
 @pytest.mark.parametrize(
@@ -362,17 +369,17 @@ async def test_a_cut_body_claims_nothing_and_breaks_nothing(bus: Bus) -> None:
     ],
     ids=["one", "two", "other body", "empty", "over the limit", "no number", "number too large", "never ends"],
 )
-async def test_chunked_bodies(bus: Bus, chunks: bytes, status: int) -> None:
+async def test_chunked_bodies(harness: AuthHarness, chunks: bytes, status: int) -> None:
     def chunked(headers: Headers) -> Headers:
-        return [*without("Content-Length")(headers), ("Transfer-Encoding", "chunked")]
+        return [*remove_headers("Content-Length")(headers), ("Transfer-Encoding", "chunked")]
 
-    answer = await bus.server.send(request(bus.server.host, POST, {"body": b""}, chunked) + chunks)
-    assert answer is not None
-    assert answer.status == status
-    assert len(bus.claims.names) == (status == 200)
+    response = await harness.server.send(build_request(harness.server.host, POST, {"body": b""}, chunked) + chunks)
+    assert response is not None
+    assert response.status == status
+    assert len(harness.claims.names) == (status == 200)
 
 
-async def test_an_empty_body_may_have_its_digest(bus: Bus) -> None:
+async def test_an_empty_body_may_have_its_digest(harness: AuthHarness) -> None:
     digest = httpsig.content_digest(b"")
     params = f'("@method" "@target-uri" "content-digest");created={NOW};nonce="{NONCE}";alg="ed25519"'
     params += f';keyid="{ALICE.public}";tag="unibus:{BUS}"'
@@ -385,25 +392,25 @@ async def test_an_empty_body_may_have_its_digest(bus: Bus) -> None:
         ("Signature-Input", f"unibus={params}"),
         ("Signature", f"unibus=:{signature}:"),
     ]
-    answer = await bus.server.send(raw("POST", "/", headers))
-    assert answer is not None
-    assert answer.members == {"user": ALICE.public, "body": ""}
+    response = await harness.server.send(raw_request("POST", "/", headers))
+    assert response is not None
+    assert response.body == {"user": ALICE.public, "body": ""}
 
 
-async def test_one_connection_carries_many_requests(bus: Bus) -> None:
-    genuine = request(bus.server.host, POST, {}, same)
-    reader, writer = await asyncio.open_connection("127.0.0.1", bus.server.port)
-    writer.write(genuine + genuine + raw("GET", "/", [("Host", "h")]))
-    answers = [await read_answer(reader) for _ in range(3)]
+async def test_pipelined_requests(harness: AuthHarness) -> None:
+    valid = build_request(harness.server.host, POST, {}, unchanged)
+    reader, writer = await asyncio.open_connection("127.0.0.1", harness.server.port)
+    writer.write(valid + valid + raw_request("GET", "/", [("Host", "h")]))
+    responses = [await read_response(reader) for _ in range(3)]
     writer.close()
-    assert [answer and answer.problem for answer in answers] == [None, "nonce-replayed", "signature-missing"]
+    assert [response and response.problem for response in responses] == [None, "nonce-replayed", "signature-missing"]
 
 
 @pytest.mark.parametrize(
     "path", ["/plain", "/%7Ea%2Fb?q=%C3%A9&r=a+b", "/a b/ü?x=1 2", "/?", "//double//", "/a/../b", "/a;b=c,d:e@f"]
 )
-async def test_what_aiohttp_sends_is_what_str_url_signs(bus: Bus, path: str) -> None:
-    url = URL(f"http://{bus.server.host}{path}")
+async def test_aiohttp_sends_the_signed_url(harness: AuthHarness, path: str) -> None:
+    url = URL(f"http://{harness.server.host}{path}")
     headers = httpsig.sign(ALICE, "POST", str(url), b"x", bus=BUS, created=NOW, nonce=NONCE)
-    async with aiohttp.ClientSession() as session, session.post(url, data=b"x", headers=headers) as answer:
-        assert answer.status == 200, await answer.text()
+    async with aiohttp.ClientSession() as session, session.post(url, data=b"x", headers=headers) as response:
+        assert response.status == 200, await response.text()

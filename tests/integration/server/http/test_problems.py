@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from aiohttp import ClientConnectionResetError, web
 
-from tests.integration.server.http.serving import Server, raw, read_answer, serving
+from tests.integration.server.http.raw_server import RunningServer, raw_request, read_response, serve
 from unibus.crypto.encoding import b64u
 from unibus.crypto.sealing import SEALED_BYTES
 from unibus.errors import (
@@ -21,15 +21,15 @@ from unibus.errors import (
     UnibusError,
     UnknownUserError,
 )
-from unibus.model.problem import from_problem
-from unibus.model.wire import AppendRequest
-from unibus.server.http.body import read_body, read_model, send_block
-from unibus.server.http.limits import Limits
-from unibus.server.http.problems import FAILED_AT_ONCE
+from unibus.model.api.problem import from_problem
+from unibus.model.api.schemas import AppendRequest
+from unibus.server.http.body import parse_model, read_body, send_block
+from unibus.server.http.limits import HttpLimits
+from unibus.server.http.problems import FAILURE_LOG_LIMIT
 
 SECRET = "SUAM-this-must-not-get-out"  # noqa: S105 - a marker for detecting leaks
 HOST = [("Host", "h")]
-LIMITS = Limits()
+LIMITS = HttpLimits()
 
 
 def raising(error: BaseException) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
@@ -39,118 +39,118 @@ def raising(error: BaseException) -> Callable[[web.Request], Awaitable[web.Strea
     return handler
 
 
-@pytest.mark.parametrize("kind", BY_CODE.values(), ids=BY_CODE)
-async def test_an_error_on_purpose_is_told_as_it_is(kind: type[UnibusError]) -> None:
-    async with serving([web.get("/", raising(kind("what is wrong", sequence=7)))]) as server:
-        answer = await server.send(raw("GET", "/", HOST))
-    assert answer is not None
-    assert answer.status == kind.status
-    assert answer.headers["content-type"] == "application/problem+json"
-    assert answer.headers["cache-control"] == "no-store"
-    assert answer.members == {
-        "type": f"urn:unibus:problem:{kind.code}",
-        "title": kind.title,
-        "status": kind.status,
+@pytest.mark.parametrize("error_type", BY_CODE.values(), ids=BY_CODE)
+async def test_expected_error_is_serialized(error_type: type[UnibusError]) -> None:
+    async with serve([web.get("/", raising(error_type("what is wrong", sequence=7)))]) as server:
+        response = await server.send(raw_request("GET", "/", HOST))
+    assert response is not None
+    assert response.status == error_type.status
+    assert response.headers["content-type"] == "application/problem+json"
+    assert response.headers["cache-control"] == "no-store"
+    assert response.body == {
+        "type": f"urn:unibus:problem:{error_type.code}",
+        "title": error_type.title,
+        "status": error_type.status,
         "detail": "what is wrong",
         "sequence": 7,
     }
-    assert ("www-authenticate" in answer.headers) == (kind.status == 401)
+    assert ("www-authenticate" in response.headers) == (error_type.status == 401)
     # Anyone can exceed the connection limit, so that is counted but not logged.
-    assert bool(server.log) == (kind.status >= 500 and kind is not TooManyConnectionsError)
+    assert bool(server.log) == (error_type.status >= 500 and error_type is not TooManyConnectionsError)
 
 
 @pytest.mark.parametrize(
     "error",
     [RuntimeError(SECRET), TimeoutError(SECRET), ConnectionError(SECRET), KeyError(SECRET), OSError(28, SECRET)],
 )
-async def test_an_unexpected_error_gives_only_its_number(error: Exception) -> None:
-    async with serving([web.get("/", raising(error))], incident=lambda: "f00d") as server:
-        answer = await server.send(raw("GET", "/", [*HOST, ("Accept", "text/html")]))
-        assert answer is not None
-        assert (answer.status, answer.problem, answer.members["incident"]) == (500, "internal", "f00d")
-        assert SECRET not in str(answer)
-        assert type(error).__name__ not in str(answer)
+async def test_unexpected_error_reveals_only_incident_id(error: Exception) -> None:
+    async with serve([web.get("/", raising(error))], incident=lambda: "f00d") as server:
+        response = await server.send(raw_request("GET", "/", [*HOST, ("Accept", "text/html")]))
+        assert response is not None
+        assert (response.status, response.problem, response.body["incident"]) == (500, "internal", "f00d")
+        assert SECRET not in str(response)
+        assert type(error).__name__ not in str(response)
         [entry] = server.log
         assert (entry["incident"], entry["log_level"], entry["exc_info"]) == ("f00d", "error", True)
-    assert "f00d" in from_problem(500, json.dumps(answer.members).encode()).message
+    assert "f00d" in from_problem(500, json.dumps(response.body).encode()).message
 
 
 @pytest.mark.parametrize(
     ("data", "status", "problem"),
     [
-        (raw("GET", "/nothing", HOST), 404, "not-found"),
-        (raw("DELETE", "/", HOST), 405, "blank"),
-        (raw("GET", "/", [*HOST, ("Expect", "miracles")]), 417, "blank"),
-        (raw("GET", "/", [*HOST, ("Expect", "miracles")]).replace(b"m", b"\xf2"), 417, "blank"),
+        (raw_request("GET", "/nothing", HOST), 404, "not-found"),
+        (raw_request("DELETE", "/", HOST), 405, "blank"),
+        (raw_request("GET", "/", [*HOST, ("Expect", "miracles")]), 417, "blank"),
+        (raw_request("GET", "/", [*HOST, ("Expect", "miracles")]).replace(b"m", b"\xf2"), 417, "blank"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03 hello over TLS\r\n\r\n", 400, "blank"),
         (b"GET / HTTP/9.9\r\n\r\n", 400, "blank"),
         (b"SECRET / HTTP/1.1\r\nHost: h\r\n\r\n", 400, "blank"),
-        (raw("GET", "/", [*HOST, ("Bad Header", "x")]), 400, "blank"),
-        (raw("GET", "/", [*HOST, ("X", "a\x00b")]), 400, "blank"),
-        (raw("GET", "/", [*HOST, ("X", "x" * (LIMITS.header + 1))]), 431, "headers-too-large"),
-        (raw("GET", "/", [*HOST, ("X" * (LIMITS.header + 1), "x")]), 431, "headers-too-large"),
-        (raw("GET", "/", [*HOST, *[("X", "x")] * LIMITS.headers]), 431, "headers-too-large"),
-        (raw("GET", "/" + "x" * LIMITS.target, HOST), 414, "uri-too-long"),
-        (raw("POST", "/body", [*HOST, ("Content-Length", "5")], b"hello"), 200, None),
-        (raw("POST", "/body", [*HOST, ("Content-Length", "6")], b"hello!"), 413, "too-large"),
-        (raw("POST", "/body", [*HOST, ("Content-Length", "5")], b"hell"), 408, "request-timeout"),
-        (raw("POST", "/body", [*HOST, ("Transfer-Encoding", "chunked")], b"x\r\n"), 400, "blank"),
-        (raw("POST", "/body", [*HOST, ("Content-Encoding", "zstd")]), 400, "invalid-input"),
+        (raw_request("GET", "/", [*HOST, ("Bad Header", "x")]), 400, "blank"),
+        (raw_request("GET", "/", [*HOST, ("X", "a\x00b")]), 400, "blank"),
+        (raw_request("GET", "/", [*HOST, ("X", "x" * (LIMITS.header + 1))]), 431, "headers-too-large"),
+        (raw_request("GET", "/", [*HOST, ("X" * (LIMITS.header + 1), "x")]), 431, "headers-too-large"),
+        (raw_request("GET", "/", [*HOST, *[("X", "x")] * LIMITS.headers]), 431, "headers-too-large"),
+        (raw_request("GET", "/" + "x" * LIMITS.target, HOST), 414, "uri-too-long"),
+        (raw_request("POST", "/body", [*HOST, ("Content-Length", "5")], b"hello"), 200, None),
+        (raw_request("POST", "/body", [*HOST, ("Content-Length", "6")], b"hello!"), 413, "too-large"),
+        (raw_request("POST", "/body", [*HOST, ("Content-Length", "5")], b"hell"), 408, "request-timeout"),
+        (raw_request("POST", "/body", [*HOST, ("Transfer-Encoding", "chunked")], b"x\r\n"), 400, "blank"),
+        (raw_request("POST", "/body", [*HOST, ("Content-Encoding", "zstd")]), 400, "invalid-input"),
     ],
 )  # fmt: skip
-async def test_what_never_reaches_a_handler_is_a_problem_too(data: bytes, status: int, problem: str | None) -> None:
-    async with serving([web.get("/", raising(SignatureMissingError())), web.post("/body", short)]) as server:
-        answer = await server.send(data)
-        assert answer is not None
-        assert (answer.status, answer.problem) == (status, problem)
-        assert answer.status == 200 or answer.headers["content-type"] == "application/problem+json"
+async def test_protocol_errors_are_problems(data: bytes, status: int, problem: str | None) -> None:
+    async with serve([web.get("/", raising(SignatureMissingError())), web.post("/body", read_small_body)]) as server:
+        response = await server.send(data)
+        assert response is not None
+        assert (response.status, response.problem) == (status, problem)
+        assert response.status == 200 or response.headers["content-type"] == "application/problem+json"
         assert [entry for entry in server.log if "exc_info" in entry] == []
-        await still_serves(server)
+        await assert_still_serving(server)
 
 
-async def short(request: web.Request) -> web.StreamResponse:
+async def read_small_body(request: web.Request) -> web.StreamResponse:
     return web.json_response({"size": len(await read_body(request, 5, seconds=1))})
 
 
-async def still_serves(server: Server) -> None:
-    answer = await server.send(raw("GET", "/", HOST))
-    assert answer is not None
-    assert answer.problem == "signature-missing"
+async def assert_still_serving(server: RunningServer) -> None:
+    response = await server.send(raw_request("GET", "/", HOST))
+    assert response is not None
+    assert response.problem == "signature-missing"
 
 
-async def test_the_other_methods_are_named() -> None:
-    async with serving([web.get("/", raising(SignatureMissingError()))]) as server:
-        answer = await server.send(raw("PUT", "/", HOST))
-    assert answer is not None
-    assert answer.headers["allow"] == "GET,HEAD"
-    assert answer.members["detail"] == "allowed methods: GET,HEAD"
+async def test_405_lists_allowed_methods() -> None:
+    async with serve([web.get("/", raising(SignatureMissingError()))]) as server:
+        response = await server.send(raw_request("PUT", "/", HOST))
+    assert response is not None
+    assert response.headers["allow"] == "GET,HEAD"
+    assert response.body["detail"] == "allowed methods: GET,HEAD"
 
 
-async def test_a_redirect_stays_one() -> None:
-    async with serving([web.get("/", raising(web.HTTPFound("/elsewhere")))]) as server:
-        answer = await server.send(raw("GET", "/", HOST))
-    assert answer is not None
-    assert (answer.status, answer.headers["location"]) == (302, "/elsewhere")
+async def test_redirect_passes_through() -> None:
+    async with serve([web.get("/", raising(web.HTTPFound("/elsewhere")))]) as server:
+        response = await server.send(raw_request("GET", "/", HOST))
+    assert response is not None
+    assert (response.status, response.headers["location"]) == (302, "/elsewhere")
 
 
-async def test_an_answer_that_breaks_half_way_does_not_look_whole() -> None:
-    async def half(request: web.Request) -> web.StreamResponse:
+async def test_failed_stream_is_aborted() -> None:
+    async def handler(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Length": "10"})
         await response.prepare(request)
         await response.write(b"hello")
         raise RuntimeError(SECRET)
 
-    async with serving([web.get("/", half)]) as server:
+    async with serve([web.get("/", handler)]) as server:
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(raw("GET", "/", HOST))
-        everything = await reader.read()
+        writer.write(raw_request("GET", "/", HOST))
+        received = await reader.read()
         writer.close()
-    assert everything.endswith(b"\r\n\r\nhello")
+    assert received.endswith(b"\r\n\r\nhello")
     assert [entry["event"] for entry in server.log] == ["unhandled error"]
 
 
 @pytest.mark.parametrize(
-    ("why", "status", "events"),
+    ("error", "status", "events"),
     [
         (UnknownUserError("no longer"), 403, []),
         (ClientConnectionResetError("gone"), 499, []),
@@ -160,151 +160,155 @@ async def test_an_answer_that_breaks_half_way_does_not_look_whole() -> None:
     ],
     ids=["revoked", "client left", "store failure", "disk timeout", "network disk reset"],
 )
-async def test_an_answer_that_is_cut_off_for_its_asker_is_no_mistake(
-    why: Exception, status: int, events: list[str]
-) -> None:
-    async def cut(request: web.Request) -> web.StreamResponse:
+async def test_aborted_stream_logs_only_server_errors(error: Exception, status: int, events: list[str]) -> None:
+    async def handler(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Length": "10"})
         await response.prepare(request)
         await response.write(b"hello")
-        raise why
+        raise error
 
-    seen: list[object] = []
-    async with serving([web.get("/", cut)], watchers=[Noting("it", seen)]) as server, asyncio.timeout(10):
+    calls: list[object] = []
+    async with (
+        serve([web.get("/", handler)], observers=[RecordingObserver("it", calls)]) as server,
+        asyncio.timeout(10),
+    ):
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(raw("GET", "/", HOST))
+        writer.write(raw_request("GET", "/", HOST))
         assert (await reader.read()).endswith(b"\r\n\r\nhello")
         writer.close()
     assert [entry["event"] for entry in server.log] == events
-    assert seen[1:] == [("it", status, why if isinstance(why, UnibusError) else None)]
+    assert calls[1:] == [("it", status, error if isinstance(error, UnibusError) else None)]
 
 
-@pytest.mark.parametrize("begun", [False, True], ids=["before it", "in the middle"])
-async def test_who_leaves_an_answer_leaves_nothing_in_the_log(*, begun: bool) -> None:
-    came, left = asyncio.Event(), asyncio.Event()
+@pytest.mark.parametrize("started", [False, True], ids=["before it", "in the middle"])
+async def test_client_disconnect_is_not_logged(*, started: bool) -> None:
+    entered, finished = asyncio.Event(), asyncio.Event()
 
     async def endless(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         try:
-            if begun:
+            if started:
                 await response.prepare(request)
-            came.set()
-            while not begun and request.transport is not None:  # noqa: ASYNC110 - no event to wait for
+            entered.set()
+            while not started and request.transport is not None:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0)
             await response.prepare(request)
             while True:
                 await send_block(response, b"a" * 2**16)
         finally:
-            left.set()
+            finished.set()
 
-    seen: list[object] = []
-    async with serving([web.get("/", endless)], watchers=[Noting("it", seen)]) as server, asyncio.timeout(10):
+    calls: list[object] = []
+    async with (
+        serve([web.get("/", endless)], observers=[RecordingObserver("it", calls)]) as server,
+        asyncio.timeout(10),
+    ):
         _, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(raw("GET", "/", HOST))
-        await came.wait()
+        writer.write(raw_request("GET", "/", HOST))
+        await entered.wait()
         writer.transport.abort()
-        await left.wait()
+        await finished.wait()
     assert server.log == []
-    assert seen == ["it", ("it", 499, None)]
+    assert calls == ["it", ("it", 499, None)]
 
 
 @pytest.mark.parametrize("error", [StorageUnavailableError(), KeyError(SECRET)], ids=["an outage", "a bug"])
-async def test_what_fails_again_and_again_fills_no_log_and_hides_no_other(error: Exception) -> None:
+async def test_failure_log_is_throttled_per_type(error: Exception) -> None:
     now = [100.0]
     routes = [web.get("/", raising(error)), web.get("/late", raising(ServerTimeoutError()))]
-    async with serving(routes, clock=lambda: now[0]) as server, asyncio.timeout(10):
+    async with serve(routes, clock=lambda: now[0]) as server, asyncio.timeout(10):
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
 
-        async def ask(path: str) -> None:
-            writer.write(raw("GET", path, HOST))
-            assert await read_answer(reader) is not None
+        async def get(path: str) -> None:
+            writer.write(raw_request("GET", path, HOST))
+            assert await read_response(reader) is not None
 
-        for _ in range(FAILED_AT_ONCE + 40):
-            await ask("/")
-        await ask("/late")
+        for _ in range(FAILURE_LOG_LIMIT + 40):
+            await get("/")
+        await get("/late")
         now[0] += 3600
-        await ask("/")
+        await get("/")
         writer.close()
-    told = [(entry["path"], entry["suppressed"]) for entry in server.log]
-    assert told == [("/", 0)] * FAILED_AT_ONCE + [("/late", 0), ("/", 40)]
+    logged = [(entry["path"], entry["suppressed"]) for entry in server.log]
+    assert logged == [("/", 0)] * FAILURE_LOG_LIMIT + [("/late", 0), ("/", 40)]
 
 
-async def test_cancelling_is_no_error() -> None:
-    async with serving([web.get("/", raising(asyncio.CancelledError()))]) as server:
-        assert await server.send(raw("GET", "/", HOST)) is None
+async def test_cancellation_is_not_logged() -> None:
+    async with serve([web.get("/", raising(asyncio.CancelledError()))]) as server:
+        assert await server.send(raw_request("GET", "/", HOST)) is None
         assert server.log == []
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET / HT", b"GET / HTTP/1.1\r\nHost: h\r\nX-Slow: "])
-async def test_a_connection_that_never_finishes_its_headers_is_closed(sent: bytes) -> None:
-    async with serving([web.get("/", raising(SignatureMissingError()))], limits=Limits(idle_seconds=0.5)) as server:
+async def test_incomplete_headers_time_out(sent: bytes) -> None:
+    async with serve([web.get("/", raising(SignatureMissingError()))], limits=HttpLimits(idle_seconds=0.5)) as server:
         assert await server.send(sent) is None
-        await still_serves(server)
+        await assert_still_serving(server)
 
 
 SEALED = b64u(bytes(SEALED_BYTES))
 
 
-@pytest.mark.parametrize(("keys", "refused"), [(10_000, None), (10_001, ListTooLongError)])
-def test_a_list_takes_so_many_entries(keys: int, refused: type[UnibusError] | None) -> None:
+@pytest.mark.parametrize(("keys", "expected"), [(10_000, None), (10_001, ListTooLongError)])
+def test_sealed_key_count_is_limited(keys: int, expected: type[UnibusError] | None) -> None:
     letters = "ABCDEFGHIJ"
     sealed = {"U" + "".join(letters[int(digit)] for digit in f"{number:055}"): SEALED for number in range(keys)}
     body = json.dumps({"record": "a.b.c", "sealed": sealed}).encode()
-    if refused is None:
-        assert len(read_model(AppendRequest, body).sealed) == keys
+    if expected is None:
+        assert len(parse_model(AppendRequest, body).sealed) == keys
     else:
-        with pytest.raises(refused, match="sealed"):
-            read_model(AppendRequest, body)
+        with pytest.raises(expected, match="sealed"):
+            parse_model(AppendRequest, body)
 
 
-@pytest.mark.parametrize("begin", ['{"record":"a.b.c",', '{"record":"a.b.c","sealed":{', '{"record":['])
-def test_a_body_full_of_members_is_refused_before_each_is_looked_at(begin: str) -> None:
-    body = begin + ",".join(f'"{number:x}":0' for number in range(500_000))
+@pytest.mark.parametrize("prefix", ['{"record":"a.b.c",', '{"record":"a.b.c","sealed":{', '{"record":['])
+def test_too_many_items_are_rejected_before_validation(prefix: str) -> None:
+    body = prefix + ",".join(f'"{number:x}":0' for number in range(500_000))
     with pytest.raises(ListTooLongError, match="too many JSON items"):
-        read_model(AppendRequest, body.encode())
+        parse_model(AppendRequest, body.encode())
 
 
-class Noting:
+class RecordingObserver:
     """Records its calls, and rejects every request if given a `rejection`."""
 
-    def __init__(self, name: str, seen: list[object], refusal: UnibusError | None = None) -> None:
-        self._name, self._seen, self._refusal = name, seen, refusal
+    def __init__(self, name: str, calls: list[object], rejection: UnibusError | None = None) -> None:
+        self._name, self._calls, self._rejection = name, calls, rejection
 
-    def begins(self, _request: web.Request) -> None:
-        self._seen.append(self._name)
-        if self._refusal is not None:
-            raise self._refusal
+    def on_start(self, _request: web.Request) -> None:
+        self._calls.append(self._name)
+        if self._rejection is not None:
+            raise self._rejection
 
-    def ends(self, _request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
+    def on_finish(self, _request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:
         assert seconds >= 0
-        self._seen.append((self._name, status, error))
+        self._calls.append((self._name, status, error))
 
 
-REFUSAL = SignatureMissingError("no")
+REJECTION = SignatureMissingError("no")
 
 
 @pytest.mark.parametrize(
-    ("path", "error", "status", "told"),
-    [("/", REFUSAL, 401, REFUSAL), ("/", KeyError(SECRET), 500, None), ("/nowhere", REFUSAL, 404, None)],
+    ("path", "error", "status", "expected"),
+    [("/", REJECTION, 401, REJECTION), ("/", KeyError(SECRET), 500, None), ("/nowhere", REJECTION, 404, None)],
     ids=["rejected", "unhandled error", "no route"],
 )
-async def test_watchers_see_how_every_request_ends(
-    path: str, error: Exception, status: int, told: UnibusError | None
+async def test_observers_see_every_outcome(
+    path: str, error: Exception, status: int, expected: UnibusError | None
 ) -> None:
-    seen: list[object] = []
-    watchers = [Noting("outer", seen), Noting("inner", seen)]
-    async with serving([web.get("/", raising(error))], watchers=watchers) as server:
-        answer = await server.send(raw("GET", path, HOST))
-    assert answer is not None
-    assert answer.status == status
-    assert seen == ["outer", "inner", ("inner", status, told), ("outer", status, told)]
+    calls: list[object] = []
+    observers = [RecordingObserver("outer", calls), RecordingObserver("inner", calls)]
+    async with serve([web.get("/", raising(error))], observers=observers) as server:
+        response = await server.send(raw_request("GET", path, HOST))
+    assert response is not None
+    assert response.status == status
+    assert calls == ["outer", "inner", ("inner", status, expected), ("outer", status, expected)]
 
 
-async def test_what_a_watcher_refuses_no_handler_sees_but_all_watchers_do() -> None:
-    seen: list[object] = []
-    watchers = [Noting("outer", seen), Noting("inner", seen, REFUSAL)]
-    async with serving([web.get("/", raising(AssertionError("a handler saw it")))], watchers=watchers) as server:
-        answer = await server.send(raw("GET", "/", HOST))
-    assert answer is not None
-    assert answer.status == 401
-    assert seen == ["outer", "inner", ("inner", 401, REFUSAL), ("outer", 401, REFUSAL)]
+async def test_observer_rejection_skips_the_handler() -> None:
+    calls: list[object] = []
+    observers = [RecordingObserver("outer", calls), RecordingObserver("inner", calls, REJECTION)]
+    async with serve([web.get("/", raising(AssertionError("a handler saw it")))], observers=observers) as server:
+        response = await server.send(raw_request("GET", "/", HOST))
+    assert response is not None
+    assert response.status == 401
+    assert calls == ["outer", "inner", ("inner", 401, REJECTION), ("outer", 401, REJECTION)]

@@ -5,32 +5,32 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.services.running import Node, running
-from tests.support.builders import RoomStory, Story
+from tests.integration.server.services.harness import ServiceHarness, open_services
+from tests.support.builders import DirectoryBuilder, RoomBuilder
 
 
 @pytest.fixture
-def story() -> Story:
+def story() -> DirectoryBuilder:
     """Ada (admin), Bob, Cyd and Eve, and Rex."""
-    story = Story()
+    story = DirectoryBuilder()
     story.admit("bob", "cyd", "eve", "rex")
     return story
 
 
 @pytest.fixture
-async def node(tmp_path: Path, story: Story) -> AsyncIterator[Node]:
-    async with running(tmp_path / "unibus.db") as node:
-        await node.found(story)
+async def node(tmp_path: Path, story: DirectoryBuilder) -> AsyncIterator[ServiceHarness]:
+    async with open_services(tmp_path / "unibus.db") as node:
+        await node.create_bus(story)
         node.effects.calls.clear()
         yield node
 
 
 @pytest.fixture
-async def room(node: Node, story: Story) -> RoomStory:
+async def room(node: ServiceHarness, story: DirectoryBuilder) -> RoomBuilder:
     """Ada's room with Bob as a member and Rex as a reader."""
-    room = RoomStory(story)
-    await node.bring("ada", room, room.created)
-    await node.take("ada", room, room.addition("bob"))
-    await node.take("ada", room, room.addition("rex", role="reader"))
+    room = RoomBuilder(story)
+    await node.submit("ada", room, room.created)
+    await node.commit("ada", room, room.sign_add("bob"))
+    await node.commit("ada", room, room.sign_add("rex", role="reader"))
     node.effects.calls.clear()
     return room

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.services.running import Node, running
-from tests.support.builders import RoomStory, Story, user
+from tests.integration.server.services.harness import ServiceHarness, open_services
+from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from unibus.errors import ForbiddenError, InvalidInputError, LimitReachedError, NotFoundError, UnknownUserError
 from unibus.model.records import room_log
 from unibus.server.services import authorizer
@@ -15,143 +15,145 @@ from unibus.server.store.interface import Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 
 
-async def revoke(node: Node, story: Story, name: str) -> None:
-    raw = story.revocation(name)
+async def revoke(node: ServiceHarness, story: DirectoryBuilder, name: str) -> None:
+    raw = story.sign_revoke(name)
     await node.membership.append_directory(user("ada"), raw)
-    story.take(raw)
+    story.apply(raw)
 
 
-async def test_pages_of_a_log_end_at_its_head(node: Node, story: Story, room: RoomStory) -> None:
-    page = await node.reading.directory(user("bob"), 0, 2)
+async def test_log_pagination(node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder) -> None:
+    page = await node.queries.directory(user("bob"), 0, 2)
     assert (page.records, page.head) == (story.records[:2], story.directory.head)
-    rest = await node.reading.directory(user("bob"), 2, 500)
+    rest = await node.queries.directory(user("bob"), 2, 500)
     assert [*page.records, *rest.records] == story.records
-    shown = await node.reading.room(user("rex"), room.id, 1, 500)
-    assert (shown.records, shown.head) == (room.records[1:], room.state.head)
-    assert await node.reading.genesis() == story.records[0]
-    assert node.reading.bus_id() == story.bus
+    room_page = await node.queries.room(user("rex"), room.id, 1, 500)
+    assert (room_page.records, room_page.head) == (room.records[1:], room.state.head)
+    assert await node.queries.genesis() == story.records[0]
+    assert node.queries.bus_id() == story.bus
 
 
-async def test_a_foreign_room_and_one_that_is_not_are_refused_alike(node: Node, room: RoomStory) -> None:
-    answers = []
+async def test_foreign_and_missing_rooms_are_indistinguishable(node: ServiceHarness, room: RoomBuilder) -> None:
+    errors = []
     for room_id in (room.id, "a" * 26):
         for attempt in (
-            node.reading.room(user("cyd"), room_id, 0, 10),
-            node.reading.keys(user("cyd"), room_id, 0, 10),
-            node.gate.may_read(user("cyd"), room_id),
+            node.queries.room(user("cyd"), room_id, 0, 10),
+            node.queries.keys(user("cyd"), room_id, 0, 10),
+            node.authorizer.require_read(user("cyd"), room_id),
         ):
             with pytest.raises(NotFoundError) as caught:
                 await attempt
-            answers.append((caught.value.message, dict(caught.value.extra)))
-    assert len(answers) == 6
-    assert all(answer == answers[0] for answer in answers)
+            errors.append((caught.value.message, dict(caught.value.extra)))
+    assert len(errors) == 6
+    assert all(error == errors[0] for error in errors)
 
 
-async def test_who_went_from_a_room_reads_its_log_up_to_there(node: Node, room: RoomStory) -> None:
+async def test_former_member_reads_up_to_departure(node: ServiceHarness, room: RoomBuilder) -> None:
     bob = user("bob")
-    await node.take("ada", room, room.removal("bob"))
-    went = room.state.head
-    await node.take("ada", room, room.rotation())
+    await node.commit("ada", room, room.sign_remove("bob"))
+    departure = room.state.head
+    await node.commit("ada", room, room.sign_rotate())
     for after in range(6):
-        shown = await node.reading.room(bob, room.id, after, 10)
-        assert (list(shown.records), shown.head) == (room.records[after : went.sequence], went)
+        room_page = await node.queries.room(bob, room.id, after, 10)
+        assert (list(room_page.records), room_page.head) == (room.records[after : departure.sequence], departure)
     with pytest.raises(NotFoundError):
-        await node.reading.keys(bob, room.id, 0, 10)
-    await node.take("ada", room, room.addition("bob"))
-    shown = await node.reading.room(bob, room.id, 0, 10)
-    assert (list(shown.records), shown.head) == (room.records, room.state.head)
+        await node.queries.keys(bob, room.id, 0, 10)
+    await node.commit("ada", room, room.sign_add("bob"))
+    room_page = await node.queries.room(bob, room.id, 0, 10)
+    assert (list(room_page.records), room_page.head) == (room.records, room.state.head)
 
 
 @pytest.mark.parametrize(
     "room_id", ["", "a", "../" + "a" * 23, "A" * 26, "a" * 25 + "*", "a" * 25 + "\n", "\ud800" * 26]
 )
-async def test_what_is_no_room_id_is_refused(node: Node, room_id: str) -> None:
+async def test_invalid_room_id_is_rejected(node: ServiceHarness, room_id: str) -> None:
     with pytest.raises(InvalidInputError):
-        await node.gate.may_read(user("ada"), room_id)
-    assert await node.gate.admit(user("ada"), [room_id]) == Grants(user("ada"), ())
+        await node.authorizer.require_read(user("ada"), room_id)
+    assert await node.authorizer.authorize_connection(user("ada"), [room_id]) == Grants(user("ada"), ())
 
 
-async def test_a_revoked_user_and_a_stranger_get_nothing(node: Node, story: Story, room: RoomStory) -> None:
+async def test_revoked_and_unknown_users_have_no_access(
+    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+) -> None:
     await revoke(node, story, "bob")
     for name in ("bob", "zoe"):
         for attempt in (
-            node.reading.directory(user(name), 0, 10),
-            node.reading.room(user(name), room.id, 0, 10),
-            node.reading.keys(user(name), room.id, 0, 10),
-            node.gate.rooms(user(name), "", 10),
-            node.gate.admit(user(name), None),
-            node.gate.admit(user(name), [room.id]),
-            node.gate.may_read(user(name), room.id),
+            node.queries.directory(user(name), 0, 10),
+            node.queries.room(user(name), room.id, 0, 10),
+            node.queries.keys(user(name), room.id, 0, 10),
+            node.authorizer.list_rooms(user(name), "", 10),
+            node.authorizer.authorize_connection(user(name), None),
+            node.authorizer.authorize_connection(user(name), [room.id]),
+            node.authorizer.require_read(user(name), room.id),
         ):
             with pytest.raises(UnknownUserError):
                 await attempt
 
 
-async def test_only_an_admin_is_an_admin(node: Node, story: Story) -> None:
-    assert node.gate.admin(user("ada")) == user("ada")
+async def test_require_admin(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    assert node.authorizer.require_admin(user("ada")) == user("ada")
     for name in ("bob", "zoe"):
         with pytest.raises(ForbiddenError):
-            node.gate.admin(user(name))
+            node.authorizer.require_admin(user(name))
     story.admit("dan", role="admin")
     await node.membership.append_directory(user("ada"), story.records[-1])
     await revoke(node, story, "dan")
     with pytest.raises(ForbiddenError):
-        node.gate.admin(user("dan"))
+        node.authorizer.require_admin(user("dan"))
 
 
-async def test_connections_carry_the_rooms_that_may_be_written_or_heard(
-    node: Node, room: RoomStory, story: Story
-) -> None:
-    other = RoomStory(story, "bob", name="other")
-    await node.bring("bob", other, other.created)
+async def test_connection_grants(node: ServiceHarness, room: RoomBuilder, story: DirectoryBuilder) -> None:
+    other = RoomBuilder(story, "bob", name="other")
+    await node.submit("bob", other, other.created)
     both = tuple(sorted((room.id, other.id)))
-    assert await node.gate.admit(user("bob"), None) == Grants(user("bob"), both, both)
-    assert await node.gate.admit(user("ada"), None) == Grants(user("ada"), (room.id,), (room.id,))
-    assert await node.gate.admit(user("rex"), None) == Grants(user("rex"), (), (room.id,))
-    assert await node.gate.admit(user("cyd"), [room.id, other.id]) == Grants(user("cyd"), ())
-    assert await node.gate.admit(user("bob"), []) == Grants(user("bob"), ())
-    named = [other.id, other.id, "*", ">", "a" * 26, room.id + ".msg.>", room.id.upper()]
-    assert await node.gate.admit(user("bob"), named) == Grants(user("bob"), (other.id,), (other.id,))
+    assert await node.authorizer.authorize_connection(user("bob"), None) == Grants(user("bob"), both, both)
+    assert await node.authorizer.authorize_connection(user("ada"), None) == Grants(user("ada"), (room.id,), (room.id,))
+    assert await node.authorizer.authorize_connection(user("rex"), None) == Grants(user("rex"), (), (room.id,))
+    assert await node.authorizer.authorize_connection(user("cyd"), [room.id, other.id]) == Grants(user("cyd"), ())
+    assert await node.authorizer.authorize_connection(user("bob"), []) == Grants(user("bob"), ())
+    requested = [other.id, other.id, "*", ">", "a" * 26, room.id + ".msg.>", room.id.upper()]
+    assert await node.authorizer.authorize_connection(user("bob"), requested) == Grants(
+        user("bob"), (other.id,), (other.id,)
+    )
 
 
-async def test_a_connection_names_a_bounded_number_of_rooms(node: Node, room: RoomStory) -> None:
+async def test_rooms_per_connection_limit(node: ServiceHarness, room: RoomBuilder) -> None:
     with pytest.raises(LimitReachedError, match="list the ones it needs"):
-        await node.gate.admit(user("bob"), [room.id] * (authorizer.ROOMS_A_CONNECTION + 1))
+        await node.authorizer.authorize_connection(user("bob"), [room.id] * (authorizer.MAX_ROOMS_PER_CONNECTION + 1))
 
 
 class SlowStore(SqliteStore):
     """A store that pauses one read: it sets `reached`, then waits for `resume` before returning."""
 
-    held: tuple[str, int] | None = None
+    paused_read: tuple[str, int] | None = None
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
-        found = await super().entries(log, after, limit)
-        if (log, after) == self.held:
-            self.held = None
+        entries = await super().entries(log, after, limit)
+        if (log, after) == self.paused_read:
+            self.paused_read = None
             self.reached.set()
-            await self.let.wait()
-        return found
+            await self.resume.wait()
+        return entries
 
-    def hold(self, log: str, after: int = 0) -> None:
-        self.held, self.reached, self.let = (log, after), asyncio.Event(), asyncio.Event()
+    def pause(self, log: str, after: int = 0) -> None:
+        self.paused_read, self.reached, self.resume = (log, after), asyncio.Event(), asyncio.Event()
 
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
-async def test_rights_lost_while_a_connection_is_judged_are_not_granted(
-    tmp_path: Path, node: Node, story: Story, room: RoomStory, how: str
+async def test_access_lost_during_authorization_is_not_granted(
+    tmp_path: Path, node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder, how: str
 ) -> None:
-    other = RoomStory(story, "bob", name="other")
-    await node.bring("bob", other, other.created)
-    async with running(tmp_path / "unibus.db", engine=SlowStore) as again:
-        assert isinstance(again.store, SlowStore)
-        again.store.hold(room_log(other.id))
-        admission = asyncio.create_task(again.gate.admit(user("bob"), [room.id, other.id]))
-        await again.store.reached.wait()
+    other = RoomBuilder(story, "bob", name="other")
+    await node.submit("bob", other, other.created)
+    async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
+        assert isinstance(peer.store, SlowStore)
+        peer.store.pause(room_log(other.id))
+        admission = asyncio.create_task(peer.authorizer.authorize_connection(user("bob"), [room.id, other.id]))
+        await peer.store.reached.wait()
         if how == "removed":
-            await again.bring("ada", room, room.removal("bob"))
+            await peer.submit("ada", room, room.sign_remove("bob"))
         else:
-            await revoke(again, story, "bob")
-        again.store.let.set()
+            await revoke(peer, story, "bob")
+        peer.store.resume.set()
         if how == "removed":
             assert await admission == Grants(user("bob"), (other.id,), (other.id,))
         else:
@@ -159,53 +161,53 @@ async def test_rights_lost_while_a_connection_is_judged_are_not_granted(
                 await admission
 
 
-async def test_a_slow_read_never_brings_back_what_a_room_was(tmp_path: Path, node: Node, room: RoomStory) -> None:
-    assert node.gate.user(user("bob")) == user("bob")
-    async with running(tmp_path / "unibus.db", engine=SlowStore) as again:
-        assert isinstance(again.store, SlowStore)
+async def test_slow_read_does_not_restore_stale_state(tmp_path: Path, node: ServiceHarness, room: RoomBuilder) -> None:
+    assert node.authorizer.require_user(user("bob")) == user("bob")
+    async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
+        assert isinstance(peer.store, SlowStore)
         # The read sees the end of the log before another node removes Bob, but returns afterwards.
-        again.store.hold(room_log(room.id), after=3)
-        look = asyncio.create_task(again.gate.may_read(user("bob"), room.id))
-        await again.store.reached.wait()
-        await node.take("ada", room, room.removal("bob"))
-        again.books.heard(room_log(room.id), room.state.head.sequence)
-        again.store.let.set()
+        peer.store.pause(room_log(room.id), after=3)
+        check = asyncio.create_task(peer.authorizer.require_read(user("bob"), room.id))
+        await peer.store.reached.wait()
+        await node.commit("ada", room, room.sign_remove("bob"))
+        peer.cache.on_record(room_log(room.id), room.state.head.sequence)
+        peer.store.resume.set()
         with pytest.raises(NotFoundError):
-            await look
-        assert (await again.books.room(room.id)).head == room.state.head
-        assert await again.gate.admit(user("bob"), [room.id]) == Grants(user("bob"), ())
+            await check
+        assert (await peer.cache.room(room.id)).head == room.state.head
+        assert await peer.authorizer.authorize_connection(user("bob"), [room.id]) == Grants(user("bob"), ())
 
 
-async def test_a_revocation_while_a_room_is_looked_up_ends_the_look(
-    tmp_path: Path, node: Node, story: Story, room: RoomStory
+async def test_revocation_during_room_load_denies_access(
+    tmp_path: Path, node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    assert node.reading.bus_id() == story.bus
-    async with running(tmp_path / "unibus.db", engine=SlowStore) as again:
-        assert isinstance(again.store, SlowStore)
-        again.store.hold(room_log(room.id))
-        look = asyncio.create_task(again.gate.may_read(user("bob"), room.id))
-        await again.store.reached.wait()
-        await revoke(again, story, "bob")
-        again.store.let.set()
+    assert node.queries.bus_id() == story.bus
+    async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
+        assert isinstance(peer.store, SlowStore)
+        peer.store.pause(room_log(room.id))
+        check = asyncio.create_task(peer.authorizer.require_read(user("bob"), room.id))
+        await peer.store.reached.wait()
+        await revoke(peer, story, "bob")
+        peer.store.resume.set()
         with pytest.raises(NotFoundError):
-            await look
+            await check
 
 
-async def test_rooms_are_paged_in_order(node: Node, story: Story) -> None:
-    rooms = [RoomStory(story, name=f"room {n}") for n in range(5)]
-    for made in rooms:
-        await node.bring("ada", made, made.created)
-    ids = sorted(made.id for made in rooms)
-    assert await node.gate.rooms(user("ada"), "", 2) == ids[:2]
-    assert await node.gate.rooms(user("ada"), ids[1], 10) == ids[2:]
-    assert await node.gate.rooms(user("bob"), "", 10) == []
+async def test_room_pagination(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    rooms = [RoomBuilder(story, name=f"room {n}") for n in range(5)]
+    for room in rooms:
+        await node.submit("ada", room, room.created)
+    ids = sorted(room.id for room in rooms)
+    assert await node.authorizer.list_rooms(user("ada"), "", 2) == ids[:2]
+    assert await node.authorizer.list_rooms(user("ada"), ids[1], 10) == ids[2:]
+    assert await node.authorizer.list_rooms(user("bob"), "", 10) == []
 
 
-async def test_keys_are_handed_only_to_whom_they_were_sealed(node: Node, room: RoomStory) -> None:
-    await node.take("ada", room, room.rotation())
+async def test_sealed_keys_are_served_only_to_recipient(node: ServiceHarness, room: RoomBuilder) -> None:
+    await node.commit("ada", room, room.sign_rotate())
     for name, positions in (("ada", [1, 4]), ("bob", [2, 4]), ("rex", [3, 4])):
-        keys = await node.reading.keys(user(name), room.id, 0, 10)
+        keys = await node.queries.keys(user(name), room.id, 0, 10)
         assert [key.position for key in keys] == positions
-    assert [key.position for key in await node.reading.keys(user("ada"), room.id, 1, 10)] == [4]
-    assert len(await node.reading.keys(user("ada"), room.id, 0, 1)) == 1
-    assert (await node.reading.directory(user("ada"), 5, 10)).records == []
+    assert [key.position for key in await node.queries.keys(user("ada"), room.id, 1, 10)] == [4]
+    assert len(await node.queries.keys(user("ada"), room.id, 0, 1)) == 1
+    assert (await node.queries.directory(user("ada"), 5, 10)).records == []

@@ -10,29 +10,29 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, Logbook, Stage, TablePolicy, eventually
-from tests.integration.server.services.running import Node, NotedEffects
+from tests.integration.server.services.harness import RecordingEffects, ServiceHarness
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
 from tests.support.store import kv_servers
 from unibus.crypto.encoding import b64u
 from unibus.errors import StorageUnavailableError
 from unibus.model.bodies import RoomRetention
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions, BusAuth
-from unibus.server.services.authorizer import retention_mark
-from unibus.server.services.blobs import GRACE, Blobs
-from unibus.server.services.claims import Claims
-from unibus.server.services.maintenance import drop_old_messages, repeat, sweep, sweep_parts
+from unibus.server.broker.settings.options import BrokerOptions, BusAuth
+from unibus.server.services.authorizer import retention_index_key
+from unibus.server.services.blobs import GRACE_PERIOD, BlobService
+from unibus.server.services.claims import ClaimService
+from unibus.server.services.maintenance import enforce_retention, run_periodically, sweep, sweep_parts
 from unibus.server.services.state_cache import StateCache
-from unibus.server.store.blobs.files import FileBlobs
-from unibus.server.store.blobs.interface import Place
+from unibus.server.store.blobs.files import FileBlobStore
+from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.interface import Append, Store
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-SOON = 0.01  # seconds
+INTERVAL = 0.01  # seconds
 
 
 @asynccontextmanager
-async def going_on(*loops: Coroutine[None, None, None]) -> AsyncIterator[None]:
+async def run_loops(*loops: Coroutine[None, None, None]) -> AsyncIterator[None]:
     """Run loops in the background during the block, and fail if one exits."""
     tasks = [asyncio.create_task(loop) for loop in loops]
     try:
@@ -40,201 +40,203 @@ async def going_on(*loops: Coroutine[None, None, None]) -> AsyncIterator[None]:
         for task in tasks:
             assert not task.done(), task.exception()
     finally:
-        await end_tasks(*tasks)
+        await cancel_tasks(*tasks)
 
 
-class Rounds:
+class RoundCounter:
     """A readiness check that counts its calls and raises `error` if it is set."""
 
     def __init__(self) -> None:
-        self.number = 0
-        self.refusal: StorageUnavailableError | None = None
+        self.count = 0
+        self.error: StorageUnavailableError | None = None
 
     def __call__(self) -> None:
-        self.number += 1
-        if self.refusal is not None:
-            raise self.refusal
+        self.count += 1
+        if self.error is not None:
+            raise self.error
 
-    async def more(self, number: int = 3) -> None:
-        wanted = self.number + number
-        await eventually(lambda: self.number >= wanted)
-
-
-def claims(node: Node, *, alone: bool = False) -> Claims:
-    return Claims(node.store, node.books, alone=alone)
+    async def wait_rounds(self, count: int = 3) -> None:
+        target = self.count + count
+        await eventually(lambda: self.count >= target)
 
 
-async def keep(store: Store, room: str, limits: RoomRetention) -> None:
+def claims(node: ServiceHarness, *, standalone: bool = False) -> ClaimService:
+    return ClaimService(node.store, node.cache, standalone=standalone)
+
+
+async def set_retention(store: Store, room: str, limits: RoomRetention) -> None:
     """Write a room's retention index entry."""
     log = f"test/{room}"
-    await store.append(Append(log, 1, b"x", {}, {retention_mark(room): limits.model_dump_json().encode()}))
+    await store.append(Append(log, 1, b"x", {}, {retention_index_key(room): limits.model_dump_json().encode()}))
 
 
-async def test_messages_go_when_they_are_too_old(node: Node, tmp_path: Path) -> None:
-    later = [0.0]
-    bus = BrokerOptions(tmp_path, port=0, mode=BusAuth.ENFORCE)
-    policy, log = TablePolicy(), Logbook()
-    plane = Broker(bus, policy, log.logger, clock=lambda: time.time() + later[0])
-    await plane.start()
+async def test_retention_deletes_old_messages(node: ServiceHarness, tmp_path: Path) -> None:
+    clock_offset = [0.0]
+    options = BrokerOptions(tmp_path, port=0, mode=BusAuth.ENFORCE)
+    policy, log = TablePolicy(), LogRecorder()
+    broker = Broker(options, policy, log.logger, clock=lambda: time.time() + clock_offset[0])
+    await broker.start()
     try:
-        stage = Stage(plane, policy, log)
-        await keep(node.store, ROOM, RoomRetention(seconds=60))
+        stage = BrokerHarness(broker, policy, log)
+        await set_retention(node.store, ROOM, RoomRetention(seconds=60))
         async with stage.connect(stage.member(ROOM, OTHER_ROOM)) as connection:
             await connection.publish(ROOM, b"old")
             await connection.publish(OTHER_ROOM, b"kept")
-            rounds = Rounds()
+            rounds = RoundCounter()
             clock: Callable[[], float] = lambda: time.time() * 1e6  # noqa: E731 - each round gets its own period
-            async with going_on(drop_old_messages(node.store, claims(node), plane, clock, rounds, SOON)):
-                await rounds.more()
-                reading = await connection.read(ROOM)
-                assert await reading.bodies(1) == [b"old"]  # not yet
-                later[0] = 120.0
-                await rounds.more()
-            later[0] = 0.0
+            async with run_loops(enforce_retention(node.store, claims(node), broker, clock, rounds, INTERVAL)):
+                await rounds.wait_rounds()
+                reader = await connection.read(ROOM)
+                assert await reader.bodies(1) == [b"old"]  # not yet
+                clock_offset[0] = 120.0
+                await rounds.wait_rounds()
+            clock_offset[0] = 0.0
             await connection.publish(ROOM, b"new")
             assert await (await connection.read(ROOM)).bodies(1) == [b"new"]
             assert await (await connection.read(OTHER_ROOM)).bodies(1) == [b"kept"]
     finally:
-        await plane.stop()
+        await broker.stop()
 
 
-async def test_while_a_bus_is_moved_in_nothing_is_dropped(node: Node) -> None:
-    await keep(node.store, ROOM, RoomRetention(seconds=60))
-    rounds, effects = Rounds(), NotedEffects()
-    rounds.refusal = StorageUnavailableError("a migration to this cluster is in progress")
-    async with going_on(drop_old_messages(node.store, claims(node), effects, time.time, rounds, SOON)):
-        await rounds.more()
+async def test_retention_pauses_during_migration(node: ServiceHarness) -> None:
+    await set_retention(node.store, ROOM, RoomRetention(seconds=60))
+    rounds, effects = RoundCounter(), RecordingEffects()
+    rounds.error = StorageUnavailableError("a migration to this cluster is in progress")
+    async with run_loops(enforce_retention(node.store, claims(node), effects, time.time, rounds, INTERVAL)):
+        await rounds.wait_rounds()
         assert effects.calls == []
-        rounds.refusal = None
+        rounds.error = None
         await eventually(lambda: bool(effects.calls))
     assert set(effects.calls) == {("retain", ROOM, 60, None)}
 
 
-async def test_a_node_alone_goes_on_after_its_clock_was_set_back(node: Node) -> None:
-    await keep(node.store, ROOM, RoomRetention(seconds=60))
-    await node.store.forget_claims(int(time.time()) + 7200)  # as it did while its clock was ahead
-    rounds, effects = Rounds(), NotedEffects()
-    upkeep = drop_old_messages(node.store, claims(node, alone=True), effects, time.time, rounds, SOON)
-    async with going_on(upkeep):
+async def test_standalone_node_tolerates_clock_going_back(node: ServiceHarness) -> None:
+    await set_retention(node.store, ROOM, RoomRetention(seconds=60))
+    await node.store.prune_claims(int(time.time()) + 7200)  # as it did while its clock was ahead
+    rounds, effects = RoundCounter(), RecordingEffects()
+    loop = enforce_retention(node.store, claims(node, standalone=True), effects, time.time, rounds, INTERVAL)
+    async with run_loops(loop):
         await eventually(lambda: len(effects.calls) > 1)
 
 
-async def test_one_room_that_goes_wrong_keeps_no_other_from_its_turn(node: Node) -> None:
+async def test_failing_room_does_not_block_others(node: ServiceHarness) -> None:
     log = f"test/{ROOM}"
-    await node.store.append(Append(log, 1, b"x", {}, {retention_mark(ROOM): b"no retention"}))
-    await keep(node.store, OTHER_ROOM, RoomRetention(seconds=60))
-    rounds, effects = Rounds(), NotedEffects()
-    upkeep = drop_old_messages(node.store, claims(node, alone=True), effects, time.time, rounds, SOON)
-    with capture_logs() as told:
-        async with going_on(upkeep):
-            await rounds.more()
+    await node.store.append(Append(log, 1, b"x", {}, {retention_index_key(ROOM): b"no retention"}))
+    await set_retention(node.store, OTHER_ROOM, RoomRetention(seconds=60))
+    rounds, effects = RoundCounter(), RecordingEffects()
+    loop = enforce_retention(node.store, claims(node, standalone=True), effects, time.time, rounds, INTERVAL)
+    with capture_logs() as logs:
+        async with run_loops(loop):
+            await rounds.wait_rounds()
     assert set(effects.calls) == {("retain", OTHER_ROOM, 60, None)}
-    assert [entry["room"] for entry in told] == [ROOM], "logged only once"
+    assert [entry["room"] for entry in logs] == [ROOM], "logged only once"
 
 
 @pytest.fixture
-async def files(tmp_path: Path) -> FileBlobs:
-    return await FileBlobs.open(tmp_path / "blobs")
+async def files(tmp_path: Path) -> FileBlobStore:
+    return await FileBlobStore.open(tmp_path / "blobs")
 
 
-async def test_stale_uploads_are_swept(node: Node, files: FileBlobs) -> None:
-    await files.begin(Place(ROOM, b64u(sha256(b"x").digest()), "U"), 100)
-    later = [0.0]
-    blobs = Blobs(node.books, node.gate, files, node.audit, lambda: time.time() + later[0])
+async def test_stale_uploads_are_swept(node: ServiceHarness, files: FileBlobStore) -> None:
+    await files.begin_upload(BlobKey(ROOM, b64u(sha256(b"x").digest()), "U"), 100)
+    clock_offset = [0.0]
+    blobs = BlobService(node.cache, node.authorizer, files, node.audit, lambda: time.time() + clock_offset[0])
     await blobs.recount()
-    rounds = Rounds()
-    async with going_on(sweep(claims(node), "blobs", blobs.sweep, lambda: time.time() * 1e6, rounds, SOON)):
-        await rounds.more()
+    rounds = RoundCounter()
+    async with run_loops(sweep(claims(node), "blobs", blobs.sweep, lambda: time.time() * 1e6, rounds, INTERVAL)):
+        await rounds.wait_rounds()
         assert blobs.stored_bytes > 0
-        later[0] = GRACE + 60
+        clock_offset[0] = GRACE_PERIOD + 60
         await eventually(lambda: blobs.stored_bytes == 0)
-    assert (await files.survey())[0] == []
+    assert (await files.scan())[0] == []
 
 
-async def test_a_store_that_fails_for_a_while_ends_no_round(node: Node, files: FileBlobs) -> None:
-    blobs = Blobs(node.books, node.gate, files, node.audit, lambda: time.time() + GRACE + 60)
-    await files.begin(Place(ROOM, b64u(sha256(b"x").digest()), "U"), 100)
+async def test_sweep_survives_store_outage(node: ServiceHarness, files: FileBlobStore) -> None:
+    blobs = BlobService(node.cache, node.authorizer, files, node.audit, lambda: time.time() + GRACE_PERIOD + 60)
+    await files.begin_upload(BlobKey(ROOM, b64u(sha256(b"x").digest()), "U"), 100)
     await blobs.recount()
-    rounds = Rounds()
-    rounds.refusal = StorageUnavailableError("not now")
-    async with going_on(sweep(claims(node), "blobs", blobs.sweep, time.time, rounds, SOON)):
-        await rounds.more()
+    rounds = RoundCounter()
+    rounds.error = StorageUnavailableError("not now")
+    async with run_loops(sweep(claims(node), "blobs", blobs.sweep, time.time, rounds, INTERVAL)):
+        await rounds.wait_rounds()
         assert blobs.stored_bytes > 0
-        rounds.refusal = None
+        rounds.error = None
         await eventually(lambda: blobs.stored_bytes == 0)
 
 
-async def test_what_another_node_stored_comes_to_count(node: Node, files: FileBlobs) -> None:
-    blobs = Blobs(node.books, node.gate, files, node.audit, time.time)
+async def test_recount_sees_peer_uploads(node: ServiceHarness, files: FileBlobStore) -> None:
+    blobs = BlobService(node.cache, node.authorizer, files, node.audit, time.time)
     await blobs.recount()
-    async with going_on(repeat(blobs.recount, "not counted", SOON)):
-        place = Place(ROOM, b64u(sha256(b"x").digest()), "U")
-        await files.begin(place, 100)  # bypasses this node's ledger
+    async with run_loops(run_periodically(blobs.recount, "not counted", INTERVAL)):
+        key = BlobKey(ROOM, b64u(sha256(b"x").digest()), "U")
+        await files.begin_upload(key, 100)  # bypasses this node's ledger
         await eventually(lambda: blobs.stored_bytes > 100)
-        await files.abandon(place)
+        await files.abort_upload(key)
         await eventually(lambda: blobs.stored_bytes == 0)
 
 
-async def test_what_writers_left_is_swept_a_day_later_and_after_a_store_that_failed(node: Node) -> None:
-    befores: list[float] = []
+async def test_part_sweep_uses_one_day_cutoff_and_retries(node: ServiceHarness) -> None:
+    cutoffs: list[float] = []
     failing = [StorageUnavailableError("not now")]
 
     async def sweep(before: float) -> int:
-        befores.append(before)
+        cutoffs.append(before)
         if failing:
             raise failing.pop()
         return 1
 
     now = time.time() * 1e6
-    rounds = Rounds()
-    async with going_on(sweep_parts(claims(node), sweep, lambda: now + rounds.number, rounds, SOON)):
-        await eventually(lambda: len(befores) > 2)
-    assert all(now - 86_400 < before < now - 86_400 + rounds.number + 1 for before in befores)
+    rounds = RoundCounter()
+    async with run_loops(sweep_parts(claims(node), sweep, lambda: now + rounds.count, rounds, INTERVAL)):
+        await eventually(lambda: len(cutoffs) > 2)
+    assert all(now - 86_400 < before < now - 86_400 + rounds.count + 1 for before in cutoffs)
 
 
-async def test_a_sweep_that_failed_is_done_in_the_same_span_and_then_not_again(node: Node) -> None:
-    tried, rounds, now = Rounds(), Rounds(), time.time()
-    tried.refusal = StorageUnavailableError("not now")
+async def test_failed_sweep_is_retried_within_period(node: ServiceHarness) -> None:
+    attempts, rounds, now = RoundCounter(), RoundCounter(), time.time()
+    attempts.error = StorageUnavailableError("not now")
 
     async def sweep(_before: float) -> int:
-        tried()
+        attempts()
         return 0
 
-    async with going_on(sweep_parts(claims(node), sweep, lambda: now, rounds, SOON)):
-        await tried.more()
-        tried.refusal = None
-        await rounds.more()
-        done = tried.number
-        await rounds.more()
-        assert tried.number == done
+    async with run_loops(sweep_parts(claims(node), sweep, lambda: now, rounds, INTERVAL)):
+        await attempts.wait_rounds()
+        attempts.error = None
+        await rounds.wait_rounds()
+        done = attempts.count
+        await rounds.wait_rounds()
+        assert attempts.count == done
 
 
-async def test_of_three_nodes_one_does_it(tmp_path: Path) -> None:
-    effects, rounds = NotedEffects(), [Rounds() for _ in range(3)]
-    with kv_servers.running(tmp_path, 1) as [server]:
+async def test_one_node_runs_each_period(tmp_path: Path) -> None:
+    effects, rounds = RecordingEffects(), [RoundCounter() for _ in range(3)]
+    with kv_servers.run_servers(tmp_path, 1) as [server]:
         async with (
-            kv_servers.node(server, tmp_path / "a", "shared", name="a") as a,
-            kv_servers.node(server, tmp_path / "b", "shared", name="b") as b,
-            kv_servers.node(server, tmp_path / "c", "shared", name="c") as c,
+            kv_servers.open_kv_store(server, tmp_path / "a", "shared", name="a") as a,
+            kv_servers.open_kv_store(server, tmp_path / "b", "shared", name="b") as b,
+            kv_servers.open_kv_store(server, tmp_path / "c", "shared", name="c") as c,
         ):
-            await keep(a, ROOM, RoomRetention(seconds=60))
+            await set_retention(a, ROOM, RoomRetention(seconds=60))
             for store in (b, c):
                 await store.sync()
             now = [time.time()]
             loops = [
-                drop_old_messages(store, Claims(store, StateCache(store)), effects, lambda: now[0], ready, SOON)
+                enforce_retention(
+                    store, ClaimService(store, StateCache(store)), effects, lambda: now[0], ready, INTERVAL
+                )
                 for store, ready in zip((a, b, c), rounds, strict=True)
             ]
-            async with going_on(*loops):
-                for span in (1, 2):
+            async with run_loops(*loops):
+                for period in (1, 2):
                     for ready in rounds:
-                        await ready.more()
-                    assert len(effects.calls) == span
-                    now[0] += SOON
+                        await ready.wait_rounds()
+                    assert len(effects.calls) == period
+                    now[0] += INTERVAL
 
 
-async def test_after_a_clock_that_was_ahead_there_still_are_turns(node: Node) -> None:
+async def test_job_can_be_claimed_after_clock_correction(node: ServiceHarness) -> None:
     now = time.time()
-    await node.store.forget_claims(int(now) + 3600)
-    turns = [await claims(node).turn("blobs", 60, now) for _ in range(2)]
-    assert turns == [True, False]
+    await node.store.prune_claims(int(now) + 3600)
+    results = [await claims(node).claim_job("blobs", 60, now) for _ in range(2)]
+    assert results == [True, False]

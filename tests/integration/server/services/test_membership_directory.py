@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.services.running import TOKEN, Node, running
-from tests.support.builders import AT, RoomStory, Story, identity, user
+from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
+from tests.support.builders import SIGNED_AT, DirectoryBuilder, RoomBuilder, identity, user
 from unibus.crypto.invites import InviteToken
 from unibus.errors import (
     BootstrapTokenError,
@@ -22,97 +22,103 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
-from unibus.model.bodies import InviteCreate, Strict, UserJoin, UserRename, UserRevoke
+from unibus.model.bodies import InviteCreate, StrictModel, UserJoin, UserRename, UserRevoke
 from unibus.model.records import DIRECTORY, write_record
-from unibus.server.services.membership import OWN_AT_ONCE
+from unibus.server.services.membership import UNPRIVILEGED_BURST
 
 
 @pytest.mark.parametrize(
     "token", ["", "bootstrap", TOKEN + " ", TOKEN.upper(), "bootstrap-token\0", "t\xf6ken", "\udcff"]
 )
-async def test_nobody_founds_the_bus_without_the_token(tmp_path: Path, token: str) -> None:
-    async with running(tmp_path / "db") as node:
+async def test_create_requires_token(tmp_path: Path, token: str) -> None:
+    async with open_services(tmp_path / "db") as node:
         with pytest.raises(BootstrapTokenError):
-            await node.membership.found(token, Story().records[0])
-        assert await node.written() == {}
-        await node.membership.found(TOKEN, Story().records[0])
-        assert node.reading.bus_id() == Story().bus
+            await node.membership.create_bus(token, DirectoryBuilder().records[0])
+        assert await node.stored_logs() == {}
+        await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
+        assert node.queries.bus_id() == DirectoryBuilder().bus
 
 
-async def test_a_node_without_a_token_is_not_founded_by_an_empty_one(tmp_path: Path) -> None:
-    async with running(tmp_path / "db", bootstrap=None) as node:
+async def test_create_fails_without_configured_token(tmp_path: Path) -> None:
+    async with open_services(tmp_path / "db", bootstrap=None) as node:
         for token in ("", "None", TOKEN):
             with pytest.raises(BootstrapTokenError):
-                await node.membership.found(token, Story().records[0])
+                await node.membership.create_bus(token, DirectoryBuilder().records[0])
 
 
-async def test_the_token_works_once(tmp_path: Path) -> None:
-    async with running(tmp_path / "db") as node:
-        await node.membership.found(TOKEN, Story().records[0])
-        for story in (Story(), Story("eve")):
+async def test_token_is_single_use(tmp_path: Path) -> None:
+    async with open_services(tmp_path / "db") as node:
+        await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
+        for story in (DirectoryBuilder(), DirectoryBuilder("eve")):
             with pytest.raises(BootstrapTokenError):
-                await node.membership.found(TOKEN, story.records[0])
-        assert await node.written() == {DIRECTORY: Story().records}
-    async with running(tmp_path / "db") as node:
+                await node.membership.create_bus(TOKEN, story.records[0])
+        assert await node.stored_logs() == {DIRECTORY: DirectoryBuilder().records}
+    async with open_services(tmp_path / "db") as node:
         # A restart does not make the token valid again.
         with pytest.raises(BootstrapTokenError):
-            await node.membership.found(TOKEN, Story("eve").records[0])
+            await node.membership.create_bus(TOKEN, DirectoryBuilder("eve").records[0])
 
 
-async def test_of_two_founders_one_wins(tmp_path: Path) -> None:
-    async with running(tmp_path / "db") as node:
+async def test_concurrent_creates_have_one_winner(tmp_path: Path) -> None:
+    async with open_services(tmp_path / "db") as node:
         outcomes = await asyncio.gather(
-            *(node.membership.found(TOKEN, Story(name).records[0]) for name in ("ada", "eve")), return_exceptions=True
+            *(node.membership.create_bus(TOKEN, DirectoryBuilder(name).records[0]) for name in ("ada", "eve")),
+            return_exceptions=True,
         )
         assert sorted(isinstance(outcome, UnibusError) for outcome in outcomes) == [False, True]
-        assert len((await node.written())[DIRECTORY]) == 1
+        assert len((await node.stored_logs())[DIRECTORY]) == 1
 
 
-async def test_the_token_is_spent_also_when_the_founder_is_gone(tmp_path: Path) -> None:
-    async with running(tmp_path / "db") as node:
-        node.effects.hold()
-        request = asyncio.create_task(node.membership.found(TOKEN, Story().records[0]))
+async def test_token_is_consumed_if_request_is_cancelled(tmp_path: Path) -> None:
+    async with open_services(tmp_path / "db") as node:
+        node.effects.pause()
+        request = asyncio.create_task(node.membership.create_bus(TOKEN, DirectoryBuilder().records[0]))
         await node.effects.reached.wait()
         request.cancel()
         with pytest.raises(asyncio.CancelledError):
             await request
-        node.effects.held.set()
+        node.effects.resume.set()
         await node.membership.close()
         assert node.effects.calls[-1] == ("founded",)
         with pytest.raises(BootstrapTokenError):
-            await node.membership.found(TOKEN, Story().records[0])
+            await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
 
 
-async def test_only_a_founding_record_founds(tmp_path: Path) -> None:
-    story = Story()
+async def test_create_requires_genesis_record(tmp_path: Path) -> None:
+    story = DirectoryBuilder()
     for raw, error in (
-        (story.admission("bob"), WrongBusError),
-        (RoomStory(story).records[0], MalformedRecordError),
+        (story.sign_admit("bob"), WrongBusError),
+        (RoomBuilder(story).records[0], MalformedRecordError),
         (b"junk", MalformedRecordError),
     ):
-        async with running(tmp_path / "db") as node:
+        async with open_services(tmp_path / "db") as node:
             with pytest.raises(error):
-                await node.membership.found(TOKEN, raw)
-            assert await node.written() == {}
+                await node.membership.create_bus(TOKEN, raw)
+            assert await node.stored_logs() == {}
 
 
-REFUSED: list[tuple[str, str, Callable[[Story], bytes], type[UnibusError]]] = [
-    ("a member admits", "bob", lambda s: s.admission("zoe", by="bob"), ForbiddenError),
-    ("a member submits the admin's record", "bob", lambda s: s.admission("zoe"), ForbiddenError),
-    ("an admin submits a member's record", "ada", lambda s: s.admission("zoe", by="bob"), ForbiddenError),
-    ("an unknown user", "zoe", lambda s: s.admission("zoe", by="zoe"), UnknownUserError),
-    ("a handle that is taken", "ada", lambda s: s.admission("zoe", handle="bob"), ConstraintError),
-    ("the last admin", "ada", lambda s: s.revocation("ada"), ConstraintError),
-    ("a genesis record", "eve", lambda _: Story("eve").records[0], ConstraintError),
-    ("another bus", "eve", lambda _: Story("eve").admission("zoe", by="eve"), WrongBusError),
-    ("a room's record", "ada", lambda s: RoomStory(s).records[0], MalformedRecordError),
+REJECTED: list[tuple[str, str, Callable[[DirectoryBuilder], bytes], type[UnibusError]]] = [
+    ("a member admits", "bob", lambda s: s.sign_admit("zoe", by="bob"), ForbiddenError),
+    ("a member submits the admin's record", "bob", lambda s: s.sign_admit("zoe"), ForbiddenError),
+    ("an admin submits a member's record", "ada", lambda s: s.sign_admit("zoe", by="bob"), ForbiddenError),
+    ("an unknown user", "zoe", lambda s: s.sign_admit("zoe", by="zoe"), UnknownUserError),
+    ("a handle that is taken", "ada", lambda s: s.sign_admit("zoe", handle="bob"), ConstraintError),
+    ("the last admin", "ada", lambda s: s.sign_revoke("ada"), ConstraintError),
+    ("a genesis record", "eve", lambda _: DirectoryBuilder("eve").records[0], ConstraintError),
+    ("another bus", "eve", lambda _: DirectoryBuilder("eve").sign_admit("zoe", by="eve"), WrongBusError),
+    ("a room's record", "ada", lambda s: RoomBuilder(s).records[0], MalformedRecordError),
     ("no record", "ada", lambda _: b"a.b.c", MalformedRecordError),
     ("nothing", "ada", lambda _: b"", MalformedRecordError),
     (
         "a clock that is slow",
         "ada",
         lambda s: write_record(
-            identity("ada").signing, s.bus, DIRECTORY, s.directory.head, UserRevoke(user=user("bob")), at=AT - 301
+            identity("ada").signing,
+            s.bus,
+            DIRECTORY,
+            s.directory.head,
+            UserRevoke(user=user("bob")),
+            at=SIGNED_AT - 301,
         ),
         InvalidInputError,
     ),
@@ -120,140 +126,151 @@ REFUSED: list[tuple[str, str, Callable[[Story], bytes], type[UnibusError]]] = [
         "a clock that is fast",
         "ada",
         lambda s: write_record(
-            identity("ada").signing, s.bus, DIRECTORY, s.directory.head, UserRevoke(user=user("bob")), at=AT + 301
+            identity("ada").signing,
+            s.bus,
+            DIRECTORY,
+            s.directory.head,
+            UserRevoke(user=user("bob")),
+            at=SIGNED_AT + 301,
         ),
         InvalidInputError,
     ),
 ]
 
 
-@pytest.mark.parametrize(("actor", "forge", "error"), [row[1:] for row in REFUSED], ids=[row[0] for row in REFUSED])
-async def test_refused_and_nothing_changed(
-    node: Node, story: Story, actor: str, forge: Callable[[Story], bytes], error: type[UnibusError]
+@pytest.mark.parametrize(("actor", "forge", "error"), [row[1:] for row in REJECTED], ids=[row[0] for row in REJECTED])
+async def test_rejected_record_changes_nothing(
+    node: ServiceHarness,
+    story: DirectoryBuilder,
+    actor: str,
+    forge: Callable[[DirectoryBuilder], bytes],
+    error: type[UnibusError],
 ) -> None:
-    before = await node.written()
+    before = await node.stored_logs()
     with pytest.raises(UnibusError) as caught:
         await node.membership.append_directory(user(actor), forge(story))
     assert type(caught.value) is error
-    assert await node.written() == before
-    assert node.books.directory.head == story.directory.head
+    assert await node.stored_logs() == before
+    assert node.cache.directory.head == story.directory.head
     assert node.effects.calls == []
 
 
-async def test_an_admission_is_announced_to_all(node: Node, story: Story) -> None:
-    raw = story.admission("zoe")
+async def test_new_user_is_announced(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    raw = story.sign_admit("zoe")
     head = await node.membership.append_directory(user("ada"), raw)
-    story.take(raw)
-    assert head == story.directory.head == node.books.directory.head
-    everybody = frozenset(user(name) for name in ("ada", "bob", "cyd", "eve", "rex", "zoe"))
-    assert node.effects.calls == [("announce", everybody, DIRECTORY, 6, head.hash)]
+    story.apply(raw)
+    assert head == story.directory.head == node.cache.directory.head
+    all_users = frozenset(user(name) for name in ("ada", "bob", "cyd", "eve", "rex", "zoe"))
+    assert node.effects.calls == [("announce", all_users, DIRECTORY, 6, head.hash)]
 
 
-async def test_a_revocation_cuts_before_it_is_announced(node: Node, story: Story) -> None:
-    head = await node.membership.append_directory(user("ada"), story.revocation("eve"))
-    rest = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
-    assert node.effects.calls == [("truncated", user("eve")), ("announce", rest, DIRECTORY, 6, head.hash)]
+async def test_revocation_disconnects_before_announcing(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    head = await node.membership.append_directory(user("ada"), story.sign_revoke("eve"))
+    remaining = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
+    assert node.effects.calls == [("truncated", user("eve")), ("announce", remaining, DIRECTORY, 6, head.hash)]
     with pytest.raises(UnknownUserError):
-        node.gate.user(user("eve"))
+        node.authorizer.require_user(user("eve"))
 
 
-async def test_of_racing_admins_one_wins_and_the_other_learns_the_head(node: Node, story: Story) -> None:
-    drafts = [story.admission(f"new{n}") for n in range(8)]
+async def test_concurrent_appends_have_one_winner(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    drafts = [story.sign_admit(f"new{n}") for n in range(8)]
     outcomes = await asyncio.gather(
         *(node.membership.append_directory(user("ada"), raw) for raw in drafts), return_exceptions=True
     )
-    lost = [outcome for outcome in outcomes if isinstance(outcome, HeadConflictError)]
-    assert len(lost) == 7
-    head = node.books.directory.head
+    conflicts = [outcome for outcome in outcomes if isinstance(outcome, HeadConflictError)]
+    assert len(conflicts) == 7
+    head = node.cache.directory.head
     assert head.sequence == 6
-    assert all(error.extra == {"sequence": 6, "hash": head.hash} for error in lost)
+    assert all(error.extra == {"sequence": 6, "hash": head.hash} for error in conflicts)
 
 
-async def test_a_writer_beside_this_node_is_noticed_and_caught_up_with(
-    node: Node, story: Story, tmp_path: Path
-) -> None:
-    async with running(tmp_path / "unibus.db") as other:
-        first = story.admission("zoe")
+async def test_conflict_with_peer_catches_up(node: ServiceHarness, story: DirectoryBuilder, tmp_path: Path) -> None:
+    async with open_services(tmp_path / "unibus.db") as other:
+        first = story.sign_admit("zoe")
         head = await other.membership.append_directory(user("ada"), first)
-        late = story.admission("yan")
+        late = story.sign_admit("yan")
         with pytest.raises(HeadConflictError) as caught:
             await node.membership.append_directory(user("ada"), late)
         assert caught.value.extra == {"sequence": 6, "hash": head.hash}
-        assert node.books.directory.head == head
-        story.take(first)
-        await node.membership.append_directory(user("ada"), story.admission("yan"))
+        assert node.cache.directory.head == head
+        story.apply(first)
+        await node.membership.append_directory(user("ada"), story.sign_admit("yan"))
 
 
-async def test_a_repeated_record_is_answered_as_the_first_time(node: Node, story: Story) -> None:
-    raw = story.admission("zoe")
+async def test_append_is_idempotent(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    raw = story.sign_admit("zoe")
     head = await node.membership.append_directory(user("ada"), raw)
-    story.take(raw)
-    await node.membership.append_directory(user("ada"), story.admission("yan"))
+    story.apply(raw)
+    await node.membership.append_directory(user("ada"), story.sign_admit("yan"))
     node.effects.calls.clear()
-    trail = await node.audit.read(0, 100)
+    audit_entries = await node.audit.read(0, 100)
     assert await node.membership.append_directory(user("ada"), raw) == head
-    assert node.books.directory.head.sequence == 7
+    assert node.cache.directory.head.sequence == 7
     assert node.effects.calls == []
-    assert await node.audit.read(0, 100) == trail  # or repeats could fill the disk
+    assert await node.audit.read(0, 100) == audit_entries  # or repeats could fill the disk
 
 
-async def test_a_request_that_is_gone_is_carried_out_whole_and_audited(node: Node, story: Story) -> None:
-    node.effects.hold()
-    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.revocation("eve")))
+async def test_cancelled_request_completes_and_is_audited(node: ServiceHarness, story: DirectoryBuilder) -> None:
+    node.effects.pause()
+    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.sign_revoke("eve")))
     await node.effects.reached.wait()
     request.cancel()
     with pytest.raises(asyncio.CancelledError):
         await request
-    node.effects.held.set()
+    node.effects.resume.set()
     await node.membership.close()
     assert [call[0] for call in node.effects.calls] == ["truncated", "announce"]
-    assert not node.books.directory.active(user("eve"))
+    assert not node.cache.directory.is_active(user("eve"))
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("ok", "user.revoke", user("ada"), user("eve"))
 
 
-async def test_a_request_that_is_gone_at_once_leaves_store_and_state_together(node: Node, story: Story) -> None:
-    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.revocation("eve")))
+async def test_early_cancellation_keeps_store_and_cache_consistent(
+    node: ServiceHarness, story: DirectoryBuilder
+) -> None:
+    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.sign_revoke("eve")))
     await asyncio.sleep(0)
     request.cancel()
     with pytest.raises(asyncio.CancelledError):
         await request
     await node.membership.close()
-    assert len((await node.written())[DIRECTORY]) == node.books.directory.head.sequence
+    assert len((await node.stored_logs())[DIRECTORY]) == node.cache.directory.head.sequence
 
 
-async def test_refusals_are_audited_with_who_what_and_why(node: Node, story: Story) -> None:
+async def test_rejection_is_audited(node: ServiceHarness, story: DirectoryBuilder) -> None:
     with pytest.raises(ForbiddenError):
-        await node.membership.append_directory(user("bob"), story.admission("zoe", by="bob"))
+        await node.membership.append_directory(user("bob"), story.sign_admit("zoe", by="bob"))
     await node.audit.close()
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("refused", "user.admit", user("bob"), user("zoe"))
     assert last.facts == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
 
 
-async def test_who_renames_themselves_without_end_is_slowed_and_can_be_revoked(node: Node, story: Story) -> None:
+async def test_rename_flood_cannot_block_revocation(node: ServiceHarness, story: DirectoryBuilder) -> None:
     async def rename(by: str, who: str, times: int) -> None:
         for number in range(times):
             raw = story.sign(by, UserRename(user=user(who), handle=f"{who}-{number}"))
             await node.membership.append_directory(user(by), raw)
-            story.take(raw)
+            story.apply(raw)
 
     with pytest.raises(RateLimitedError, match="too many changes"):
-        await rename("bob", "bob", 10 * OWN_AT_ONCE)
-    await rename("ada", "cyd", 2 * OWN_AT_ONCE)  # admins are not limited
-    await node.membership.append_directory(user("ada"), story.revocation("bob"))
+        await rename("bob", "bob", 10 * UNPRIVILEGED_BURST)
+    await rename("ada", "cyd", 2 * UNPRIVILEGED_BURST)  # admins are not limited
+    await node.membership.append_directory(user("ada"), story.sign_revoke("bob"))
 
 
-async def test_an_invite_ends_by_the_nodes_clock_whatever_time_its_holder_signs(node: Node, story: Story) -> None:
+async def test_invite_expiry_uses_node_clock(node: ServiceHarness, story: DirectoryBuilder) -> None:
     invite = identity("an invite")
 
-    def signed(by: str, body: Strict, at: int) -> bytes:
+    def sign(by: str, body: StrictModel, at: int) -> bytes:
         return write_record(identity(by).signing, story.bus, DIRECTORY, story.directory.head, body, at=at)
 
-    over = signed("ada", InviteCreate(invite=invite.user, role="member", expires=AT - 100), AT - 200)
-    await node.membership.append_directory(user("ada"), over)
-    story.take(over)
+    expired_invite = sign(
+        "ada", InviteCreate(invite=invite.user, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
+    )
+    await node.membership.append_directory(user("ada"), expired_invite)
+    story.apply(expired_invite)
     proof = InviteToken(story.bus, invite.signing, "").prove(user("zoe"))
     body = UserJoin(invite=invite.user, handle="zoe", card=identity("zoe").card(), proof=proof)
     with pytest.raises(InviteExpiredError):
-        await node.membership.join(invite.user, signed("zoe", body, AT - 150))
+        await node.membership.join(invite.user, sign("zoe", body, SIGNED_AT - 150))

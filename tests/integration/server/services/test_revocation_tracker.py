@@ -4,80 +4,82 @@ import asyncio
 
 import pytest
 
-from tests.integration.server.services.running import Node
-from tests.support.builders import RoomStory, Story, user
+from tests.integration.server.services.harness import ServiceHarness
+from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.services.follower import Followed
-from unibus.tasks import end_tasks
+from unibus.server.services.follower import RevocationTracker
+from unibus.tasks import cancel_tasks
 
-SOON = 0.1
+SHORT_TIMEOUT = 0.1
 
 
-async def waits(task: "asyncio.Task[None]") -> bool:
-    done, _ = await asyncio.wait([task], timeout=SOON)
+async def is_blocked(task: "asyncio.Task[None]") -> bool:
+    done, _ = await asyncio.wait([task], timeout=SHORT_TIMEOUT)
     return not done
 
 
-@pytest.mark.parametrize("asked_first", [True, False])
-async def test_a_record_that_was_told_of_has_an_effect_once_it_is_through(node: Node, *, asked_first: bool) -> None:
+@pytest.mark.parametrize("wait_first", [True, False])
+async def test_waits_until_pending_record_is_enforced(node: ServiceHarness, *, wait_first: bool) -> None:
     """Being stored is not enough, because the affected users may still be connected."""
-    known = Followed(node.store, untold=SOON / 10)
-    if not asked_first:
-        known.begin(DIRECTORY, 2)
-    asked = asyncio.create_task(known.until(DIRECTORY, 2))
-    known.begin(DIRECTORY, 2)
+    tracker = RevocationTracker(node.store, report_timeout=SHORT_TIMEOUT / 10)
+    if not wait_first:
+        tracker.mark_pending(DIRECTORY, 2)
+    waiter = asyncio.create_task(tracker.wait_enforced(DIRECTORY, 2))
+    tracker.mark_pending(DIRECTORY, 2)
     try:
-        assert await waits(asked)
-        known.end(DIRECTORY, 2)
+        assert await is_blocked(waiter)
+        tracker.mark_enforced(DIRECTORY, 2)
         async with asyncio.timeout(5):
-            await asked
-            await known.until(DIRECTORY, 2)
+            await waiter
+            await tracker.wait_enforced(DIRECTORY, 2)
     finally:
-        await end_tasks(asked)
+        await cancel_tasks(waiter)
 
 
-async def test_a_record_that_is_not_here_yet_has_none(node: Node) -> None:
-    known = Followed(node.store, untold=SOON / 10)
-    asked = asyncio.create_task(known.until(DIRECTORY, 1000))
+async def test_waits_for_unknown_record(node: ServiceHarness) -> None:
+    tracker = RevocationTracker(node.store, report_timeout=SHORT_TIMEOUT / 10)
+    waiter = asyncio.create_task(tracker.wait_enforced(DIRECTORY, 1000))
     try:
-        assert await waits(asked)
+        assert await is_blocked(waiter)
     finally:
-        await end_tasks(asked)
+        await cancel_tasks(waiter)
 
 
-async def test_a_record_from_before_the_start_is_in_what_the_node_began_with(node: Node) -> None:
+async def test_record_from_before_startup_counts_as_enforced(node: ServiceHarness) -> None:
     async with asyncio.timeout(5):
-        await Followed(node.store, untold=SOON).until(DIRECTORY, 2)
+        await RevocationTracker(node.store, report_timeout=SHORT_TIMEOUT).wait_enforced(DIRECTORY, 2)
 
 
-async def test_what_was_forgotten_is_looked_up(node: Node) -> None:
-    known = Followed(node.store, untold=SOON / 10, most=2)
+async def test_evicted_record_is_looked_up_in_store(node: ServiceHarness) -> None:
+    tracker = RevocationTracker(node.store, report_timeout=SHORT_TIMEOUT / 10, max_records=2)
     for position in (1, 2, 3, 4):
-        known.begin(DIRECTORY, position)
-        known.end(DIRECTORY, position)
+        tracker.mark_pending(DIRECTORY, position)
+        tracker.mark_enforced(DIRECTORY, position)
     async with asyncio.timeout(5):
         for position in (1, 2, 3, 4):
-            await known.until(DIRECTORY, position)
+            await tracker.wait_enforced(DIRECTORY, position)
 
 
-async def test_what_takes_something_away_is_waited_for_on_all_nodes(node: Node, story: Story, room: RoomStory) -> None:
-    node.effects.waited.clear()
-    await node.take("ada", room, room.addition("cyd"))
-    assert node.effects.waited == []
-    removal = room.removal("bob")
-    await node.take("ada", room, removal)
+async def test_only_revoking_appends_wait_for_peers(
+    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+) -> None:
+    node.effects.confirmations.clear()
+    await node.commit("ada", room, room.sign_add("cyd"))
+    assert node.effects.confirmations == []
+    removal = room.sign_remove("bob")
+    await node.commit("ada", room, removal)
     log, head = room_log(room.id), room.state.head.sequence
-    assert node.effects.waited == [(log, head, ((user("bob"), room.id),))]
-    revocation = story.revocation("eve")
+    assert node.effects.confirmations == [(log, head, ((user("bob"), room.id),))]
+    revocation = story.sign_revoke("eve")
     await node.membership.append_directory(user("ada"), revocation)
-    assert node.effects.waited[1:] == [(DIRECTORY, node.books.directory.head.sequence, ((user("eve"), None),))]
+    assert node.effects.confirmations[1:] == [(DIRECTORY, node.cache.directory.head.sequence, ((user("eve"), None),))]
 
 
-async def test_who_repeats_a_removal_waits_too_and_takes_nothing_from_who_is_back(node: Node, room: RoomStory) -> None:
-    removal = room.removal("bob")
-    await node.take("ada", room, removal)
-    gone = room.state.head.sequence
-    await node.take("ada", room, room.addition("bob"))
-    node.effects.waited.clear()
-    await node.bring("ada", room, removal)
-    assert node.effects.waited == [(room_log(room.id), gone, ())]
+async def test_duplicate_removal_waits_but_revokes_nothing(node: ServiceHarness, room: RoomBuilder) -> None:
+    removal = room.sign_remove("bob")
+    await node.commit("ada", room, removal)
+    removal_sequence = room.state.head.sequence
+    await node.commit("ada", room, room.sign_add("bob"))
+    node.effects.confirmations.clear()
+    await node.submit("ada", room, removal)
+    assert node.effects.confirmations == [(room_log(room.id), removal_sequence, ())]

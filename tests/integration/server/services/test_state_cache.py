@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.services.running import Node, running
-from tests.support.builders import RoomStory, Story, user
+from tests.integration.server.services.harness import ServiceHarness, open_services
+from tests.support.builders import DirectoryBuilder, RoomBuilder, user
 from unibus.errors import NotFoundError, StorageUnavailableError
 from unibus.model.records import DIRECTORY, room_log
 from unibus.server.services import state_cache
@@ -34,7 +34,7 @@ def alter(path: Path, log: str, position: int, value: bytes) -> None:
             db.execute(sql)
 
 
-def stored(path: Path, log: str, position: int) -> bytes:
+def read_entry(path: Path, log: str, position: int) -> bytes:
     with closing(sqlite3.connect(path)) as db:
         ((value,),) = db.execute(READ, (log.encode(), position))
     assert isinstance(value, bytes)
@@ -42,146 +42,146 @@ def stored(path: Path, log: str, position: int) -> bytes:
 
 
 @pytest.fixture
-async def path(tmp_path: Path, story: Story) -> Path:
+async def path(tmp_path: Path, story: DirectoryBuilder) -> Path:
     """A closed store with five users and one room with two records."""
     path = tmp_path / "left.db"
-    async with running(path) as node:
-        await node.found(story)
-        room = RoomStory(story)
-        await node.bring("ada", room, room.created)
-        await node.take("ada", room, room.addition("bob"))
+    async with open_services(path) as node:
+        await node.create_bus(story)
+        room = RoomBuilder(story)
+        await node.submit("ada", room, room.created)
+        await node.commit("ada", room, room.sign_add("bob"))
     return path
 
 
-async def test_a_restart_gives_the_same_state(path: Path, story: Story) -> None:
-    room = RoomStory(story)
+async def test_restart_restores_state(path: Path, story: DirectoryBuilder) -> None:
+    room = RoomBuilder(story)
     room.add("bob")
-    async with running(path) as node:
-        assert vars(node.books.directory) == vars(story.directory)
-        assert vars(await node.books.room(room.id)) == vars(room.state)
-        await node.bring("ada", room, room.removal("bob"))
+    async with open_services(path) as node:
+        assert vars(node.cache.directory) == vars(story.directory)
+        assert vars(await node.cache.room(room.id)) == vars(room.state)
+        await node.submit("ada", room, room.sign_remove("bob"))
 
 
 @pytest.mark.parametrize("position", [1, 3, 5])
 @pytest.mark.parametrize("part", [0, 1, 2])
-async def test_a_directory_with_a_flipped_byte_does_not_load(path: Path, position: int, part: int) -> None:
-    value = stored(path, DIRECTORY, position)
+async def test_corrupt_directory_fails_to_load(path: Path, position: int, part: int) -> None:
+    value = read_entry(path, DIRECTORY, position)
     parts = value.split(b".")
     parts[part] = parts[part][:9] + (b"A" if parts[part][9:10] != b"A" else b"B") + parts[part][10:]
     alter(path, DIRECTORY, position, b".".join(parts))
     with pytest.raises(StorageUnavailableError, match="is invalid"):
-        async with running(path):
+        async with open_services(path):
             pytest.fail("a daemon must not serve an altered directory")
 
 
-async def test_a_directory_with_a_record_left_out_or_forged_does_not_load(path: Path, story: Story) -> None:
+async def test_forged_or_incomplete_directory_fails_to_load(path: Path, story: DirectoryBuilder) -> None:
     # Replace the record that added Eve with a forged revocation of Bob.
-    forged = Story("eve").revocation("bob", by="eve")
+    forged = DirectoryBuilder("eve").sign_revoke("bob", by="eve")
     alter(path, DIRECTORY, 4, forged)
     with pytest.raises(StorageUnavailableError):
-        async with running(path):
+        async with open_services(path):
             pytest.fail("a daemon must not serve a forged directory")
     alter(path, DIRECTORY, 4, story.records[4])
     with pytest.raises(StorageUnavailableError):
-        async with running(path):
+        async with open_services(path):
             pytest.fail("a daemon must not serve a directory with a gap")
 
 
-async def test_an_altered_room_harms_no_other(path: Path, story: Story) -> None:
-    room, other = RoomStory(story), RoomStory(story, name="other")
-    async with running(path) as node:
-        await node.bring("ada", other, other.created)
-    alter(path, room_log(room.id), 2, stored(path, room_log(other.id), 1))
-    async with running(path) as node:
+async def test_corrupt_room_does_not_affect_others(path: Path, story: DirectoryBuilder) -> None:
+    room, other = RoomBuilder(story), RoomBuilder(story, name="other")
+    async with open_services(path) as node:
+        await node.submit("ada", other, other.created)
+    alter(path, room_log(room.id), 2, read_entry(path, room_log(other.id), 1))
+    async with open_services(path) as node:
         with pytest.raises(StorageUnavailableError, match="restore from a backup"):
-            await node.reading.room(user("ada"), room.id, 0, 10)
+            await node.queries.room(user("ada"), room.id, 0, 10)
         with pytest.raises(StorageUnavailableError):
-            await node.bring("ada", room, room.addition("bob"))
-        assert (await node.reading.room(user("ada"), other.id, 0, 10)).records == other.records
+            await node.submit("ada", room, room.sign_add("bob"))
+        assert (await node.queries.room(user("ada"), other.id, 0, 10)).records == other.records
 
 
-async def test_a_room_that_does_not_exist_is_not_remembered(node: Node, room: RoomStory) -> None:
+async def test_missing_room_is_not_cached(node: ServiceHarness, room: RoomBuilder) -> None:
     for _ in range(2):
         with pytest.raises(NotFoundError):
-            await node.books.room("a" * 26)
-    assert (await node.books.room(room.id)).head == room.state.head
+            await node.cache.room("a" * 26)
+    assert (await node.cache.room(room.id)).head == room.state.head
 
 
-async def test_a_node_without_a_bus_has_no_rooms(tmp_path: Path, story: Story) -> None:
-    async with running(tmp_path / "empty.db") as node:
+async def test_empty_store(tmp_path: Path, story: DirectoryBuilder) -> None:
+    async with open_services(tmp_path / "empty.db") as node:
         with pytest.raises(NotFoundError):
-            await node.books.room("a" * 26)
-        assert await node.reading.genesis() is None
-        assert node.reading.bus_id() is None
-        await node.found(story)  # the earlier miss must not be cached
+            await node.cache.room("a" * 26)
+        assert await node.queries.genesis() is None
+        assert node.queries.bus_id() is None
+        await node.create_bus(story)  # the earlier miss must not be cached
         for _ in range(2):
-            assert await node.reading.genesis() == story.records[0]
+            assert await node.queries.genesis() == story.records[0]
 
 
 @pytest.fixture
-async def long(tmp_path: Path, story: Story) -> tuple[Path, RoomStory]:
+async def large_room(tmp_path: Path, story: DirectoryBuilder) -> tuple[Path, RoomBuilder]:
     """A store whose room log spans three pages, and that room."""
-    path, room = tmp_path / "long.db", RoomStory(story)
-    async with running(path) as node:
-        await node.found(story)
+    path, room = tmp_path / "long.db", RoomBuilder(story)
+    async with open_services(path) as node:
+        await node.create_bus(story)
         changes = [Append(room_log(room.id), 1, room.created.raw, room.created.sealed)]
-        for position in range(2, 2 * state_cache.PAGE + 2):
-            change = room.rotation()
-            room.take(change)
+        for position in range(2, 2 * state_cache.PAGE_SIZE + 2):
+            change = room.sign_rotate()
+            room.apply(change)
             changes.append(Append(room_log(room.id), position, change.raw, change.sealed))
         await asyncio.gather(*map(node.store.append, changes))  # faster than going through the service
     return path, room
 
 
-async def test_a_log_longer_than_a_page_is_read_whole(long: tuple[Path, RoomStory]) -> None:
-    path, room = long
-    async with running(path) as node:
-        assert vars(await node.books.room(room.id)) == vars(room.state)
-        assert room.state.head.sequence == 2 * state_cache.PAGE + 1
+async def test_loads_multi_page_log(large_room: tuple[Path, RoomBuilder]) -> None:
+    path, room = large_room
+    async with open_services(path) as node:
+        assert vars(await node.cache.room(room.id)) == vars(room.state)
+        assert room.state.head.sequence == 2 * state_cache.PAGE_SIZE + 1
 
 
-async def test_whoever_has_no_time_for_a_large_room_leaves_what_they_read_to_the_next(
-    long: tuple[Path, RoomStory],
+async def test_cancelled_load_is_resumed(
+    large_room: tuple[Path, RoomBuilder],
 ) -> None:
     """After a restart all members connect at once, each with a timeout that may be too short to load the room."""
-    path, room = long
-    async with running(path) as node:
-        began = time.monotonic()
-        await node.books.room(room.id)
-        alone = time.monotonic() - began
-    async with running(path) as node:
+    path, room = large_room
+    async with open_services(path) as node:
+        start = time.monotonic()
+        await node.cache.room(room.id)
+        load_time = time.monotonic() - start
+    async with open_services(path) as node:
         async with asyncio.timeout(30):
-            while not node.books.holds(room.id):
+            while not node.cache.is_cached(room.id):
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(alone):
-                        await asyncio.gather(*(node.books.room(room.id) for _ in range(20)))
-        assert vars(await node.books.room(room.id)) == vars(room.state)
+                    async with asyncio.timeout(load_time):
+                        await asyncio.gather(*(node.cache.room(room.id) for _ in range(20)))
+        assert vars(await node.cache.room(room.id)) == vars(room.state)
 
 
-class Shared(SqliteStore):
+class RacingStore(SqliteStore):
     """A store that runs `after_append` once, between committing an append and returning from it."""
 
-    then: Callable[[], Awaitable[None]] | None = None
+    after_append: Callable[[], Awaitable[None]] | None = None
 
     async def append(self, *changes: Append) -> None:
         await super().append(*changes)
-        if self.then is not None:
-            then, self.then = self.then, None
-            await then()
+        if self.after_append is not None:
+            after_append, self.after_append = self.after_append, None
+            await after_append()
 
 
-async def test_what_another_node_adds_at_once_to_a_new_room_is_known(tmp_path: Path, story: Story) -> None:
-    path, room = tmp_path / "shared.db", RoomStory(story)
-    async with running(path, engine=Shared) as node:
-        await node.found(story)
-        async with running(path) as other:
+async def test_sees_peer_append_during_room_creation(tmp_path: Path, story: DirectoryBuilder) -> None:
+    path, room = tmp_path / "shared.db", RoomBuilder(story)
+    async with open_services(path, engine=RacingStore) as node:
+        await node.create_bus(story)
+        async with open_services(path) as other:
 
             async def add() -> None:
-                await other.take("ada", room, room.addition("bob"))
+                await other.commit("ada", room, room.sign_add("bob"))
                 for position in (1, 2):
-                    node.books.heard(room_log(room.id), position)
+                    node.cache.on_record(room_log(room.id), position)
 
-            assert isinstance(node.store, Shared)
-            node.store.then = add
-            await node.bring("ada", room, room.created)
-            assert vars(await node.books.room(room.id)) == vars(room.state)
+            assert isinstance(node.store, RacingStore)
+            node.store.after_append = add
+            await node.submit("ada", room, room.created)
+            assert vars(await node.cache.room(room.id)) == vars(room.state)

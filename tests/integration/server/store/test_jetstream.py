@@ -7,15 +7,15 @@ import pytest
 from nats.aio.msg import Msg
 from nats.js.errors import NotFoundError
 
-from tests.support.store.kv_servers import WAIT, Server, connect, jetstream
+from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, connect, jetstream
 from unibus.server.store.jetstream import JetStream, Publication
 
 
 @pytest.fixture
-async def js(server: Server) -> AsyncIterator[JetStream]:
+async def js(server: JetStreamServer) -> AsyncIterator[JetStream]:
     await jetstream(server, "INFO")  # waits until the server is ready
     client = await connect(server.port)
-    js = JetStream(client, WAIT)
+    js = JetStream(client, TIMEOUT)
     yield js
     await js.delete_stream("TEST")
     await client.close()

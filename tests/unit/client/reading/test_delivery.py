@@ -2,40 +2,40 @@
 
 import pytest
 
-from unibus.client._reading.delivery import DeliveryState, Frame, Idle, Reopen, Reply
+from unibus.client._reading.delivery import DeliveredFrame, DeliveryState, FlowControlReply, Idle, Reopen
 
-HERE = "room.plans.msg.UABC"
+SUBJECT = "room.plans.msg.UABC"
 
 
-def ack(sequence: int | str, consumed: int | str, pending: int | str = 0) -> str:
+def ack(sequence: int | str, consumer_sequence: int | str, pending: int | str = 0) -> str:
     """Build the reply subject of a JetStream message."""
-    return f"$JS.ACK.ROOMS.consumer.1.{sequence}.{consumed}.1700000000000000000.{pending}"
+    return f"$JS.ACK.ROOMS.consumer.1.{sequence}.{consumer_sequence}.1700000000000000000.{pending}"
 
 
-def test_frames_come_with_their_place_in_the_stream() -> None:
+def test_frames_carry_stream_sequence() -> None:
     state = DeliveryState(4)
-    assert state.step(HERE, ack(5, 1), None, b"one") == Frame(5, HERE, b"one", 0)
-    assert state.step(HERE, ack(9, 2, 17), {}, b"two") == Frame(9, HERE, b"two", 17)
-    assert state.last == 9
+    assert state.step(SUBJECT, ack(5, 1), None, b"one") == DeliveredFrame(5, SUBJECT, b"one", 0)
+    assert state.step(SUBJECT, ack(9, 2, 17), {}, b"two") == DeliveredFrame(9, SUBJECT, b"two", 17)
+    assert state.last_sequence == 9
 
 
-def test_a_gap_in_the_consumers_numbers_opens_anew_from_the_last_frame() -> None:
+def test_consumer_sequence_gap_reopens() -> None:
     state = DeliveryState(0)
-    assert state.step(HERE, ack(1, 1), None, b"one") == Frame(1, HERE, b"one", 0)
-    assert state.step(HERE, ack(3, 3), None, b"three") == Reopen()
-    assert state.last == 1
+    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)
+    assert state.step(SUBJECT, ack(3, 3), None, b"three") == Reopen()
+    assert state.last_sequence == 1
 
 
-def test_a_consumer_that_begins_again_opens_anew() -> None:
+def test_consumer_restart_reopens() -> None:
     state = DeliveryState(0)
-    state.step(HERE, ack(1, 1), None, b"one")
-    assert state.step(HERE, ack(1, 1), None, b"one") == Reopen()
+    state.step(SUBJECT, ack(1, 1), None, b"one")
+    assert state.step(SUBJECT, ack(1, 1), None, b"one") == Reopen()
 
 
-def test_what_was_handled_before_is_passed_over() -> None:
+def test_processed_frame_is_skipped() -> None:
     state = DeliveryState(7)
-    assert state.step(HERE, ack(7, 1), None, b"old") is None
-    assert state.step(HERE, ack(8, 2), None, b"new") == Frame(8, HERE, b"new", 0)
+    assert state.step(SUBJECT, ack(7, 1), None, b"old") is None
+    assert state.step(SUBJECT, ack(8, 2), None, b"new") == DeliveredFrame(8, SUBJECT, b"new", 0)
 
 
 @pytest.mark.parametrize(
@@ -55,17 +55,17 @@ def test_what_was_handled_before_is_passed_over() -> None:
         ack(1, 1, "9" * 5000),
     ],
 )
-def test_a_reply_subject_of_another_form_is_no_frame(reply: str) -> None:
+def test_malformed_reply_subject_is_ignored(reply: str) -> None:
     state = DeliveryState(0)
-    assert state.step(HERE, reply, None, b"what?") is None
-    assert state.step(HERE, ack(1, 1), None, b"one") == Frame(1, HERE, b"one", 0)
+    assert state.step(SUBJECT, reply, None, b"what?") is None
+    assert state.step(SUBJECT, ack(1, 1), None, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)
 
 
 HEARTBEAT = {"Status": "100", "Description": "Idle Heartbeat"}
 
 
 @pytest.mark.parametrize(
-    ("headers", "reply", "step"),
+    ("headers", "reply", "action"),
     [
         (HEARTBEAT, "", None),
         (HEARTBEAT | {"Nats-Last-Consumer": "1"}, "", Idle(0)),
@@ -74,9 +74,17 @@ HEARTBEAT = {"Status": "100", "Description": "Idle Heartbeat"}
         (HEARTBEAT | {"Nats-Last-Consumer": "2"}, "", Reopen()),
         (HEARTBEAT | {"Nats-Last-Consumer": "²"}, "", None),
         (HEARTBEAT | {"Nats-Last-Consumer": "9" * 5000}, "", None),
-        (HEARTBEAT | {"Nats-Consumer-Stalled": "$JS.FC.ROOMS.a.b"}, "", Reply("$JS.FC.ROOMS.a.b")),
-        (HEARTBEAT | {"Nats-Last-Consumer": "1", "Nats-Consumer-Stalled": "$JS.FC.a"}, "", Reply("$JS.FC.a")),
-        ({"Status": "100", "Description": "FlowControl Request"}, "$JS.FC.ROOMS.a.b", Reply("$JS.FC.ROOMS.a.b")),
+        (HEARTBEAT | {"Nats-Consumer-Stalled": "$JS.FC.ROOMS.a.b"}, "", FlowControlReply("$JS.FC.ROOMS.a.b")),
+        (
+            HEARTBEAT | {"Nats-Last-Consumer": "1", "Nats-Consumer-Stalled": "$JS.FC.a"},
+            "",
+            FlowControlReply("$JS.FC.a"),
+        ),
+        (
+            {"Status": "100", "Description": "FlowControl Request"},
+            "$JS.FC.ROOMS.a.b",
+            FlowControlReply("$JS.FC.ROOMS.a.b"),
+        ),
         ({"Status": "100"}, "room.aaaa.msg.UABC", None),
         (HEARTBEAT | {"Nats-Consumer-Stalled": "ctl.UABC.deliver"}, "", None),
         ({"Status": "409", "Description": "Consumer Deleted"}, "", Reopen()),
@@ -85,14 +93,14 @@ HEARTBEAT = {"Status": "100", "Description": "Idle Heartbeat"}
     ],
     ids=lambda value: str(value)[:60],
 )
-def test_a_status_is_answered_or_reopens(headers: dict[str, str], reply: str, step: object) -> None:
+def test_status_message_actions(headers: dict[str, str], reply: str, action: object) -> None:
     state = DeliveryState(0)
-    state.step(HERE, ack(1, 1), None, b"one")
-    assert state.step(HERE, reply, headers, b"") == step
-    assert state.last == 1
+    state.step(SUBJECT, ack(1, 1), None, b"one")
+    assert state.step(SUBJECT, reply, headers, b"") == action
+    assert state.last_sequence == 1
 
 
 @pytest.mark.parametrize("headers", [{"Status": "503"}, HEARTBEAT | {"Nats-Last-Consumer": "9"}], ids=str)
-def test_what_is_stored_is_a_frame_whatever_its_publisher_wrote_into_its_headers(headers: dict[str, str]) -> None:
+def test_status_headers_on_stored_frame_are_ignored(headers: dict[str, str]) -> None:
     state = DeliveryState(0)
-    assert state.step(HERE, ack(1, 1), headers, b"one") == Frame(1, HERE, b"one", 0)
+    assert state.step(SUBJECT, ack(1, 1), headers, b"one") == DeliveredFrame(1, SUBJECT, b"one", 0)

@@ -9,374 +9,382 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders import AT, user
+from tests.support.builders import SIGNED_AT, user
 from tests.unit.client.reading.scenario import SESSION, RoomScenario
-from unibus.client._reading.validator import LATELY, QUIET, REORDER, SESSIONS_KEPT, FrameValidator, Replays
-from unibus.client._state.frame_order import CLOCKS, NOT_BEGUN, Gap, Order, gap
-from unibus.client._state.replay_state import HEADS_KEPT, ReplayState, load_seen
+from unibus.client._reading.validator import (
+    IDLE_GRACE_PERIOD,
+    MAX_LIVE_FRAME_AGE,
+    MAX_SESSIONS,
+    REORDER_WINDOW,
+    FrameValidator,
+    ReplayWindow,
+)
+from unibus.client._state.frame_order import MAX_CLOCK_SKEW, SESSION_START, Gap, OrderTracker, detect_gap
+from unibus.client._state.replay_state import MAX_HEAD_ENTRIES, ReplayState, load_replay_state
 from unibus.crypto.frames import Envelope
 from unibus.crypto.heads import Head
-from unibus.errors import (
-    FrameInvalidError,
-    FrameReplayedError,
-    LogForkedError,
-    LogRolledBackError,
-    OldEpochError,
-)
+from unibus.errors import FrameInvalidError, FrameReplayedError, LogForkedError, LogRolledBackError, OldEpochError
 from unibus.model.bodies import RoomArchive, RoomSetRole
 
 
 @pytest.fixture
-def scene() -> RoomScenario:
+def scenario() -> RoomScenario:
     return RoomScenario()
 
 
-def test_who_may_write_is_believed(scene: RoomScenario) -> None:
-    scene.accept(scene.frame("ada"))
-    scene.accept(scene.frame("bob"))
+def test_writer_is_accepted(scenario: RoomScenario) -> None:
+    scenario.accept(scenario.frame("ada"))
+    scenario.accept(scenario.frame("bob"))
 
 
-def test_a_frame_is_believed_once(scene: RoomScenario) -> None:
-    frame = scene.frame("bob")
-    scene.accept(frame)
-    scene.assert_rejected(frame, FrameReplayedError, "already delivered$")
+def test_duplicate_is_rejected(scenario: RoomScenario) -> None:
+    frame = scenario.frame("bob")
+    scenario.accept(frame)
+    scenario.assert_rejected(frame, FrameReplayedError, "already delivered$")
 
 
-def test_a_refused_frame_does_not_use_up_its_number(scene: RoomScenario) -> None:
-    envelope, content = scene.frame("bob")
-    scene.assert_rejected(
+def test_rejected_frame_does_not_consume_counter(scenario: RoomScenario) -> None:
+    envelope, content = scenario.frame("bob")
+    scenario.assert_rejected(
         (envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not have"
     )
-    scene.accept((envelope, content))
+    scenario.accept((envelope, content))
 
 
 @pytest.mark.parametrize("ahead", [1, 1000, 2**31])
-def test_who_names_records_that_are_not_shown_here(scene: RoomScenario, ahead: int) -> None:
-    envelope, content = scene.frame("bob")
+def test_unknown_head_is_rejected(scenario: RoomScenario, ahead: int) -> None:
+    envelope, content = scenario.frame("bob")
     room = content._replace(room_head=Head(content.room_head.sequence + ahead, bytes(32)))
     directory = content._replace(directory_head=Head(content.directory_head.sequence + ahead, bytes(32)))
-    scene.assert_rejected((envelope, room), LogRolledBackError, "bob refers to records")
-    scene.assert_rejected((envelope, directory), LogRolledBackError, "bob refers to records")
+    scenario.assert_rejected((envelope, room), LogRolledBackError, "bob refers to records")
+    scenario.assert_rejected((envelope, directory), LogRolledBackError, "bob refers to records")
 
 
 @pytest.mark.parametrize("sequence", [0, 1, 3])
-def test_who_was_shown_another_log(scene: RoomScenario, sequence: int) -> None:
-    envelope, content = scene.frame("bob")
+def test_forked_head_is_rejected(scenario: RoomScenario, sequence: int) -> None:
+    envelope, content = scenario.frame("bob")
     other = Head(sequence, bytes(32))
-    scene.assert_rejected((envelope, content._replace(room_head=other)), LogForkedError, "different log of this room")
-    scene.assert_rejected((envelope, content._replace(directory_head=other)), LogForkedError, "different directory")
+    scenario.assert_rejected(
+        (envelope, content._replace(room_head=other)), LogForkedError, "different log of this room"
+    )
+    scenario.assert_rejected((envelope, content._replace(directory_head=other)), LogForkedError, "different directory")
 
 
-@pytest.mark.parametrize("who", ["rae", "dan", "stranger"])
-def test_who_may_not_write(scene: RoomScenario, who: str) -> None:
-    scene.assert_rejected(scene.frame(who), FrameInvalidError, "could not write in this room")
+@pytest.mark.parametrize("handle", ["rae", "dan", "stranger"])
+def test_non_writer_is_rejected(scenario: RoomScenario, handle: str) -> None:
+    scenario.assert_rejected(scenario.frame(handle), FrameInvalidError, "could not write in this room")
 
 
-def test_who_names_a_head_from_before_they_joined(scene: RoomScenario) -> None:
-    scene.world.add(scene.room, "dan")
-    envelope, content = scene.frame("dan")
-    early = scene.world.rooms[scene.room].head_at(1)
+def test_head_before_joining_is_rejected(scenario: RoomScenario) -> None:
+    scenario.world.add(scenario.room, "dan")
+    envelope, content = scenario.frame("dan")
+    early = scenario.world.rooms[scenario.room].head_at(1)
     assert early is not None
-    scene.assert_rejected((envelope, content._replace(room_head=early)), FrameInvalidError, "could not write")
+    scenario.assert_rejected((envelope, content._replace(room_head=early)), FrameInvalidError, "could not write")
 
 
-def test_a_removed_member_is_heard_until_their_removal_is_known_and_not_again(scene: RoomScenario) -> None:
-    before, later, much_later = (scene.frame("bob") for _ in range(3))
-    scene.world.remove(scene.room, "bob")
-    scene.accept(before)  # no frame has named the removal yet
-    scene.accept(scene.frame("ada"))
-    scene.assert_rejected(later, FrameInvalidError, "bob could not write")
-    scene.world.add(scene.room, "bob")
-    scene.assert_rejected(much_later, FrameInvalidError, "bob could not write")
-    scene.accept(scene.frame("bob"))
-    scene.accept(scene.frame("ada"))
+def test_removal_applies_once_a_frame_names_it(scenario: RoomScenario) -> None:
+    before, later, much_later = (scenario.frame("bob") for _ in range(3))
+    scenario.world.remove(scenario.room, "bob")
+    scenario.accept(before)  # no frame has named the removal yet
+    scenario.accept(scenario.frame("ada"))
+    scenario.assert_rejected(later, FrameInvalidError, "bob could not write")
+    scenario.world.add(scenario.room, "bob")
+    scenario.assert_rejected(much_later, FrameInvalidError, "bob could not write")
+    scenario.accept(scenario.frame("bob"))
+    scenario.accept(scenario.frame("ada"))
 
 
-@pytest.mark.parametrize("how", ["removed", "revoked", "leaves", "reads", "archived"])
-def test_who_has_gone_dates_back_with_the_time_of_then_or_is_refused(scene: RoomScenario, how: str) -> None:
+@pytest.mark.parametrize("departure", ["removed", "revoked", "leaves", "reads", "archived"])
+def test_timestamp_after_losing_access_is_rejected(scenario: RoomScenario, departure: str) -> None:
     """A frame that names old heads must also carry an old timestamp, which applications can check."""
-    envelope, content = scene.frame("bob")
-    for late, believed in ((2 * CLOCKS, True), (2 * CLOCKS + 1, False)):
-        world = scene.world.split()
-        state, ada = world.rooms[scene.room], world.signer("ada")
-        match how:
+    envelope, content = scenario.frame("bob")
+    for delay, accepted in ((2 * MAX_CLOCK_SKEW, True), (2 * MAX_CLOCK_SKEW + 1, False)):
+        world = scenario.world.fork()
+        state, ada = world.rooms[scenario.room], world.signer("ada")
+        match departure:
             case "removed":
-                world.remove(scene.room, "bob")
+                world.remove(scenario.room, "bob")
             case "revoked":
                 world.revoke("bob")
             case "leaves":
-                world.leave(scene.room, "bob")
+                world.leave(scenario.room, "bob")
             case "reads":
-                world.take(ada.in_room(state, world.directory, RoomSetRole(user=user("bob"), role="reader")))
+                world.append(ada.sign_room_record(state, world.directory, RoomSetRole(user=user("bob"), role="reader")))
             case "archived":
-                world.take(ada.in_room(state, world.directory, RoomArchive()))
-        sent = content._replace(sent_at=(AT + late) * 1000)
-        with nullcontext() if believed else pytest.raises(FrameInvalidError, match="after bob lost write access"):
-            FrameValidator().accept(envelope, sent, state, world.directory)
-        if how == "removed":  # a member who is added again may send again
-            world.add(scene.room, "bob")
-            FrameValidator().accept(envelope, sent, state, world.directory)
+                world.append(ada.sign_room_record(state, world.directory, RoomArchive()))
+        dated_content = content._replace(sent_at=(SIGNED_AT + delay) * 1000)
+        with nullcontext() if accepted else pytest.raises(FrameInvalidError, match="after bob lost write access"):
+            FrameValidator().accept(envelope, dated_content, state, world.directory)
+        if departure == "removed":  # a member who is added again may send again
+            world.add(scenario.room, "bob")
+            FrameValidator().accept(envelope, dated_content, state, world.directory)
 
 
-def test_a_removed_member_under_the_new_head_is_refused(scene: RoomScenario) -> None:
-    scene.world.remove(scene.room, "bob")
-    scene.assert_rejected(scene.frame("bob"), FrameInvalidError, "bob could not write")
+def test_removed_member_at_new_head_is_rejected(scenario: RoomScenario) -> None:
+    scenario.world.remove(scenario.room, "bob")
+    scenario.assert_rejected(scenario.frame("bob"), FrameInvalidError, "bob could not write")
 
 
-def test_a_refused_frame_makes_nothing_known(scene: RoomScenario) -> None:
-    before = scene.frame("bob")
-    scene.world.remove(scene.room, "bob")
-    scene.assert_rejected(scene.frame("rae"), FrameInvalidError, "rae could not write")
-    scene.accept(before)
+def test_rejected_frame_does_not_advance_heads(scenario: RoomScenario) -> None:
+    before = scenario.frame("bob")
+    scenario.world.remove(scenario.room, "bob")
+    scenario.assert_rejected(scenario.frame("rae"), FrameInvalidError, "rae could not write")
+    scenario.accept(before)
 
 
-def test_a_revoked_user_is_not_heard_once_the_revocation_is_known(scene: RoomScenario) -> None:
-    before, later = scene.frame("bob"), scene.frame("bob")
-    scene.world.revoke("bob")
-    scene.accept(before)
-    scene.world.rotate(scene.room)
-    scene.accept(scene.frame("ada"))
-    scene.assert_rejected(later, FrameInvalidError, "bob was not an active user")
+def test_revocation_applies_once_a_frame_names_it(scenario: RoomScenario) -> None:
+    before, later = scenario.frame("bob"), scenario.frame("bob")
+    scenario.world.revoke("bob")
+    scenario.accept(before)
+    scenario.world.rotate(scenario.room)
+    scenario.accept(scenario.frame("ada"))
+    scenario.assert_rejected(later, FrameInvalidError, "bob was not an active user")
 
 
-def test_a_revoked_user_who_names_their_own_revocation(scene: RoomScenario) -> None:
-    scene.world.revoke("bob")
-    scene.assert_rejected(scene.frame("bob"), FrameInvalidError, "bob was not an active user")
+def test_revoked_user_at_new_head_is_rejected(scenario: RoomScenario) -> None:
+    scenario.world.revoke("bob")
+    scenario.assert_rejected(scenario.frame("bob"), FrameInvalidError, "bob was not an active user")
 
 
-def test_who_knows_of_a_removal_and_goes_on_under_the_old_key(scene: RoomScenario) -> None:
-    scene.world.remove(scene.room, "rae")
-    envelope, content = scene.frame("bob")
-    scene.assert_rejected((envelope._replace(epoch=1), content), OldEpochError, "epoch 1, which was not current")
+def test_old_epoch_after_removal_is_rejected(scenario: RoomScenario) -> None:
+    scenario.world.remove(scenario.room, "rae")
+    envelope, content = scenario.frame("bob")
+    scenario.assert_rejected((envelope._replace(epoch=1), content), OldEpochError, "epoch 1, which was not current")
 
 
-def test_who_uses_an_epoch_before_it_began(scene: RoomScenario) -> None:
-    envelope, content = scene.frame("bob")
-    scene.world.rotate(scene.room)
-    scene.assert_rejected((envelope._replace(epoch=2), content), OldEpochError, "epoch 2")
+def test_future_epoch_is_rejected(scenario: RoomScenario) -> None:
+    envelope, content = scenario.frame("bob")
+    scenario.world.rotate(scenario.room)
+    scenario.assert_rejected((envelope._replace(epoch=2), content), OldEpochError, "epoch 2")
 
 
-def test_who_knows_of_a_revocation_and_uses_a_key_that_the_revoked_user_holds(scene: RoomScenario) -> None:
-    unknowing = scene.frame("ada")
-    scene.world.revoke("bob")
-    scene.accept(unknowing)
-    scene.assert_rejected(scene.frame("ada"), OldEpochError, "knowingly")
-    scene.world.rotate(scene.room)
-    scene.accept(scene.frame("ada"))
+def test_key_held_by_revoked_user_is_rejected(scenario: RoomScenario) -> None:
+    earlier_frame = scenario.frame("ada")
+    scenario.world.revoke("bob")
+    scenario.accept(earlier_frame)
+    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "knowingly")
+    scenario.world.rotate(scenario.room)
+    scenario.accept(scenario.frame("ada"))
 
 
-def test_who_came_back_later_does_not_spoil_what_was_said_without_them(scene: RoomScenario) -> None:
-    scene.world.remove(scene.room, "bob")
-    meanwhile = scene.frame("ada")
-    scene.world.add(scene.room, "bob")
-    scene.accept(meanwhile)
+def test_rejoining_does_not_invalidate_earlier_frames(scenario: RoomScenario) -> None:
+    scenario.world.remove(scenario.room, "bob")
+    interim_frame = scenario.frame("ada")
+    scenario.world.add(scenario.room, "bob")
+    scenario.accept(interim_frame)
 
 
-def test_who_has_not_heard_of_a_newcomer_is_heard_though_they_know_of_that_ones_revocation(scene: RoomScenario) -> None:
-    envelope, content = scene.frame("bob")
-    scene.world.add(scene.room, "dan")
-    scene.world.revoke("dan")
-    scene.accept((envelope, content._replace(directory_head=scene.world.directory.head)))
-    scene.assert_rejected(scene.frame("bob"), OldEpochError, "knowingly")
+def test_revocation_of_unknown_member_needs_no_rotation(scenario: RoomScenario) -> None:
+    envelope, content = scenario.frame("bob")
+    scenario.world.add(scenario.room, "dan")
+    scenario.world.revoke("dan")
+    scenario.accept((envelope, content._replace(directory_head=scenario.world.directory.head)))
+    scenario.assert_rejected(scenario.frame("bob"), OldEpochError, "knowingly")
 
 
-@pytest.mark.parametrize("came_back", [False, True])
-def test_who_knows_that_somebody_left_and_uses_a_key_that_they_hold(scene: RoomScenario, *, came_back: bool) -> None:
-    if came_back:
-        scene.world.remove(scene.room, "bob")
-        scene.world.add(scene.room, "bob")
-    unknowing = scene.frame("ada")
-    scene.world.leave(scene.room, "bob")
-    scene.accept(unknowing)
-    scene.assert_rejected(scene.frame("ada"), OldEpochError, "knowingly used a key")
-    scene.world.rotate(scene.room)
-    scene.accept(scene.frame("ada"))
+@pytest.mark.parametrize("rejoined", [False, True])
+def test_key_held_by_departed_member_is_rejected(scenario: RoomScenario, *, rejoined: bool) -> None:
+    if rejoined:
+        scenario.world.remove(scenario.room, "bob")
+        scenario.world.add(scenario.room, "bob")
+    earlier_frame = scenario.frame("ada")
+    scenario.world.leave(scenario.room, "bob")
+    scenario.accept(earlier_frame)
+    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "knowingly used a key")
+    scenario.world.rotate(scenario.room)
+    scenario.accept(scenario.frame("ada"))
 
 
-def test_what_one_run_knew_of_a_removal_the_next_one_knows(scene: RoomScenario) -> None:
-    seen = ReplayState()
-    scene.validator = FrameValidator(seen)
-    kept_back, earlier = scene.frame("bob"), scene.frame("bob")
-    scene.accept(earlier, sequence=1)
-    scene.world.remove(scene.room, "bob")
-    scene.accept(scene.frame("ada"), sequence=2)
-    scene.validator = FrameValidator(load_seen(json.loads(json.dumps(seen.dump()))))
-    scene.assert_rejected(kept_back, FrameInvalidError, "bob could not write", sequence=3)
-    scene.accept(earlier, sequence=1)  # history stays readable
-    scene.accept(scene.frame("ada"), sequence=3)
+def test_known_removal_persists(scenario: RoomScenario) -> None:
+    replay_state = ReplayState()
+    scenario.validator = FrameValidator(replay_state)
+    delayed_frame, earlier = scenario.frame("bob"), scenario.frame("bob")
+    scenario.accept(earlier, sequence=1)
+    scenario.world.remove(scenario.room, "bob")
+    scenario.accept(scenario.frame("ada"), sequence=2)
+    scenario.validator = FrameValidator(load_replay_state(json.loads(json.dumps(replay_state.dump()))))
+    scenario.assert_rejected(delayed_frame, FrameInvalidError, "bob could not write", sequence=3)
+    scenario.accept(earlier, sequence=1)  # history stays readable
+    scenario.accept(scenario.frame("ada"), sequence=3)
 
 
 @pytest.mark.parametrize("revoked", [False, True])
-def test_what_was_known_for_long_while_nobody_spoke_the_next_run_knows_too(
-    scene: RoomScenario, *, revoked: bool
-) -> None:
-    seen = ReplayState()
-    scene.validator = FrameValidator(seen)
-    earlier, on_its_way, kept_back = (scene.frame("bob") for _ in range(3))
-    scene.accept(earlier, sequence=1)
-    scene.validator.passed(1, refused=False)
+def test_removal_enforced_by_idle_time_persists(scenario: RoomScenario, *, revoked: bool) -> None:
+    replay_state = ReplayState()
+    scenario.validator = FrameValidator(replay_state)
+    earlier, in_flight, delayed_frame = (scenario.frame("bob") for _ in range(3))
+    scenario.accept(earlier, sequence=1)
+    scenario.validator.advance(1, rejected=False)
     if revoked:
-        scene.world.revoke("bob")
+        scenario.world.revoke("bob")
     else:
-        scene.world.remove(scene.room, "bob")
-    known = scene.world.rooms[scene.room], scene.world.directory
-    assert not any(scene.validator.waited(seconds, *known) for seconds in (QUIET, QUIET - 1))
-    scene.accept(on_its_way, sequence=2)  # a frame restarts the grace period
-    scene.validator.passed(2, refused=False)
-    assert [scene.validator.waited(seconds, *known) for seconds in (1, QUIET - 1, 1, QUIET, QUIET)] == [
+        scenario.world.remove(scenario.room, "bob")
+    logs = scenario.world.rooms[scenario.room], scenario.world.directory
+    assert not any(
+        scenario.validator.record_idle(seconds, *logs) for seconds in (IDLE_GRACE_PERIOD, IDLE_GRACE_PERIOD - 1)
+    )
+    scenario.accept(in_flight, sequence=2)  # a frame restarts the grace period
+    scenario.validator.advance(2, rejected=False)
+    assert [
+        scenario.validator.record_idle(seconds, *logs)
+        for seconds in (1, IDLE_GRACE_PERIOD - 1, 1, IDLE_GRACE_PERIOD, IDLE_GRACE_PERIOD)
+    ] == [
         *(False, False, True),
         *(False, False),
     ]
-    scene.validator = FrameValidator(load_seen(json.loads(json.dumps(seen.dump()))))
-    for number, frame in enumerate((earlier, on_its_way), 1):
-        scene.accept(frame, sequence=number)  # history stays readable
-    words = "bob was not an active user" if revoked else "bob could not write"
-    scene.assert_rejected(kept_back, FrameInvalidError, words, sequence=3)
+    scenario.validator = FrameValidator(load_replay_state(json.loads(json.dumps(replay_state.dump()))))
+    for number, frame in enumerate((earlier, in_flight), 1):
+        scenario.accept(frame, sequence=number)  # history stays readable
+    pattern = "bob was not an active user" if revoked else "bob could not write"
+    scenario.assert_rejected(delayed_frame, FrameInvalidError, pattern, sequence=3)
 
 
 @pytest.mark.parametrize("ahead", [0, 1, 3])
-def test_nor_does_it_forget_that_when_it_reads_on_from_before_the_end(scene: RoomScenario, ahead: int) -> None:
+def test_known_removal_applies_when_resuming_earlier(scenario: RoomScenario, ahead: int) -> None:
     """`ahead` is the number of frames that the previous run received but did not process."""
-    scene.validator = FrameValidator(seen := ReplayState())
-    scene.accept(scene.frame("bob"), sequence=10)
-    kept_back = scene.frame("bob")
-    scene.world.remove(scene.room, "bob")
-    unhandled = [scene.frame("ada") for _ in range(ahead + 2)]
+    scenario.validator = FrameValidator(replay_state := ReplayState())
+    scenario.accept(scenario.frame("bob"), sequence=10)
+    delayed_frame = scenario.frame("bob")
+    scenario.world.remove(scenario.room, "bob")
+    unhandled = [scenario.frame("ada") for _ in range(ahead + 2)]
     for number, frame in enumerate(unhandled, 2):
-        scene.accept(frame, sequence=10 * number)
-    scene.validator = FrameValidator(load_seen(json.loads(json.dumps(seen.dump()))))
-    scene.assert_rejected(kept_back, FrameInvalidError, "bob could not write", sequence=31)
+        scenario.accept(frame, sequence=10 * number)
+    scenario.validator = FrameValidator(load_replay_state(json.loads(json.dumps(replay_state.dump()))))
+    scenario.assert_rejected(delayed_frame, FrameInvalidError, "bob could not write", sequence=31)
     for number, frame in enumerate(unhandled[2:], 4):
-        scene.accept(frame, sequence=10 * number)
+        scenario.accept(frame, sequence=10 * number)
 
 
-def test_what_was_known_for_long_counts_under_low_numbers_too(scene: RoomScenario) -> None:
+def test_idle_enforcement_survives_full_head_history(scenario: RoomScenario) -> None:
     """The server has filled the head history with entries at higher sequences."""
-    scene.validator = FrameValidator(seen := ReplayState(), begun=0)
-    for number in range(HEADS_KEPT):
-        scene.world.rename("dan", f"dan{number}")
-        seen.learn(100 + number, 1, scene.world.directory.head.sequence)
-    scene.validator.begin(5)
-    kept_back = scene.frame("bob")
-    scene.world.revoke("bob")
-    known = scene.world.rooms[scene.room], scene.world.directory
-    assert [scene.validator.waited(seconds, *known) for seconds in (0, QUIET)] == [False, True]
-    scene.assert_rejected(kept_back, FrameInvalidError, "bob was not an active user", sequence=6)
+    scenario.validator = FrameValidator(replay_state := ReplayState(), live_after=0)
+    for number in range(MAX_HEAD_ENTRIES):
+        scenario.world.rename("dan", f"dan{number}")
+        replay_state.record_heads(100 + number, 1, scenario.world.directory.head.sequence)
+    scenario.validator.start(5)
+    delayed_frame = scenario.frame("bob")
+    scenario.world.revoke("bob")
+    logs = scenario.world.rooms[scenario.room], scenario.world.directory
+    assert [scenario.validator.record_idle(seconds, *logs) for seconds in (0, IDLE_GRACE_PERIOD)] == [False, True]
+    scenario.assert_rejected(delayed_frame, FrameInvalidError, "bob was not an active user", sequence=6)
 
 
-def test_what_is_new_cannot_be_given_a_number_from_before_a_removal_became_known(scene: RoomScenario) -> None:
+def test_live_frame_cannot_use_sequence_before_removal(scenario: RoomScenario) -> None:
     """The server delivers the frame that names the removal at an unreachably high sequence."""
-    seen = ReplayState()
-    scene.validator = FrameValidator(seen)
-    kept_back = scene.frame("bob")
-    scene.world.remove(scene.room, "bob")
-    scene.accept(scene.frame("ada"), sequence=2**63)
-    scene.validator = FrameValidator(seen, begun=seen.last)
-    scene.assert_rejected(kept_back, FrameInvalidError, "bob could not write", sequence=7)
-    scene.accept(scene.frame("ada"), sequence=8)
+    replay_state = ReplayState()
+    scenario.validator = FrameValidator(replay_state)
+    delayed_frame = scenario.frame("bob")
+    scenario.world.remove(scenario.room, "bob")
+    scenario.accept(scenario.frame("ada"), sequence=2**63)
+    scenario.validator = FrameValidator(replay_state, live_after=replay_state.last_sequence)
+    scenario.assert_rejected(delayed_frame, FrameInvalidError, "bob could not write", sequence=7)
+    scenario.accept(scenario.frame("ada"), sequence=8)
 
 
-def test_what_one_run_was_shown_is_not_shown_to_the_next_elsewhere(scene: RoomScenario) -> None:
-    seen = ReplayState()
-    scene.validator = FrameValidator(seen)
-    frame = scene.frame("bob")
-    scene.accept(frame, sequence=1)
-    scene.validator = FrameValidator(seen)
-    scene.assert_rejected(frame, FrameReplayedError, "at another position", sequence=2)
-    scene.validator = FrameValidator(seen, begun=1)
-    scene.assert_rejected(frame, FrameReplayedError, "at another position", sequence=1)
+def test_replay_across_runs_is_rejected(scenario: RoomScenario) -> None:
+    replay_state = ReplayState()
+    scenario.validator = FrameValidator(replay_state)
+    frame = scenario.frame("bob")
+    scenario.accept(frame, sequence=1)
+    scenario.validator = FrameValidator(replay_state)
+    scenario.assert_rejected(frame, FrameReplayedError, "at another position", sequence=2)
+    scenario.validator = FrameValidator(replay_state, live_after=1)
+    scenario.assert_rejected(frame, FrameReplayedError, "at another position", sequence=1)
 
 
-def test_what_is_shown_as_new_was_sent_lately(scene: RoomScenario) -> None:
+def test_live_frame_must_be_recent(scenario: RoomScenario) -> None:
     now = 1_000_000
-    envelope, content = scene.frame("bob")
-    oldest = content._replace(sent_at=(now - LATELY) * 1000)
+    envelope, content = scenario.frame("bob")
+    oldest = content._replace(sent_at=(now - MAX_LIVE_FRAME_AGE) * 1000)
     older = content._replace(sent_at=oldest.sent_at - 1)
-    scene.validator = FrameValidator(begun=0, now=now)
-    scene.assert_rejected((envelope, older), FrameReplayedError, "as new but sent long ago", sequence=1)
-    scene.accept((envelope, oldest), sequence=1)
-    scene.validator = FrameValidator(now=now)
-    scene.accept((envelope, older), sequence=1)  # acceptable as history
+    scenario.validator = FrameValidator(live_after=0, now=now)
+    scenario.assert_rejected((envelope, older), FrameReplayedError, "as new but sent long ago", sequence=1)
+    scenario.accept((envelope, oldest), sequence=1)
+    scenario.validator = FrameValidator(now=now)
+    scenario.accept((envelope, older), sequence=1)  # acceptable as history
 
 
-def test_what_is_not_stored_comes_in_any_order(scene: RoomScenario) -> None:
-    signals = [scene.frame("bob") for _ in range(100)]
+def test_signals_may_be_reordered(scenario: RoomScenario) -> None:
+    signals = [scenario.frame("bob") for _ in range(100)]
     for signal in reversed(signals):
-        scene.accept(signal)
+        scenario.accept(signal)
     for signal in signals:
-        scene.assert_rejected(signal, FrameReplayedError, "already delivered$")
+        scenario.assert_rejected(signal, FrameReplayedError, "already delivered$")
 
 
-def test_a_refused_frame_is_not_remembered(scene: RoomScenario) -> None:
-    seen = ReplayState()
-    scene.validator = FrameValidator(seen)
-    envelope, content = scene.frame("bob")
-    scene.assert_rejected(
+def test_rejected_frame_is_not_persisted(scenario: RoomScenario) -> None:
+    replay_state = ReplayState()
+    scenario.validator = FrameValidator(replay_state)
+    envelope, content = scenario.frame("bob")
+    scenario.assert_rejected(
         (envelope, content._replace(room_head=Head(99, bytes(32)))), LogRolledBackError, "does not have", sequence=5
     )
-    assert seen.dump() == ReplayState().dump()
+    assert replay_state.dump() == ReplayState().dump()
 
 
 def envelope(counter: int, session: bytes = SESSION) -> Envelope:
     return Envelope(1, user("bob"), session, counter)
 
 
-def test_frames_may_overtake_each_other_within_the_window() -> None:
-    replays = Replays()
-    replays.admit(envelope(REORDER))
-    for counter in range(1, REORDER):
-        replays.admit(envelope(counter))
+def test_reordering_is_limited_to_window() -> None:
+    window = ReplayWindow()
+    window.record(envelope(REORDER_WINDOW))
+    for counter in range(1, REORDER_WINDOW):
+        window.record(envelope(counter))
     with pytest.raises(FrameReplayedError):
-        replays.admit(envelope(0))
-    for counter in range(1, REORDER + 1):
+        window.record(envelope(0))
+    for counter in range(1, REORDER_WINDOW + 1):
         with pytest.raises(FrameReplayedError):
-            replays.admit(envelope(counter))
+            window.record(envelope(counter))
 
 
-@pytest.mark.parametrize("count", [2 * REORDER + 1, 4 * REORDER])  # the first case ends just after pruning
-def test_no_number_comes_back_however_far_the_session_went(count: int) -> None:
-    replays = Replays()
+@pytest.mark.parametrize(
+    "count", [2 * REORDER_WINDOW + 1, 4 * REORDER_WINDOW]
+)  # the first case ends just after pruning
+def test_duplicates_are_rejected_after_pruning(count: int) -> None:
+    window = ReplayWindow()
     for counter in range(count):
-        replays.admit(envelope(counter))
+        window.record(envelope(counter))
     for counter in range(count):
         with pytest.raises(FrameReplayedError):
-            replays.admit(envelope(counter))
+            window.record(envelope(counter))
 
 
-def test_sessions_and_senders_count_for_themselves() -> None:
-    replays = Replays()
-    replays.admit(envelope(0))
-    replays.admit(envelope(0, bytes([1]) * 16))
-    replays.admit(envelope(0)._replace(sender=user("ada")))
+def test_counters_are_per_sender_and_session() -> None:
+    window = ReplayWindow()
+    window.record(envelope(0))
+    window.record(envelope(0, bytes([1]) * 16))
+    window.record(envelope(0)._replace(sender=user("ada")))
     with pytest.raises(FrameReplayedError):
-        replays.admit(envelope(0))
+        window.record(envelope(0))
 
 
-def test_nobody_has_anothers_session_forgotten() -> None:
-    replays, order = Replays(), Order()
-    bobs = envelope(0)
-    replays.admit(bobs)
-    order.meet(bobs, 0, NOT_BEGUN)
-    for number in range(SESSIONS_KEPT + 50):
+def test_session_flood_does_not_evict_other_senders() -> None:
+    window, order = ReplayWindow(), OrderTracker()
+    bob_envelope = envelope(0)
+    window.record(bob_envelope)
+    order.record(bob_envelope, 0, SESSION_START)
+    for number in range(MAX_SESSIONS + 50):
         flood = Envelope(1, user("mallory"), number.to_bytes(16, "big"), 0)
-        replays.admit(flood)
-        order.meet(flood, 0, NOT_BEGUN)
+        window.record(flood)
+        order.record(flood, 0, SESSION_START)
     with pytest.raises(FrameReplayedError):
-        replays.admit(bobs)
-    assert gap(envelope(2), order.track(envelope(2))) == Gap(1, 0)
-    assert order.forgot == {user("mallory")}
+        window.record(bob_envelope)
+    assert detect_gap(envelope(2), order.get_cursor(envelope(2))) == Gap(1, 0)
+    assert order.evicted_senders == {user("mallory")}
 
 
-def test_who_speaks_is_not_forgotten_for_it_where_all_have_one_session() -> None:
-    replays = Replays()
-    for number in range(SESSIONS_KEPT + 1):
-        replays.admit(Envelope(1, f"U{number}", SESSION, 0))
-    replays.admit(Envelope(1, "U0", SESSION, 1))
+def test_newest_session_is_not_evicted_on_tie() -> None:
+    window = ReplayWindow()
+    for number in range(MAX_SESSIONS + 1):
+        window.record(Envelope(1, f"U{number}", SESSION, 0))
+    window.record(Envelope(1, "U0", SESSION, 1))
     with pytest.raises(FrameReplayedError):
-        replays.admit(Envelope(1, "U0", SESSION, 1))
+        window.record(Envelope(1, "U0", SESSION, 1))
 
 
-def lines(call: Callable[[], None]) -> int:
+def count_lines(call: Callable[[], None]) -> int:
     """Count the lines of Python that `call` executes."""
     count, before = 0, sys.gettrace()
 
@@ -393,36 +401,36 @@ def lines(call: Callable[[], None]) -> int:
     return count
 
 
-def test_what_a_frame_costs_grows_neither_with_the_epochs_nor_with_the_members(scene: RoomScenario) -> None:
+def test_validation_cost_does_not_grow_with_room(scenario: RoomScenario) -> None:
     """Any member can start epochs and name different old heads in each frame."""
-    state, directory = scene.world.rooms[scene.room], scene.world.directory
+    state, directory = scenario.world.rooms[scenario.room], scenario.world.directory
     old = state.head
 
     def cost(back: int) -> int:
-        envelope, content = scene.frame("bob")
-        known = directory.head_at(directory.head.sequence - back)
-        assert known is not None
-        frame = envelope._replace(epoch=1), content._replace(room_head=old, directory_head=known)
-        return lines(lambda: scene.accept(frame))
+        envelope, content = scenario.frame("bob")
+        directory_head = directory.head_at(directory.head.sequence - back)
+        assert directory_head is not None
+        frame = envelope._replace(epoch=1), content._replace(room_head=old, directory_head=directory_head)
+        return count_lines(lambda: scenario.accept(frame))
 
     _, before = cost(0), cost(1)
     for name in ("cyd", "eve", "fay", "gil"):
-        scene.world.admit(name)
-        scene.world.add(scene.room, name)
+        scenario.world.add_users(name)
+        scenario.world.add(scenario.room, name)
         for _ in range(8):
-            scene.world.rotate(scene.room)
+            scenario.world.rotate(scenario.room)
     _, after = cost(0), cost(1)
     assert len(state.epochs) == 33
     assert after <= before + 5  # logarithmic in the number of epochs
 
 
-def test_memory_is_bounded_in_sessions_and_in_frames() -> None:
-    replays = Replays()
-    for number in range(SESSIONS_KEPT + 50):
-        replays.admit(envelope(0, number.to_bytes(16, "big")))
-    for counter in range(1, 10 * REORDER):
-        replays.admit(envelope(counter, (SESSIONS_KEPT + 49).to_bytes(16, "big")))
-    sessions = replays._sessions  # noqa: SLF001 - the bound is not observable otherwise
-    assert len(sessions) == SESSIONS_KEPT
-    kept = [sessions.get((user("bob"), number.to_bytes(16, "big"))) for number in range(SESSIONS_KEPT + 50)]
-    assert max(len(recent) for _, recent in filter(None, kept)) <= 2 * REORDER + 1
+def test_replay_window_is_bounded() -> None:
+    window = ReplayWindow()
+    for number in range(MAX_SESSIONS + 50):
+        window.record(envelope(0, number.to_bytes(16, "big")))
+    for counter in range(1, 10 * REORDER_WINDOW):
+        window.record(envelope(counter, (MAX_SESSIONS + 49).to_bytes(16, "big")))
+    sessions = window._sessions  # noqa: SLF001 - the bound is not observable otherwise
+    assert len(sessions) == MAX_SESSIONS
+    entries = [sessions.get((user("bob"), number.to_bytes(16, "big"))) for number in range(MAX_SESSIONS + 50)]
+    assert max(len(recent) for _, recent in filter(None, entries)) <= 2 * REORDER_WINDOW + 1

@@ -15,7 +15,7 @@ from unibus.client._sending.acks import (
 from unibus.errors import LimitReachedError, RateLimitedError, StorageUnavailableError, UnibusError
 
 
-def refused(code: int, reason: int, text: str = "why") -> bytes:
+def error_reply(code: int, reason: int, text: str = "why") -> bytes:
     return json.dumps({"error": {"code": code, "err_code": reason, "description": text}, "stream": "ROOMS"}).encode()
 
 
@@ -25,39 +25,41 @@ def refused(code: int, reason: int, text: str = "why") -> bytes:
         (b'{"stream":"ROOMS","seq":7}', None, 7),
         (b'{"stream":"ROOMS","seq":7,"duplicate":true}', None, 7),
         (b'{"stream":"ROOMS","seq":0}', None, None),
-        (refused(409, 10158), None, None),
-        (refused(429, 10167), None, None),
-        (refused(503, 10077), None, None),
-        (refused(503, 10008), None, None),
+        (error_reply(409, 10158), None, None),
+        (error_reply(429, 10167), None, None),
+        (error_reply(503, 10077), None, None),
+        (error_reply(503, 10008), None, None),
         (b"", {"Status": "503"}, None),
         (b"not json", None, None),
         (b"[]", None, None),
     ],
 )
-def test_what_is_stored_or_tried_again(data: bytes, headers: dict[str, str] | None, outcome: int | None) -> None:
+def test_ack_returns_sequence_or_requests_retry(
+    data: bytes, headers: dict[str, str] | None, outcome: int | None
+) -> None:
     assert read_ack(data, headers) == outcome
 
 
-def test_what_is_longer_than_any_answer_is_not_read() -> None:
+def test_oversized_reply_is_not_parsed() -> None:
     """Parsing a 64 MiB message would block the event loop for seconds and take gigabytes."""
-    answer = b'{"seq":7,"more":[%b0]}'
-    assert read_ack(answer % (b"{}," * 1000), None) == 7
-    assert read_ack(answer % (b"{}," * 2000), None) is None
+    template = b'{"seq":7,"more":[%b0]}'
+    assert read_ack(template % (b"{}," * 1000), None) == 7
+    assert read_ack(template % (b"{}," * 2000), None) is None
 
 
 @pytest.mark.parametrize(
-    ("data", "error", "told"),
+    ("data", "error", "message"),
     [
-        (refused(503, INSUFFICIENT_RESOURCES), StorageUnavailableError, "out of storage for messages"),
-        (refused(503, 10077, "maximum bytes exceeded"), StorageUnavailableError, "out of storage for messages"),
-        (refused(503, 10077, "maximum messages exceeded"), StorageUnavailableError, "out of storage for messages"),
-        (refused(400, 10054, "message size exceeds maximum allowed"), LimitReachedError, "message size exceeds"),
+        (error_reply(503, INSUFFICIENT_RESOURCES), StorageUnavailableError, "out of storage for messages"),
+        (error_reply(503, 10077, "maximum bytes exceeded"), StorageUnavailableError, "out of storage for messages"),
+        (error_reply(503, 10077, "maximum messages exceeded"), StorageUnavailableError, "out of storage for messages"),
+        (error_reply(400, 10054, "message size exceeds maximum allowed"), LimitReachedError, "message size exceeds"),
     ],
 )
-def test_what_is_refused_by_name(data: bytes, error: type[UnibusError], told: str) -> None:
+def test_final_rejection_maps_to_error(data: bytes, error: type[UnibusError], message: str) -> None:
     outcome = read_ack(data, None)
     assert type(outcome) is error
-    assert told in outcome.message
+    assert message in outcome.message
 
 
 @pytest.mark.parametrize(
@@ -79,6 +81,6 @@ def test_rate_limit_delay_is_bounded(retry_after: object, delay: float) -> None:
 
 
 def test_description_cannot_control_the_terminal() -> None:
-    outcome = read_ack(refused(403, 0, "a\x1b[2J\nb"), None)
+    outcome = read_ack(error_reply(403, 0, "a\x1b[2J\nb"), None)
     assert isinstance(outcome, UnibusError)
     assert outcome.message.isprintable()

@@ -3,61 +3,61 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.client._sending.batching import MAX_MESSAGE, PIECE
+from unibus.client._sending.batching import MAX_GROUP_BYTES, MAX_MESSAGE_BYTES
 from unibus.client._sending.congestion import INITIAL_WINDOW_BYTES, MAX_WINDOW_BYTES, CongestionWindow
 
 FRAMES = 200
-ACK_SECONDS = 3.0
+ACK_TIMEOUT = 3.0
 
 
-def over(rate: float, delay: float, pace: CongestionWindow) -> list[float]:
+def simulate(rate: float, delay: float, congestion: CongestionWindow) -> list[float]:
     """Simulate a saturated link of `rate` bytes per second, and return the round trip times."""
-    took = []
+    round_trips = []
     for _ in range(FRAMES):
-        took.append(delay + pace.window / rate)
-        pace.acknowledged(pace.window, took[-1])
-    return took
+        round_trips.append(delay + congestion.window / rate)
+        congestion.record_ack(congestion.window, round_trips[-1])
+    return round_trips
 
 
-def test_over_a_fast_way_frames_become_as_large_as_they_may() -> None:
-    pace = CongestionWindow()
-    over(300e6, 0.001, pace)
-    assert pace.window == MAX_WINDOW_BYTES
+def test_fast_link_reaches_maximum() -> None:
+    congestion = CongestionWindow()
+    simulate(300e6, 0.001, congestion)
+    assert congestion.window == MAX_WINDOW_BYTES
 
 
-def test_a_long_way_is_no_slow_one() -> None:
-    pace = CongestionWindow()
-    over(300e6, 0.9, pace)
-    assert pace.window == MAX_WINDOW_BYTES
+def test_latency_does_not_shrink_window() -> None:
+    congestion = CongestionWindow()
+    simulate(300e6, 0.9, congestion)
+    assert congestion.window == MAX_WINDOW_BYTES
 
 
-def test_over_a_slow_way_nothing_waits_until_it_is_taken_for_lost() -> None:
+def test_slow_link_stays_below_ack_timeout() -> None:
     for rate in (32e3, 125e3, 1.25e6):
-        assert max(over(rate, 0.05, CongestionWindow())) < ACK_SECONDS, rate
+        assert max(simulate(rate, 0.05, CongestionWindow())) < ACK_TIMEOUT, rate
 
 
-def test_a_way_that_becomes_slow_is_given_less() -> None:
-    pace = CongestionWindow()
-    over(300e6, 0.001, pace)
-    assert over(500e3, 0.001, pace)[-1] < 1
-    over(300e6, 0.001, pace)
-    assert pace.window == MAX_WINDOW_BYTES
+def test_window_follows_bandwidth_changes() -> None:
+    congestion = CongestionWindow()
+    simulate(300e6, 0.001, congestion)
+    assert simulate(500e3, 0.001, congestion)[-1] < 1
+    simulate(300e6, 0.001, congestion)
+    assert congestion.window == MAX_WINDOW_BYTES
 
 
-def test_one_message_at_a_time_says_nothing_of_what_more_would_take() -> None:
-    pace = CongestionWindow()
+def test_small_frames_do_not_grow_window() -> None:
+    congestion = CongestionWindow()
     for _ in range(FRAMES):
-        pace.acknowledged(300, 0.0005)
-    assert pace.window == INITIAL_WINDOW_BYTES
+        congestion.record_ack(300, 0.0005)
+    assert congestion.window == INITIAL_WINDOW_BYTES
 
 
-@given(st.lists(st.tuples(st.integers(200, MAX_MESSAGE), st.floats(0, 60)) | st.none()))
-def test_it_stays_within_its_bounds(said: list[tuple[int, float] | None]) -> None:
-    pace = CongestionWindow()
-    for one in said:
-        if one is None:
-            pace.timed_out()
-            assert pace.window == PIECE
+@given(st.lists(st.tuples(st.integers(200, MAX_MESSAGE_BYTES), st.floats(0, 60)) | st.none()))
+def test_window_stays_within_bounds(events: list[tuple[int, float] | None]) -> None:
+    congestion = CongestionWindow()
+    for event in events:
+        if event is None:
+            congestion.record_timeout()
+            assert congestion.window == MAX_GROUP_BYTES
         else:
-            pace.acknowledged(*one)
-        assert PIECE <= pace.window <= MAX_WINDOW_BYTES < MAX_MESSAGE
+            congestion.record_ack(*event)
+        assert MAX_GROUP_BYTES <= congestion.window <= MAX_WINDOW_BYTES < MAX_MESSAGE_BYTES

@@ -13,55 +13,53 @@ from unibus.errors import KeyStoreError
 ROOM = "a" * 26
 
 
-def keeping(path: Path, pause: float) -> StateFlusher:
-    memory = TrustStore(path)
-    memory.pin_bus(b64u(bytes(32)))
-    return StateFlusher(memory, pause)
+def create_flusher(path: Path, interval: float) -> StateFlusher:
+    trust_store = TrustStore(path)
+    trust_store.pin_bus(b64u(bytes(32)))
+    return StateFlusher(trust_store, interval)
 
 
-def show(keeper: StateFlusher, last: int) -> None:
-    keeper.memory.seen(ROOM).last = last
-    keeper.shown()
+def record_frame(flusher: StateFlusher, sequence: int) -> None:
+    flusher.trust_store.get_replay_state(ROOM).last_sequence = sequence
+    flusher.mark_dirty()
 
 
-def written(path: Path) -> int:
-    return TrustStore(path).seen(ROOM).last
+def saved_sequence(path: Path) -> int:
+    return TrustStore(path).get_replay_state(ROOM).last_sequence
 
 
-async def test_the_first_is_written_before_anybody_acts_on_it_and_the_rest_in_the_end(tmp_path: Path) -> None:
-    keeper = keeping(path := tmp_path / "state.json", 60)
-    show(keeper, 1)
-    assert written(path) == 1
-    show(keeper, 2)
-    show(keeper, 3)
-    assert written(path) == 1
-    keeper.close()
-    assert written(path) == 3
-    keeper.close()
+async def test_first_change_is_immediate_and_close_flushes(tmp_path: Path) -> None:
+    flusher = create_flusher(path := tmp_path / "state.json", 60)
+    record_frame(flusher, 1)
+    assert saved_sequence(path) == 1
+    record_frame(flusher, 2)
+    record_frame(flusher, 3)
+    assert saved_sequence(path) == 1
+    flusher.close()
+    assert saved_sequence(path) == 3
+    flusher.close()
 
 
-async def test_nobody_has_to_ask_for_what_waits_to_be_written(tmp_path: Path) -> None:
-    keeper = keeping(path := tmp_path / "state.json", 0.05)
-    show(keeper, 1)
-    show(keeper, 2)
+async def test_pending_change_is_flushed_by_timer(tmp_path: Path) -> None:
+    flusher = create_flusher(path := tmp_path / "state.json", 0.05)
+    record_frame(flusher, 1)
+    record_frame(flusher, 2)
     async with asyncio.timeout(10):
-        while written(path) != 2:  # noqa: ASYNC110 - polls a file
+        while saved_sequence(path) != 2:  # noqa: ASYNC110 - polls a file
             await asyncio.sleep(0.01)
     await asyncio.sleep(0.06)  # longer than the flush interval
-    show(keeper, 3)
-    assert written(path) == 3
+    record_frame(flusher, 3)
+    assert saved_sequence(path) == 3
 
 
-async def test_what_cannot_be_written_is_named_to_who_reads_on(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    keeper = keeping(tmp_path / "home" / "state.json", 60)
-    show(keeper, 1)
+async def test_write_failure_is_logged_then_raised(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    flusher = create_flusher(tmp_path / "home" / "state.json", 60)
+    record_frame(flusher, 1)
     (tmp_path / "home" / "state.json").unlink()
     (tmp_path / "home").rmdir()
     (tmp_path / "home").write_text("a file where a directory was")
-    show(keeper, 2)
-    keeper.close()
+    record_frame(flusher, 2)
+    flusher.close()
     assert "cannot save the client state" in caplog.text
     with pytest.raises(KeyStoreError, match="cannot write"):
-        show(StateFlusher(keeper.memory, 0), 3)
+        record_frame(StateFlusher(flusher.trust_store, 0), 3)

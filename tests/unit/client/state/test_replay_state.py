@@ -10,237 +10,264 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.builders import user
-from unibus.client._state.replay_state import HEADS_KEPT, PLACES_KEPT, SESSIONS_KEPT, WINDOW, ReplayState, load_seen
+from unibus.client._state.replay_state import (
+    COUNTER_WINDOW,
+    MAX_HEAD_ENTRIES,
+    MAX_SAVED_SEQUENCES,
+    MAX_SESSIONS,
+    ReplayState,
+    load_replay_state,
+)
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import Content, Envelope
-from unibus.crypto.heads import EMPTY, Head
+from unibus.crypto.frames import Envelope, FrameContent
+from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import FrameReplayedError, InvalidInputError
 
 
 @dataclass(frozen=True)
-class Shown:
+class StoredFrame:
     """One frame in the stream."""
 
     sender: str
     session: int
     counter: int
-    at: int
+    sequence: int
 
     @property
     def envelope(self) -> Envelope:
         return Envelope(1, user(self.sender), self.session.to_bytes(16, "big"), self.counter)
 
     @property
-    def content(self) -> Content:
-        return Content(1_000 * self.at, EMPTY, EMPTY, (b"hello",))
+    def content(self) -> FrameContent:
+        return FrameContent(1_000 * self.sequence, EMPTY_HEAD, EMPTY_HEAD, (b"hello",))
 
 
-def read(seen: ReplayState, frames: list[Shown], begun: int | None = None) -> None:
+def read(state: ReplayState, frames: list[StoredFrame], live_after: int | None = None) -> None:
     """Check and record `frames` as one reader."""
     for frame in frames:
-        seen.check(frame.envelope, frame.content.sent_at, frame.at, begun)
-        seen.note(frame.envelope, frame.content, frame.at)
+        state.check(frame.envelope, frame.content.sent_at, frame.sequence, live_after)
+        state.record(frame.envelope, frame.content, frame.sequence)
 
 
-def again(seen: ReplayState) -> ReplayState:
-    return load_seen(json.loads(json.dumps(seen.dump())))
+def round_trip(state: ReplayState) -> ReplayState:
+    return load_replay_state(json.loads(json.dumps(state.dump())))
 
 
-def talk(count: int, sessions: int = 1, sender: str = "bob") -> list[Shown]:
+def build_stream(count: int, sessions: int = 1, sender: str = "bob") -> list[StoredFrame]:
     """Build `count` frames from sessions that take turns."""
-    return [Shown(sender, number % sessions, number // sessions, number + 1) for number in range(count)]
+    return [StoredFrame(sender, number % sessions, number // sessions, number + 1) for number in range(count)]
 
 
 @st.composite
-def honest(draw: st.DrawFn) -> list[Shown]:
+def honest_streams(draw: st.DrawFn) -> list[StoredFrame]:
     """Generate a random interleaving of sessions, each in counter order."""
     stream: list[tuple[str, int, int]] = []
     for session in range(draw(st.integers(1, 6))):
-        mine = range(draw(st.integers(1, 3 * WINDOW)))
+        counters = range(draw(st.integers(1, 3 * COUNTER_WINDOW)))
         sender = draw(st.sampled_from(["ada", "bob"]))
-        places = sorted(draw(st.lists(st.integers(0, len(stream)), min_size=len(mine), max_size=len(mine))))
-        for shift, (place, counter) in enumerate(zip(places, mine, strict=True)):
-            stream.insert(place + shift, (sender, session, counter))
-    return [Shown(*frame, at) for at, frame in enumerate(stream, 1)]
+        indexes = sorted(draw(st.lists(st.integers(0, len(stream)), min_size=len(counters), max_size=len(counters))))
+        for shift, (index, counter) in enumerate(zip(indexes, counters, strict=True)):
+            stream.insert(index + shift, (sender, session, counter))
+    return [StoredFrame(*frame, sequence) for sequence, frame in enumerate(stream, 1)]
 
 
 @settings(max_examples=60, deadline=None)
-@given(stream=honest(), data=st.data())
-def test_nothing_honest_is_refused_however_often_and_from_wherever_it_is_read(
-    stream: list[Shown], data: st.DataObject
-) -> None:
-    seen = ReplayState()
+@given(stream=honest_streams(), data=st.data())
+def test_honest_stream_is_always_accepted(stream: list[StoredFrame], data: st.DataObject) -> None:
+    state = ReplayState()
     for _ in range(data.draw(st.integers(1, 4), "runs")):
-        seen = again(seen)
+        state = round_trip(state)
         start, end = sorted(data.draw(st.tuples(*[st.integers(0, len(stream))] * 2), "from and to"))
-        news = data.draw(st.booleans(), "news only") and start >= seen.last
-        read(seen, stream[start:end], seen.last if news else None)
+        live = data.draw(st.booleans(), "news only") and start >= state.last_sequence
+        read(state, stream[start:end], state.last_sequence if live else None)
 
 
 @settings(max_examples=60, deadline=None)
-@given(stream=honest(), data=st.data())
-def test_nothing_that_was_shown_passes_for_new_in_any_later_run(stream: list[Shown], data: st.DataObject) -> None:
-    seen = ReplayState()
-    read(seen, stream)
+@given(stream=honest_streams(), data=st.data())
+def test_replay_is_rejected_in_later_runs(stream: list[StoredFrame], data: st.DataObject) -> None:
+    state = ReplayState()
+    read(state, stream)
     old = data.draw(st.sampled_from(stream))
-    at = data.draw(st.integers(len(stream) + 1, 2**53))
-    for run in (seen, again(seen), again(again(seen))):
+    sequence = data.draw(st.integers(len(stream) + 1, 2**53))
+    for run in (state, round_trip(state), round_trip(round_trip(state))):
         with pytest.raises(FrameReplayedError):
-            read(run, [Shown(old.sender, old.session, old.counter, at)])
+            read(run, [StoredFrame(old.sender, old.session, old.counter, sequence)])
         with pytest.raises(FrameReplayedError):  # a live reader also rejects it at an old sequence
-            read(run, [Shown(old.sender, old.session, old.counter, data.draw(st.integers(1, len(stream))))], run.last)
+            read(
+                run,
+                [StoredFrame(old.sender, old.session, old.counter, data.draw(st.integers(1, len(stream))))],
+                run.last_sequence,
+            )
 
 
 @settings(max_examples=60, deadline=None)
-@given(stream=honest(), data=st.data())
-def test_nor_to_who_reads_on_from_before_the_end(stream: list[Shown], data: st.DataObject) -> None:
+@given(stream=honest_streams(), data=st.data())
+def test_replay_is_rejected_when_resuming_earlier(stream: list[StoredFrame], data: st.DataObject) -> None:
     """This happens after a crash, or when another process of the same identity has read further."""
-    seen = ReplayState()
-    read(seen, stream)
-    handled = len(stream) - data.draw(st.integers(0, min(PLACES_KEPT, len(stream)) - 1), "frames to read on")
+    state = ReplayState()
+    read(state, stream)
+    handled = len(stream) - data.draw(st.integers(0, min(MAX_SAVED_SEQUENCES, len(stream)) - 1), "frames to read on")
     old = data.draw(st.sampled_from(stream[:handled]))
-    at = data.draw(st.integers(handled + 1, len(stream) + 9), "number")
-    for run in (seen, again(seen), again(again(seen))):
+    sequence = data.draw(st.integers(handled + 1, len(stream) + 9), "number")
+    for run in (state, round_trip(state), round_trip(round_trip(state))):
         with pytest.raises(FrameReplayedError):
-            read(run, [Shown(old.sender, old.session, old.counter, at)])
+            read(run, [StoredFrame(old.sender, old.session, old.counter, sequence)])
         read(run, stream[handled:])
 
 
-def test_where_a_session_stands_that_was_long_silent_is_known() -> None:
-    seen, rest = ReplayState(), [Shown("bob", 1, counter, 11 + counter) for counter in range(2 * PLACES_KEPT)]
-    read(seen, [Shown("bob", 0, 0, 10), *rest, Shown("bob", 0, 1, 999)])
+def test_idle_session_keeps_its_sequences() -> None:
+    state, rest = (
+        ReplayState(),
+        [StoredFrame("bob", 1, counter, 11 + counter) for counter in range(2 * MAX_SAVED_SEQUENCES)],
+    )
+    read(state, [StoredFrame("bob", 0, 0, 10), *rest, StoredFrame("bob", 0, 1, 999)])
     with pytest.raises(FrameReplayedError):
-        read(again(again(seen)), [Shown("bob", 0, 0, 998)])
+        read(round_trip(round_trip(state)), [StoredFrame("bob", 0, 0, 998)])
 
 
-def test_after_a_restore_numbers_are_given_anew() -> None:
-    seen = ReplayState()
-    read(seen, talk(100, 2))
-    stream = [*talk(60, 2), *(Shown("bob", number % 2, 100 + number, 61 + number) for number in range(6))]
+def test_sequences_may_be_reused_after_restore() -> None:
+    state = ReplayState()
+    read(state, build_stream(100, 2))
+    stream = [*build_stream(60, 2), *(StoredFrame("bob", number % 2, 100 + number, 61 + number) for number in range(6))]
     for _ in range(2):
-        seen = again(seen)
-        read(seen, stream[60:])
-        read(seen, stream)
+        state = round_trip(state)
+        read(state, stream[60:])
+        read(state, stream)
 
 
-def test_two_readers_of_one_run_get_the_same() -> None:
-    seen, stream = ReplayState(), talk(500, 3)
-    begun = seen.last
+def test_concurrent_readers_accept_same_frames() -> None:
+    state, stream = ReplayState(), build_stream(500, 3)
+    live_after = state.last_sequence
     for frame in stream:
-        read(seen, [frame], begun)
+        read(state, [frame], live_after)
     for frame in stream:
-        read(seen, [frame], begun)
+        read(state, [frame], live_after)
 
 
-def many() -> Iterator[Shown]:
+def many_sessions() -> Iterator[StoredFrame]:
     """Yield more single-frame sessions than are kept, as from a sender that restarts for each message."""
-    for number in range(2 * SESSIONS_KEPT):
-        yield Shown("bob", number, 0, number + 1)
+    for number in range(2 * MAX_SESSIONS):
+        yield StoredFrame("bob", number, 0, number + 1)
 
 
-def test_a_frame_of_a_session_that_was_forgotten_is_known_by_its_age() -> None:
-    seen = ReplayState()
-    read(seen, list(many()))
-    seen = again(seen)
-    last = seen.last
-    for old in many():
+def test_evicted_session_is_detected_by_timestamp() -> None:
+    state = ReplayState()
+    read(state, list(many_sessions()))
+    state = round_trip(state)
+    last = state.last_sequence
+    for old in many_sessions():
         envelope, sent_at = old.envelope, old.content.sent_at
         with pytest.raises(FrameReplayedError):
-            seen.check(envelope, sent_at, last + 1, None)
-    read(seen, [Shown("bob", 10_000, 0, last + 1), Shown("ada", 10_001, 0, last + 2)])
+            state.check(envelope, sent_at, last + 1, None)
+    read(state, [StoredFrame("bob", 10_000, 0, last + 1), StoredFrame("ada", 10_001, 0, last + 2)])
 
 
-def test_nor_does_it_pass_for_one_that_was_read_later() -> None:
-    seen, stream = ReplayState(), [Shown(each.sender, each.session, 0, 2 * each.at) for each in many()]
-    read(seen, stream)
-    seen = again(seen)
-    read(seen, stream)
-    for old in stream[: SESSIONS_KEPT // 2]:
+def test_evicted_frame_cannot_move_within_history() -> None:
+    state, stream = (
+        ReplayState(),
+        [StoredFrame(item.sender, item.session, 0, 2 * item.sequence) for item in many_sessions()],
+    )
+    read(state, stream)
+    state = round_trip(state)
+    read(state, stream)
+    for old in stream[: MAX_SESSIONS // 2]:
         with pytest.raises(FrameReplayedError):
-            seen.check(old.envelope, old.content.sent_at, seen.last - 1, None)
+            state.check(old.envelope, old.content.sent_at, state.last_sequence - 1, None)
 
 
-def test_nobody_has_anothers_sessions_forgotten() -> None:
+def test_session_flood_does_not_evict_other_senders() -> None:
     """Dan floods the state with sessions, and one of bob's machines has a fast clock."""
-    seen, ahead, right, stored = ReplayState(), *(Envelope(1, user("bob"), bytes([each]) * 16, 0) for each in range(3))
-    for at, (envelope, sent_at) in enumerate([(ahead, 9_000), (right, 1_000), (stored, 1_000)], 1):
-        seen.note(envelope, Content(sent_at, EMPTY, EMPTY, (b"",)), at)
-    read(seen, [Shown("dan", 1_000 + each.session, 0, 3 + each.at) for each in many()])
-    seen = again(seen)
-    seen.check(Envelope(1, user("bob"), right.session, 1), 2_000, 10_000, None)
+    state, ahead, right, stored = ReplayState(), *(Envelope(1, user("bob"), bytes([item]) * 16, 0) for item in range(3))
+    for sequence, (envelope, sent_at) in enumerate([(ahead, 9_000), (right, 1_000), (stored, 1_000)], 1):
+        state.record(envelope, FrameContent(sent_at, EMPTY_HEAD, EMPTY_HEAD, (b"",)), sequence)
+    read(state, [StoredFrame("dan", 1_000 + item.session, 0, 3 + item.sequence) for item in many_sessions()])
+    state = round_trip(state)
+    state.check(Envelope(1, user("bob"), right.session, 1), 2_000, 10_000, None)
     with pytest.raises(FrameReplayedError, match="at another position"):
-        seen.check(stored, 20_000, 10_000, None)
+        state.check(stored, 20_000, 10_000, None)
 
 
-def test_who_begins_many_sessions_makes_nobody_elses_new_frames_old() -> None:
-    seen = ReplayState()
-    read(seen, [Shown("ada", 99_999, 0, 1), *(Shown(each.sender, each.session, 0, each.at + 1) for each in many())])
-    far = Envelope(1, user("mallory"), bytes(16), 0)
-    for number in range(2 * SESSIONS_KEPT):
+def test_timestamp_floor_is_per_sender() -> None:
+    state = ReplayState()
+    read(
+        state,
+        [
+            StoredFrame("ada", 99_999, 0, 1),
+            *(StoredFrame(item.sender, item.session, 0, item.sequence + 1) for item in many_sessions()),
+        ],
+    )
+    evicted = Envelope(1, user("mallory"), bytes(16), 0)
+    for number in range(2 * MAX_SESSIONS):
         envelope = Envelope(1, user("mallory"), (2**64 + number).to_bytes(16, "big"), 0)
-        seen.note(envelope, Content(2**60, EMPTY, EMPTY, (b"",)), 10_000 + number)
-    ada = Shown("ada", 77, 0, 20_000)
-    seen.check(ada.envelope, 2_000, ada.at, None)
+        state.record(envelope, FrameContent(2**60, EMPTY_HEAD, EMPTY_HEAD, (b"",)), 10_000 + number)
+    ada = StoredFrame("ada", 77, 0, 20_000)
+    state.check(ada.envelope, 2_000, ada.sequence, None)
     with pytest.raises(FrameReplayedError):
-        seen.check(far, 2**59, 20_001, None)
+        state.check(evicted, 2**59, 20_001, None)
 
 
-def test_what_is_remembered_is_bounded() -> None:
-    seen = ReplayState()
-    read(seen, list(many()))
-    read(seen, [Shown("bob", 0, counter, 10_000 + counter) for counter in range(1, 10 * WINDOW)])
-    assert len(json.dumps(seen.dump())) < 100 * SESSIONS_KEPT
-    for number in range(2 * HEADS_KEPT):
+def test_state_size_is_bounded() -> None:
+    state = ReplayState()
+    read(state, list(many_sessions()))
+    read(state, [StoredFrame("bob", 0, counter, 10_000 + counter) for counter in range(1, 10 * COUNTER_WINDOW)])
+    assert len(json.dumps(state.dump())) < 100 * MAX_SESSIONS
+    for number in range(2 * MAX_HEAD_ENTRIES):
         head = Head(number, bytes(32))
-        seen.note(Envelope(1, user("bob"), bytes(16), 999), Content(0, head, head, (b"",)), 20_000 + number)
-    read(seen, [Shown("ada", at % SESSIONS_KEPT, at // SESSIONS_KEPT, 30_000 + at) for at in range(5_000)])
-    assert len(json.dumps(seen.dump())) < 150 * SESSIONS_KEPT
+        state.record(Envelope(1, user("bob"), bytes(16), 999), FrameContent(0, head, head, (b"",)), 20_000 + number)
+    read(
+        state,
+        [
+            StoredFrame("ada", sequence % MAX_SESSIONS, sequence // MAX_SESSIONS, 30_000 + sequence)
+            for sequence in range(5_000)
+        ],
+    )
+    assert len(json.dumps(state.dump())) < 150 * MAX_SESSIONS
 
 
-def test_nobody_keeps_others_busy_by_beginning_sessions() -> None:
+def test_session_flood_is_cheap() -> None:
     """Eviction must not scan every frame. The limit is on CPU time, so machine load does not affect it."""
-    seen = ReplayState()
-    read(seen, talk(SESSIONS_KEPT * WINDOW, SESSIONS_KEPT))
-    began = time.process_time()
-    read(seen, [Shown("bob", SESSIONS_KEPT + number, 0, 100_000 + number) for number in range(200)])
-    assert time.process_time() - began < 4
+    state = ReplayState()
+    read(state, build_stream(MAX_SESSIONS * COUNTER_WINDOW, MAX_SESSIONS))
+    started_at = time.process_time()
+    read(state, [StoredFrame("bob", MAX_SESSIONS + number, 0, 100_000 + number) for number in range(200)])
+    assert time.process_time() - started_at < 4
 
 
-def test_when_newer_heads_were_named_is_known_however_it_was_read() -> None:
-    seen = ReplayState()
-    for at, room, directory in [(50, 5, 7), (20, 3, 2), (30, 2, 7), (60, 4, 8), (10, 1, 1)]:
-        content = Content(0, Head(room, bytes(32)), Head(directory, bytes(32)), (b"",))
-        seen.note(Envelope(1, user("ada"), bytes(16), at), content, at)
-        seen = again(seen)
-    known = {10: (0, 0), 11: (1, 1), 20: (1, 1), 21: (3, 2), 31: (3, 7), 50: (3, 7), 51: (5, 7), 61: (5, 8)}
-    assert {at: seen.heads(at) for at in known} == known
-    assert seen.heads() == (5, 8)
+def test_heads_are_independent_of_read_order() -> None:
+    state = ReplayState()
+    for sequence, room, directory in [(50, 5, 7), (20, 3, 2), (30, 2, 7), (60, 4, 8), (10, 1, 1)]:
+        content = FrameContent(0, Head(room, bytes(32)), Head(directory, bytes(32)), (b"",))
+        state.record(Envelope(1, user("ada"), bytes(16), sequence), content, sequence)
+        state = round_trip(state)
+    expected = {10: (0, 0), 11: (1, 1), 20: (1, 1), 21: (3, 2), 31: (3, 7), 50: (3, 7), 51: (5, 7), 61: (5, 8)}
+    assert {sequence: state.heads(sequence) for sequence in expected} == expected
+    assert state.heads() == (5, 8)
 
 
-def test_what_was_written_before_places_were_is_read() -> None:
+def test_version_1_state_is_loaded() -> None:
     bob, old = user("bob"), [b64u(bytes(16)), 2, 30, 1_002, 0b111]
-    seen = load_seen({"last": [40, 6, 5], "whole": [0, 40], "floors": {bob: 900}, "sessions": {bob: [old]}})
-    assert (seen.last, seen.heads(), seen.heads(40)) == (40, (6, 5), (0, 0))
-    read(seen, [Shown("bob", 0, counter, 10 * counter + 10) for counter in range(3)])
-    for replayed in (Shown("bob", 0, 1, 31), Shown("bob", 0, 2, 41)):
+    state = load_replay_state({"last": [40, 6, 5], "whole": [0, 40], "floors": {bob: 900}, "sessions": {bob: [old]}})
+    assert (state.last_sequence, state.heads(), state.heads(40)) == (40, (6, 5), (0, 0))
+    read(state, [StoredFrame("bob", 0, counter, 10 * counter + 10) for counter in range(3)])
+    for replayed in (StoredFrame("bob", 0, 1, 31), StoredFrame("bob", 0, 2, 41)):
         with pytest.raises(FrameReplayedError):
-            read(seen, [replayed])
-    forgotten = Envelope(1, bob, bytes([7]) * 16, 0)
-    seen.check(forgotten, 900, 40, None)
+            read(state, [replayed])
+    evicted = Envelope(1, bob, bytes([7]) * 16, 0)
+    state.check(evicted, 900, 40, None)
     with pytest.raises(FrameReplayedError):
-        seen.check(forgotten, 900, 41, None)
+        state.check(evicted, 900, 41, None)
 
 
-def test_what_two_processes_were_shown_is_known_to_both() -> None:
-    one, two, stream = ReplayState(), ReplayState(), talk(200, 2)
-    read(one, stream[:120])
-    read(two, stream[80:])
-    one.merge(again(two))
-    assert one.last == 200
+def test_merge_combines_processes() -> None:
+    first, second, stream = ReplayState(), ReplayState(), build_stream(200, 2)
+    read(first, stream[:120])
+    read(second, stream[80:])
+    first.merge(round_trip(second))
+    assert first.last_sequence == 200
     for old in stream:
         with pytest.raises(FrameReplayedError):
-            read(one, [Shown(old.sender, old.session, old.counter, 201)])
-    read(again(one), stream)
+            read(first, [StoredFrame(old.sender, old.session, old.counter, 201)])
+    read(round_trip(first), stream)
 
 
 @pytest.mark.parametrize(
@@ -265,6 +292,6 @@ def test_what_two_processes_were_shown_is_known_to_both() -> None:
     ],
     ids=str,
 )
-def test_what_is_damaged_is_nothing_remembered(content: object) -> None:
+def test_malformed_state_is_rejected(content: object) -> None:
     with pytest.raises(InvalidInputError):
-        load_seen(content)
+        load_replay_state(content)

@@ -8,75 +8,77 @@ from nats.js.api import ClusterInfo, PeerInfo, StreamConfig, StreamInfo, StreamS
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.view import Peer, hindrance, read_peers, shown, unkept
-from unibus.server.broker.consumers.listing import Consumer, Settings, orphans
-from unibus.server.broker.consumers.registry import SERVER
-from unibus.server.broker.process.posture import Routes
-from unibus.server.broker.stream.replicas import Copies, read_copies
+from unibus.server.broker.cluster.view import RoutePeer, build_status, parse_peers, quorum_problem, stream_problem
+from unibus.server.broker.consumers.listing import ConsumerSettings, ListedConsumer, select_orphans
+from unibus.server.broker.consumers.registry import SERVER_ID_KEY
+from unibus.server.broker.process.posture import ClusterPosture
+from unibus.server.broker.stream.replicas import ReplicationState, replication_state
 
-ROUTES = Routes(cluster="trio", tls=True, tls_until=None, size=3, leader="two")
-TWO, THREE = Peer("two", "NTWO", "1ms"), Peer("three", "NTHREE", "1ms")
-KEPT = Copies(replicas=3, leader="two", behind=(), lag=0)
-
-
-def test_a_majority_with_a_leader_serves() -> None:
-    assert hindrance(ROUTES, [TWO, THREE], 3) == hindrance(ROUTES, [TWO], 3) == ""
+ROUTES = ClusterPosture(cluster="trio", tls=True, tls_not_after=None, size=3, leader="two")
+TWO, THREE = RoutePeer("two", "NTWO", "1ms"), RoutePeer("three", "NTHREE", "1ms")
+HEALTHY = ReplicationState(replicas=3, leader="two", behind=(), lag=0)
 
 
-def test_what_is_missing_is_said() -> None:
-    assert hindrance(ROUTES, [], 3) == "waiting for the cluster: 1 of 3 nodes"
-    assert hindrance(replace(ROUTES, size=5), [TWO], 3) == "waiting for the cluster: 2 of 5 nodes"
-    assert hindrance(replace(ROUTES, size=0, leader=None), [], 3) == "waiting for the cluster: 1 of 3 nodes"
-    assert "electing a leader" in hindrance(replace(ROUTES, leader=None), [TWO], 3)
+def test_majority_with_leader_is_available() -> None:
+    assert quorum_problem(ROUTES, [TWO, THREE], 3) == quorum_problem(ROUTES, [TWO], 3) == ""
 
 
-def test_a_leader_that_has_lost_the_others_does_not_count() -> None:
-    assert hindrance(replace(ROUTES, leader="one"), [], 3) == "waiting for the cluster: 1 of 3 nodes"
+def test_quorum_problems_are_described() -> None:
+    assert quorum_problem(ROUTES, [], 3) == "waiting for the cluster: 1 of 3 nodes"
+    assert quorum_problem(replace(ROUTES, size=5), [TWO], 3) == "waiting for the cluster: 2 of 5 nodes"
+    assert quorum_problem(replace(ROUTES, size=0, leader=None), [], 3) == "waiting for the cluster: 1 of 3 nodes"
+    assert "electing a leader" in quorum_problem(replace(ROUTES, leader=None), [TWO], 3)
+
+
+def test_isolated_leader_has_no_quorum() -> None:
+    assert quorum_problem(replace(ROUTES, leader="one"), [], 3) == "waiting for the cluster: 1 of 3 nodes"
 
 
 def test_messages_need_a_stream_with_a_leader() -> None:
-    assert unkept(KEPT) == ""
-    assert "does not exist" in unkept(None)
-    assert "too few of the 3" in unkept(replace(KEPT, leader=None))
+    assert stream_problem(HEALTHY) == ""
+    assert "does not exist" in stream_problem(None)
+    assert "too few of the 3" in stream_problem(replace(HEALTHY, leader=None))
 
 
 def test_a_server_with_many_routes_is_one_peer() -> None:
     route = {"remote_id": "NTWO", "remote_name": "two", "rtt": "1ms"}
-    assert read_peers({"data": {"routes": [route, route]}}) == (TWO,)
-    assert read_peers({"data": {}}) == ()
+    assert parse_peers({"data": {"routes": [route, route]}}) == (TWO,)
+    assert parse_peers({"data": {}}) == ()
 
 
-def test_without_a_leader_nobody_is_known_to_be_current() -> None:
+def test_all_replicas_are_behind_without_leader() -> None:
     replicas = [PeerInfo("one", current=True), PeerInfo("three", current=False, lag=7)]
     info = StreamInfo(
         StreamConfig(num_replicas=3), StreamState(0, 0, 0, 0, 0), cluster=ClusterInfo("two", replicas=replicas)
     )
-    assert read_copies(info) == Copies(3, "two", ("three",), 7)
-    without = info.evolve(cluster=ClusterInfo(replicas=replicas))
-    assert read_copies(without) == Copies(3, None, ("one", "three"), 7)
-    assert not read_copies(without).quorum
+    assert replication_state(info) == ReplicationState(3, "two", ("three",), 7)
+    leaderless = info.evolve(cluster=ClusterInfo(replicas=replicas))
+    assert replication_state(leaderless) == ReplicationState(3, None, ("one", "three"), 7)
+    assert not replication_state(leaderless).quorum
 
 
-@pytest.mark.parametrize("answer", [{}, {"data": {"routes": [{}]}}, {"data": None}])
-def test_routes_that_are_not_understood_are_no_routes(answer: Mapping[str, object]) -> None:
+@pytest.mark.parametrize("response", [{}, {"data": {"routes": [{}]}}, {"data": None}])
+def test_malformed_routez_is_rejected(response: Mapping[str, object]) -> None:
     with pytest.raises(BrokerUnavailableError):
-        read_peers(answer)
+        parse_peers(response)
 
 
-def test_there_is_a_quorum_only_where_one_was_told_of() -> None:
-    assert shown(ROUTES, [], {}).quorum is False
-    assert shown(ROUTES, [TWO], {STREAM: KEPT}).quorum is True
-    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, leader=None)}).quorum is False
+def test_quorum_requires_all_stream_leaders() -> None:
+    assert build_status(ROUTES, [], {}).quorum is False
+    assert build_status(ROUTES, [TWO], {STREAM: HEALTHY}).quorum is True
+    assert build_status(ROUTES, [TWO], {STREAM: HEALTHY, "KV_unibus": replace(HEALTHY, leader=None)}).quorum is False
 
 
-def test_one_copy_is_not_high_availability() -> None:
-    assert shown(ROUTES, [TWO], {STREAM: KEPT}).ha is True
-    assert shown(ROUTES, [TWO], {STREAM: replace(KEPT, replicas=1)}).ha is False
-    assert shown(ROUTES, [TWO], {STREAM: KEPT, "KV_unibus": replace(KEPT, replicas=1)}).ha is False
+def test_single_replica_is_not_ha() -> None:
+    assert build_status(ROUTES, [TWO], {STREAM: HEALTHY}).ha is True
+    assert build_status(ROUTES, [TWO], {STREAM: replace(HEALTHY, replicas=1)}).ha is False
+    assert build_status(ROUTES, [TWO], {STREAM: HEALTHY, "KV_unibus": replace(HEALTHY, replicas=1)}).ha is False
 
 
-def test_an_orphan_is_a_delivery_of_a_server_that_is_away() -> None:
-    owners = {"kept": {SERVER: "NTWO"}, "left": {SERVER: "NGONE"}, "not a delivery": {}}
-    found = [Consumer(name=name, config=Settings(metadata=told)) for name, told in owners.items()]
-    assert orphans(found, {"NONE", "NTWO"}) == ["left"]
-    assert orphans(found, set()) == ["kept", "left"]
+def test_consumers_of_offline_servers_are_orphans() -> None:
+    owners = {"kept": {SERVER_ID_KEY: "NTWO"}, "left": {SERVER_ID_KEY: "NGONE"}, "not a delivery": {}}
+    consumers = [
+        ListedConsumer(name=name, config=ConsumerSettings(metadata=metadata)) for name, metadata in owners.items()
+    ]
+    assert select_orphans(consumers, {"NONE", "NTWO"}) == ["left"]
+    assert select_orphans(consumers, set()) == ["kept", "left"]

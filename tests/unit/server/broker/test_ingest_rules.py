@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from unibus.server.broker.connections.traffic import MESSAGES_AT_ONCE, Pace, Received
+from unibus.server.broker.connections.traffic import MESSAGE_BURST, TrafficCounters, TrafficLimiter
 from unibus.server.broker.ingest.admission import BYTE_BURST, FLOOD_BURST, FRAME_BURST, SenderLimits, is_valid_reply
 from unibus.server.broker.ingest.fair_queue import (
     NODE_IN_FLIGHT,
@@ -54,21 +54,21 @@ def test_large_rejected_frames_count_more_towards_a_flood() -> None:
 
 
 def test_ingested_frames_do_not_count_as_other_traffic() -> None:
-    pace = Pace()
+    traffic = TrafficLimiter()
     for _ in range(100):
-        pace.exempt("a", 1)
-    pace.count(1, "a", Received(40, 40), 0.0)
-    pace.count(2, "a", Received(MESSAGES_AT_ONCE + 60, 60), 0.0)
-    assert pace.too_fast(0.0) == []
-    pace.count(1, "a", Received(41, 40), 0.0)
-    assert pace.too_fast(0.0) == ["a"]
+        traffic.exempt("a", 1)
+    traffic.count(1, "a", TrafficCounters(40, 40), 0.0)
+    traffic.count(2, "a", TrafficCounters(MESSAGE_BURST + 60, 60), 0.0)
+    assert traffic.users_over_limit(0.0) == []
+    traffic.count(1, "a", TrafficCounters(41, 40), 0.0)
+    assert traffic.users_over_limit(0.0) == ["a"]
 
 
 def test_users_take_turns_and_keep_their_order() -> None:
     queue = FairQueue()
     for name in ("a1", "a2", "a3", "b1", "b2", "c1"):
         queue.put(frame(name[0], name.encode()))
-    assert [taken.data for taken in iter(queue.take, None)] == [b"a1", b"b1", b"c1", b"a2", b"b2", b"a3"]
+    assert [pending.data for pending in iter(queue.take, None)] == [b"a1", b"b1", b"c1", b"a2", b"b2", b"a3"]
 
 
 @pytest.mark.parametrize(

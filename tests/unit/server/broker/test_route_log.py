@@ -2,15 +2,15 @@
 
 import pytest
 
-from unibus.server.broker.process.route_log import RECENT, RouteLog
+from unibus.server.broker.process.route_log import HINT_TTL, RouteLog
 
 PEERS = ("10.9.0.2", "fd00::9:3")
 
 
-def told(line: str) -> str:
+def hint_for(line: str) -> str:
     log = RouteLog(PEERS)
-    log.note(line, 100.0)
-    return log.trouble(101.0)
+    log.feed(line, 100.0)
+    return log.hint(101.0)
 
 
 @pytest.mark.parametrize(
@@ -31,8 +31,8 @@ def told(line: str) -> str:
         ('10.9.0.2:6250 - rid:9 - Remote server has a duplicate name: "authentication error"', "--node-name"),
     ],
 )
-def test_a_refusal_names_the_option_to_look_at(line: str, option: str) -> None:
-    assert option in told(line)
+def test_hint_names_relevant_option(line: str, option: str) -> None:
+    assert option in hint_for(line)
 
 
 @pytest.mark.parametrize(
@@ -44,13 +44,13 @@ def test_a_refusal_names_the_option_to_look_at(line: str, option: str) -> None:
         "Error trying to connect to route (attempt 2): dial tcp 10.9.0.2:6250: connect: connection refused",
     ],
 )
-def test_strangers_and_other_lines_are_no_refusal(line: str) -> None:
-    assert told(line) == ""
+def test_unrelated_lines_give_no_hint(line: str) -> None:
+    assert hint_for(line) == ""
 
 
-def test_what_was_mended_is_soon_forgotten() -> None:
+def test_hint_expires() -> None:
     log = RouteLog(PEERS)
-    assert log.trouble(1.0) == ""
-    log.note("10.9.0.2:6250 - rid:22 - Route Error 'Authorization Violation'", 100.0)
-    assert log.trouble(100.0 + RECENT - 1)
-    assert log.trouble(100.0 + RECENT) == ""
+    assert log.hint(1.0) == ""
+    log.feed("10.9.0.2:6250 - rid:22 - Route Error 'Authorization Violation'", 100.0)
+    assert log.hint(100.0 + HINT_TTL - 1)
+    assert log.hint(100.0 + HINT_TTL) == ""

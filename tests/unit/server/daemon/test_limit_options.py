@@ -12,10 +12,10 @@ from unibus.errors import StartupError
 from unibus.server.daemon.config.flags import Flags, click_options
 from unibus.server.daemon.config.options import resolve
 from unibus.server.daemon.main import command
-from unibus.server.http.limits import Limits
-from unibus.server.services.abandoned import GRACE
+from unibus.server.http.limits import HttpLimits
+from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 
-SET = {
+FLAG_CASES = {
     "record_body": ("--max-record-body", "256K", 256 << 10),
     "sealed_body": ("--max-sealed-body", "48M", 48 << 20),
     "held_bodies": ("--max-held-bodies", "1G", 1 << 30),
@@ -30,68 +30,71 @@ SET = {
     "rate_per_address": ("--rate-per-address", "7", 7),
     "connections": ("--max-connections", "9", 9),
 }
-RELIED_ON = ["record_body", "sealed_body", "held_bodies", "body_seconds", "request_seconds", "idle_seconds"]
-RELIED_ON += ["headers", "header", "target"]
+PROTOCOL_LIMITS = ["record_body", "sealed_body", "held_bodies", "body_seconds", "request_seconds", "idle_seconds"]
+PROTOCOL_LIMITS += ["headers", "header", "target"]
 
 
-def told(arguments: list[str], variables: dict[str, str] | None = None) -> tuple[int, Limits | None, str]:
+def parse_limits(arguments: list[str], environment: dict[str, str] | None = None) -> tuple[int, HttpLimits | None, str]:
     """Return the exit code, the resolved limits and the output."""
-    found: list[Limits] = []
+    limits: list[HttpLimits] = []
 
     @click.command(params=click_options())
     def command(**values: Any) -> None:
-        found.append(resolve(Flags.model_validate(values)).limits)
+        limits.append(resolve(Flags.model_validate(values)).limits)
 
-    ran = CliRunner().invoke(command, arguments, env=variables)
-    return ran.exit_code, found[0] if found else None, ran.output
+    result = CliRunner().invoke(command, arguments, env=environment)
+    return result.exit_code, limits[0] if limits else None, result.output
 
 
-def test_without_flags_the_limits_are_the_protocols() -> None:
-    assert told([])[1] == Limits() == resolve(Flags()).limits
-    assert resolve(Flags()).abandoned_seconds == GRACE
+def test_default_limits() -> None:
+    assert parse_limits([])[1] == HttpLimits() == resolve(Flags()).limits
+    assert resolve(Flags()).abandoned_seconds == GRACE_PERIOD
 
 
 @pytest.mark.parametrize(
-    ("values", "said"),
+    ("values", "text"),
     [({"blob_max": "lots"}, "--blob-max: invalid size"), ({"node_name": "no de"}, "--node-name must be")],
 )
-def test_a_flag_that_is_amiss_names_itself(values: dict[str, str], said: str) -> None:
-    with pytest.raises(StartupError, match=said):
+def test_error_names_the_flag(values: dict[str, str], text: str) -> None:
+    with pytest.raises(StartupError, match=text):
         resolve(Flags.model_validate(values))
 
 
-@pytest.mark.parametrize("field", SET)
+@pytest.mark.parametrize("field", FLAG_CASES)
 def test_a_flag_sets_its_limit_and_no_other(field: str) -> None:
-    flag, text, value = SET[field]
-    for found in (told([flag, text]), told([], {"UNIBUS_" + flag[2:].replace("-", "_").upper(): text})):
-        assert found[0] == 0, found[2]
-        assert found[1] is not None
-        changed = {name.name: getattr(found[1], name.name) for name in fields(Limits)}
-        assert changed == {name.name: getattr(Limits(), name.name) for name in fields(Limits)} | {field: value}
+    flag, text, value = FLAG_CASES[field]
+    for result in (
+        parse_limits([flag, text]),
+        parse_limits([], {"UNIBUS_" + flag[2:].replace("-", "_").upper(): text}),
+    ):
+        assert result[0] == 0, result[2]
+        assert result[1] is not None
+        changed = {name.name: getattr(result[1], name.name) for name in fields(HttpLimits)}
+        assert changed == {name.name: getattr(HttpLimits(), name.name) for name in fields(HttpLimits)} | {field: value}
 
 
-@pytest.mark.parametrize("field", RELIED_ON)
-def test_less_than_clients_rely_on_is_refused(field: str) -> None:
-    status, _, said = told([SET[field][0], str(int(getattr(Limits(), field)) - 1)])
+@pytest.mark.parametrize("field", PROTOCOL_LIMITS)
+def test_value_below_protocol_minimum_is_rejected(field: str) -> None:
+    status, _, text = parse_limits([FLAG_CASES[field][0], str(int(getattr(HttpLimits(), field)) - 1)])
     assert status == 2
-    assert SET[field][0] in said
+    assert FLAG_CASES[field][0] in text
 
 
-@pytest.mark.parametrize("field", RELIED_ON)
-def test_so_much_that_only_an_attacker_would_use_it_is_refused(field: str) -> None:
-    assert told([SET[field][0], "2147483648"])[0] == 2
+@pytest.mark.parametrize("field", PROTOCOL_LIMITS)
+def test_excessive_value_is_rejected(field: str) -> None:
+    assert parse_limits([FLAG_CASES[field][0], "2147483648"])[0] == 2
 
 
-def test_bodies_of_a_user_have_room_for_the_largest() -> None:
+def test_in_flight_limit_must_fit_largest_body() -> None:
     with pytest.raises(StartupError, match="--max-held-bodies"):
         resolve(Flags(max_sealed_body=128 << 20))
 
 
-def test_help_shows_the_limits_apart() -> None:
-    said = CliRunner().invoke(command, ["--help"]).output
-    options, _, rest = said.partition("\nLimits:\n")
-    shown = set(re.findall(r"^  (--[a-z-]+)", rest, re.MULTILINE))
-    assert shown == {flag for flag, _, _ in SET.values()}
+def test_help_has_a_limits_section() -> None:
+    text = CliRunner().invoke(command, ["--help"]).output
+    options, _, rest = text.partition("\nLimits:\n")
+    listed_flags = set(re.findall(r"^  (--[a-z-]+)", rest, re.MULTILINE))
+    assert listed_flags == {flag for flag, _, _ in FLAG_CASES.values()}
     assert "--data-dir" in options
     assert "--max-headers" not in options
 

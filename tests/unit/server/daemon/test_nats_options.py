@@ -8,16 +8,16 @@ from click.testing import CliRunner
 
 from unibus.crypto.nkeys import SigningKey, encode_public, encode_seed
 from unibus.errors import StartupError
-from unibus.server.daemon.config.broker import NatsLimits, NatsUrl, nats_limits, parse_url
+from unibus.server.daemon.config.broker import NatsLimits, NatsUrl, parse_limits, parse_url
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, Flags
 from unibus.server.daemon.config.options import resolve
 from unibus.server.daemon.main import command
 
-OPERATOR, ANOTHER = (SigningKey.from_seed(bytes([number]) * 32).public for number in (1, 2))
+OPERATOR, OTHER_OPERATOR = (SigningKey.from_seed(bytes([number]) * 32).public for number in (1, 2))
 
 
 @pytest.mark.parametrize(
-    ("text", "place"),
+    ("text", "expected"),
     [
         ("nats://127.0.0.1", NatsUrl("127.0.0.1", 4222, False, None)),
         ("nats://127.8.9.1:1/", NatsUrl("127.8.9.1", 1, False, None)),
@@ -27,12 +27,12 @@ OPERATOR, ANOTHER = (SigningKey.from_seed(bytes([number]) * 32).public for numbe
         ("tls://10.0.0.1", NatsUrl("10.0.0.1", 4222, True, None)),
     ],
 )
-def test_addresses_that_are_taken(text: str, place: NatsUrl) -> None:
-    assert parse_url(text, None) == place
+def test_valid_urls(text: str, expected: NatsUrl) -> None:
+    assert parse_url(text, None) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         ("nats://nats.example", "requires TLS: use tls://nats.example:4222"),
         ("nats://10.0.0.1:4222", "requires TLS"),
@@ -51,14 +51,14 @@ def test_addresses_that_are_taken(text: str, place: NatsUrl) -> None:
         ("nats://[::1", "must be tls://HOST:PORT"),
     ],
 )
-def test_addresses_that_are_refused(text: str, told: str) -> None:
-    with pytest.raises(StartupError, match=told) as refused:
+def test_invalid_urls(text: str, expected: str) -> None:
+    with pytest.raises(StartupError, match=expected) as exc_info:
         parse_url(text, None)
-    assert "secret" not in refused.value.message
+    assert "secret" not in exc_info.value.message
 
 
 @pytest.mark.parametrize(
-    ("more", "flag"),
+    ("overrides", "flag"),
     [
         ({"nats_bind": "127.0.0.1:4250"}, "--nats-bind"),
         ({"nats_server": Path("nats-server")}, "--nats-server"),
@@ -68,14 +68,14 @@ def test_addresses_that_are_refused(text: str, told: str) -> None:
         ({"nats_operator": [OPERATOR]}, "--nats-operator"),
     ],
 )
-def test_what_is_for_an_own_server_is_refused_beside_another(more: dict[str, Any], flag: str) -> None:
+def test_embedded_flags_conflict_with_nats_url(overrides: dict[str, Any], flag: str) -> None:
     with pytest.raises(StartupError, match=f"{flag} applies only to the embedded nats-server"):
-        resolve(Flags(nats_url="nats://127.0.0.1", **more))
+        resolve(Flags(nats_url="nats://127.0.0.1", **overrides))
 
 
-def test_the_place_of_another_server_is_what_is_told() -> None:
-    found = resolve(Flags(nats_url="nats://127.0.0.1:4333"))
-    assert (found.nats_host, found.nats_port, found.nats_url) == (
+def test_external_server_address() -> None:
+    options = resolve(Flags(nats_url="nats://127.0.0.1:4333"))
+    assert (options.nats_host, options.nats_port, options.nats_url) == (
         "127.0.0.1",
         4333,
         NatsUrl("127.0.0.1", 4333, False, None),
@@ -84,7 +84,7 @@ def test_the_place_of_another_server_is_what_is_told() -> None:
 
 
 @pytest.mark.parametrize(
-    ("more", "told"),
+    ("overrides", "expected"),
     [
         ({"nats_ca": Path("ca")}, "--nats-ca requires --nats-url"),
         ({"nats_ca": Path("ca"), "nats_url": "nats://127.0.0.1"}, "--nats-ca requires tls://"),
@@ -92,19 +92,22 @@ def test_the_place_of_another_server_is_what_is_told() -> None:
         ({"nats_max_store": "1M"}, "--nats-max-store must be at least 64M"),
     ],
 )
-def test_what_means_nothing_is_refused(more: dict[str, Any], told: str) -> None:
-    with pytest.raises(StartupError, match=told):
-        resolve(Flags(**more))
+def test_invalid_flags_are_rejected(overrides: dict[str, Any], expected: str) -> None:
+    with pytest.raises(StartupError, match=expected):
+        resolve(Flags(**overrides))
 
 
 def test_limits() -> None:
-    assert nats_limits(DEFAULT_NATS_CONNECTIONS, None) == NatsLimits()
-    assert nats_limits(20, "2G") == NatsLimits(20, 2 << 30)
+    assert parse_limits(DEFAULT_NATS_CONNECTIONS, None) == NatsLimits()
+    assert parse_limits(20, "2G") == NatsLimits(20, 2 << 30)
 
 
-def test_operators_are_public_keys_each_once() -> None:
+def test_operators_are_deduplicated() -> None:
     assert resolve(Flags()).nats_operators == ()
-    assert resolve(Flags(nats_operator=(OPERATOR, ANOTHER, OPERATOR))).nats_operators == (OPERATOR, ANOTHER)
+    assert resolve(Flags(nats_operator=(OPERATOR, OTHER_OPERATOR, OPERATOR))).nats_operators == (
+        OPERATOR,
+        OTHER_OPERATOR,
+    )
 
 
 @pytest.mark.parametrize(
@@ -119,17 +122,17 @@ def test_operators_are_public_keys_each_once() -> None:
         encode_seed("U", bytes(32)),
     ],
 )
-def test_what_is_no_operators_key(key: str) -> None:
-    with pytest.raises(StartupError, match="--nats-operator must be a public user nkey") as refused:
+def test_invalid_operator_key_is_not_echoed(key: str) -> None:
+    with pytest.raises(StartupError, match="--nats-operator must be a public user nkey") as exc_info:
         resolve(Flags(nats_operator=(OPERATOR, key)))
-    assert not key or key not in refused.value.message.removeprefix("--nats-operator must be a public user nkey (U…)")
+    assert not key or key not in exc_info.value.message.removeprefix("--nats-operator must be a public user nkey (U…)")
 
 
-def test_the_variable_takes_several_keys(tmp_path: Path) -> None:
-    keys = {"UNIBUS_NATS_OPERATOR": f"{OPERATOR} {ANOTHER}"}
-    for url, refused in (
+def test_environment_accepts_several_operators(tmp_path: Path) -> None:
+    keys = {"UNIBUS_NATS_OPERATOR": f"{OPERATOR} {OTHER_OPERATOR}"}
+    for url, expected in (
         (["--nats-url", "nats://127.0.0.1"], "--nats-operator applies only"),
         (["--nats-ca", "x"], "--nats-ca"),
     ):
-        told = CliRunner().invoke(command, ["--data-dir", str(tmp_path / "data"), *url], env=keys)
-        assert (told.exit_code, refused in told.output) == (1, True), told.output
+        result = CliRunner().invoke(command, ["--data-dir", str(tmp_path / "data"), *url], env=keys)
+        assert (result.exit_code, expected in result.output) == (1, True), result.output

@@ -7,77 +7,77 @@ from pathlib import Path
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from tests.integration.server.broker.stage import Logbook
-from tests.support.pki import Authority
+from tests.support.broker.harness import LogRecorder
+from tests.support.pki import LocalCA
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles
 from unibus.server.daemon.tls.routes import RouteCertificates
 
 
 @pytest.fixture
-def routes(tmp_path: Path) -> Authority:
-    return Authority(tmp_path / "routes", "routes")
+def route_ca(tmp_path: Path) -> LocalCA:
+    return LocalCA(tmp_path / "routes", "routes")
 
 
 @pytest.fixture
-def clients(tmp_path: Path) -> Authority:
-    return Authority(tmp_path / "clients", "clients")
+def client_ca(tmp_path: Path) -> LocalCA:
+    return LocalCA(tmp_path / "clients", "clients")
 
 
-def enter(files: RouteTlsFiles, others: TlsFiles | None = None) -> RouteCertificates:
-    return RouteCertificates(files, others, Logbook().logger, clock=time.time)
+def load(files: RouteTlsFiles, listener_files: TlsFiles | None = None) -> RouteCertificates:
+    return RouteCertificates(files, listener_files, LogRecorder().logger, clock=time.time)
 
 
-def refused(files: RouteTlsFiles, others: TlsFiles | None = None) -> str:
-    with pytest.raises(StartupError) as caught, enter(files, others):
+def startup_error(files: RouteTlsFiles, listener_files: TlsFiles | None = None) -> str:
+    with pytest.raises(StartupError) as exc_info, load(files, listener_files):
         pass
-    return caught.value.message
+    return exc_info.value.message
 
 
-def test_a_good_pair_beside_another_authority_is_held_in_memory(routes: Authority, clients: Authority) -> None:
-    chain, key = routes.route()
-    with enter(RouteTlsFiles(chain, key, routes.ca), TlsFiles(*clients.server(), clients.ca)) as held:
-        assert held.bus.pair.read_bytes().startswith(b"-----BEGIN CERTIFICATE-----")
-        assert held.bus.settings()["verify"] is True
-        assert len(held.bus.descriptors) == 2
-    assert not Path(held.bus.pair).exists()
+def test_valid_pair_is_kept_in_memory(route_ca: LocalCA, client_ca: LocalCA) -> None:
+    chain, key = route_ca.route()
+    with load(RouteTlsFiles(chain, key, route_ca.ca), TlsFiles(*client_ca.server(), client_ca.ca)) as certificates:
+        assert certificates.broker.cert_and_key.read_bytes().startswith(b"-----BEGIN CERTIFICATE-----")
+        assert certificates.broker.settings()["verify"] is True
+        assert len(certificates.broker.descriptors) == 2
+    assert not Path(certificates.broker.cert_and_key).exists()
 
 
-def test_what_no_peer_would_take_is_refused_by_its_reason(routes: Authority, clients: Authority) -> None:
-    chain, key = routes.route()
-    other_key = routes.route("other")[1]
-    assert "do not match" in refused(RouteTlsFiles(chain, other_key, routes.ca))
-    late = routes.route("late", lasts=-timedelta(minutes=1))
-    assert "has expired" in refused(RouteTlsFiles(*late, routes.ca))
-    half = routes.route("half", usages=[ExtendedKeyUsageOID.SERVER_AUTH])
-    assert "serverAuth and clientAuth" in refused(RouteTlsFiles(*half, routes.ca))
-    assert "not signed by the route CA" in refused(RouteTlsFiles(chain, key, clients.ca))
+def test_invalid_pair_is_rejected(route_ca: LocalCA, client_ca: LocalCA) -> None:
+    chain, key = route_ca.route()
+    other_key = route_ca.route("other")[1]
+    assert "do not match" in startup_error(RouteTlsFiles(chain, other_key, route_ca.ca))
+    expired = route_ca.route("late", expires_in=-timedelta(minutes=1))
+    assert "has expired" in startup_error(RouteTlsFiles(*expired, route_ca.ca))
+    server_only = route_ca.route("half", usages=[ExtendedKeyUsageOID.SERVER_AUTH])
+    assert "serverAuth and clientAuth" in startup_error(RouteTlsFiles(*server_only, route_ca.ca))
+    assert "not signed by the route CA" in startup_error(RouteTlsFiles(chain, key, client_ca.ca))
     key.chmod(0o640)
-    assert "chmod 600" in refused(RouteTlsFiles(chain, key, routes.ca))
-    assert "cannot read --route-tls-key" in refused(RouteTlsFiles(chain, key.with_name("none"), routes.ca))
+    assert "chmod 600" in startup_error(RouteTlsFiles(chain, key, route_ca.ca))
+    assert "cannot read --route-tls-key" in startup_error(RouteTlsFiles(chain, key.with_name("none"), route_ca.ca))
 
 
-def test_the_clients_authority_must_not_be_the_routes(routes: Authority, clients: Authority) -> None:
-    files = RouteTlsFiles(*routes.route(), routes.ca)
-    assert "dedicated CA" in refused(files, TlsFiles(*clients.server(), routes.ca))
+def test_client_ca_is_rejected_for_routes(route_ca: LocalCA, client_ca: LocalCA) -> None:
+    files = RouteTlsFiles(*route_ca.route(), route_ca.ca)
+    assert "dedicated CA" in startup_error(files, TlsFiles(*client_ca.server(), route_ca.ca))
 
 
-def test_the_same_key_under_another_name_is_the_same_authority(routes: Authority, clients: Authority) -> None:
-    files = RouteTlsFiles(*routes.route(), routes.ca)
-    again = routes.reissued("clients")
-    both = clients.home / "both.pem"
-    both.write_bytes(clients.ca.read_bytes() + again.read_bytes())
-    for authorities in (again, both):
-        assert "--tls-ca" in refused(files, TlsFiles(*clients.server(), authorities))
+def test_reissued_ca_counts_as_the_same(route_ca: LocalCA, client_ca: LocalCA) -> None:
+    files = RouteTlsFiles(*route_ca.route(), route_ca.ca)
+    reissued = route_ca.reissue("clients")
+    both = client_ca.home / "both.pem"
+    both.write_bytes(client_ca.ca.read_bytes() + reissued.read_bytes())
+    for ca_file in (reissued, both):
+        assert "--tls-ca" in startup_error(files, TlsFiles(*client_ca.server(), ca_file))
 
 
-def test_an_authority_that_signed_the_data_planes_certificate_is_refused(routes: Authority) -> None:
-    files = RouteTlsFiles(*routes.route(), routes.ca)
-    assert "--tls-cert" in refused(files, TlsFiles(*routes.server(), None))
+def test_listener_ca_is_rejected_for_routes(route_ca: LocalCA) -> None:
+    files = RouteTlsFiles(*route_ca.route(), route_ca.ca)
+    assert "--tls-cert" in startup_error(files, TlsFiles(*route_ca.server(), None))
 
 
-async def test_a_bad_renewal_is_kept_out_and_told(routes: Authority, clients: Authority) -> None:
-    chain, key = routes.route()
+async def test_failed_reload_keeps_the_old_pair(route_ca: LocalCA, client_ca: LocalCA) -> None:
+    chain, key = route_ca.route()
     reloads = []
 
     async def reload() -> None:
@@ -86,15 +86,15 @@ async def test_a_bad_renewal_is_kept_out_and_told(routes: Authority, clients: Au
     async def fail() -> None:
         raise BrokerUnavailableError("not now")
 
-    with enter(RouteTlsFiles(chain, key, routes.ca)) as held:
-        before = held.bus.pair.read_bytes()
-        chain.write_bytes(clients.route()[0].read_bytes())
-        await held.renew(reload)
-        assert "do not match" in held.trouble
-        assert (held.bus.pair.read_bytes(), reloads) == (before, [])
-        routes.route()
-        await held.renew(reload)
-        assert (held.trouble, reloads) == ("", [1])
-        assert held.bus.pair.read_bytes() != before
-        await held.renew(fail)
-        assert "not now" in held.trouble
+    with load(RouteTlsFiles(chain, key, route_ca.ca)) as certificates:
+        before = certificates.broker.cert_and_key.read_bytes()
+        chain.write_bytes(client_ca.route()[0].read_bytes())
+        await certificates.renew(reload)
+        assert "do not match" in certificates.reload_error
+        assert (certificates.broker.cert_and_key.read_bytes(), reloads) == (before, [])
+        route_ca.route()
+        await certificates.renew(reload)
+        assert (certificates.reload_error, reloads) == ("", [1])
+        assert certificates.broker.cert_and_key.read_bytes() != before
+        await certificates.renew(fail)
+        assert "not now" in certificates.reload_error

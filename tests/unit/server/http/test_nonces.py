@@ -9,125 +9,131 @@ from hypothesis import strategies as st
 
 from unibus.crypto.httpsig import is_server_nonce
 from unibus.errors import NonceUnknownError
-from unibus.server.http.nonces import MOST, SECONDS, ServerNonces
+from unibus.server.http.nonces import MAX_CLAIMS, ROTATION_INTERVAL, ServerNonces
 
 ALICE, BOB = "U" + "A" * 55, "U" + "B" * 55
 
 
-class Process:
+class FakeNode:
     """One process's nonces with a manual clock. Nonces are unique across instances."""
 
     random = count(1)
 
-    def __init__(self, most: int = 3) -> None:
+    def __init__(self, max_claims: int = 3) -> None:
         self.now = 0.0
-        self.nonces = ServerNonces(lambda size: next(self.random).to_bytes(size), lambda: self.now, most=most)
+        self.nonces = ServerNonces(
+            lambda size: next(self.random).to_bytes(size), lambda: self.now, max_claims=max_claims
+        )
 
-    def takes(self, server_nonce: str, nonce: str, user: str = ALICE) -> bool | None:
+    def claim(self, server_nonce: str, nonce: str, user: str = ALICE) -> bool | None:
         """Return whether the request is accepted, or None if the server nonce is unknown."""
         try:
             return self.nonces.claim(server_nonce, user, nonce)
         except NonceUnknownError:
             return None
 
-    def fill(self) -> None:
-        before, numbers = self.nonces.newest(), count()
-        while self.nonces.newest() == before:
-            assert self.takes(before, f"filling {next(numbers)}", BOB)
+    def force_rotation(self) -> None:
+        before, numbers = self.nonces.current(), count()
+        while self.nonces.current() == before:
+            assert self.claim(before, f"filling {next(numbers)}", BOB)
 
 
-def test_what_is_given_out_may_stand_in_a_signature() -> None:
-    assert is_server_nonce(Process().nonces.newest())
+def test_nonce_has_valid_syntax() -> None:
+    assert is_server_nonce(FakeNode().nonces.current())
 
 
-def test_a_claim_is_its_users_and_its_nonces() -> None:
-    node = Process()
-    first = node.nonces.newest()
-    assert [node.takes(first, "a"), node.takes(first, "a")] == [True, False]
-    assert node.takes(first, "a", BOB)
-    node.fill()
-    assert node.takes(node.nonces.newest(), "a")
+def test_claim_is_scoped_to_user_and_server_nonce() -> None:
+    node = FakeNode()
+    first = node.nonces.current()
+    assert [node.claim(first, "a"), node.claim(first, "a")] == [True, False]
+    assert node.claim(first, "a", BOB)
+    node.force_rotation()
+    assert node.claim(node.nonces.current(), "a")
 
 
-def test_a_replay_finds_its_claim_or_no_nonce() -> None:
-    node = Process()
-    first = node.nonces.newest()
-    assert node.takes(first, "a")
-    node.fill()
-    assert node.takes(first, "a") is False
-    assert node.takes(first, "b") is True
-    node.fill()
-    assert node.takes(first, "a") is None
-    assert node.takes(first, "c") is None
+def test_replay_fails_across_rotations() -> None:
+    node = FakeNode()
+    first = node.nonces.current()
+    assert node.claim(first, "a")
+    node.force_rotation()
+    assert node.claim(first, "a") is False
+    assert node.claim(first, "b") is True
+    node.force_rotation()
+    assert node.claim(first, "a") is None
+    assert node.claim(first, "c") is None
     with pytest.raises(NonceUnknownError):
         node.nonces.check(first)
 
 
-def test_another_run_or_another_node_knows_nothing_of_it() -> None:
-    node, other = Process(), Process()
-    assert node.takes(node.nonces.newest(), "a")
-    assert other.takes(node.nonces.newest(), "a") is None
-    assert other.takes("", "a") is None
+def test_other_process_rejects_the_nonce() -> None:
+    node, other = FakeNode(), FakeNode()
+    assert node.claim(node.nonces.current(), "a")
+    assert other.claim(node.nonces.current(), "a") is None
+    assert other.claim("", "a") is None
 
 
-def test_claims_under_the_older_nonce_cannot_grow_without_end() -> None:
-    node = Process(most=5)
-    first = node.nonces.newest()
-    node.fill()
-    taken = [node.takes(first, f"more {number}") for number in range(10)]
-    assert taken == [True] * 5 + [None] * 5
+def test_claims_under_previous_nonce_are_bounded() -> None:
+    node = FakeNode(max_claims=5)
+    first = node.nonces.current()
+    node.force_rotation()
+    accepted = [node.claim(first, f"more {number}") for number in range(10)]
+    assert accepted == [True] * 5 + [None] * 5
 
 
-def test_time_makes_way_for_the_next_nonce_where_something_was_claimed() -> None:
-    node = Process()
-    first = node.nonces.newest()
-    node.now += 10 * SECONDS
-    assert node.nonces.newest() == first
-    assert node.takes(first, "a")
-    second = node.nonces.newest()
+def test_nonce_rotates_over_time_only_if_used() -> None:
+    node = FakeNode()
+    first = node.nonces.current()
+    node.now += 10 * ROTATION_INTERVAL
+    assert node.nonces.current() == first
+    assert node.claim(first, "a")
+    second = node.nonces.current()
     assert second != first
-    node.now += SECONDS - 1
-    assert node.nonces.newest() == second
-    assert node.takes(first, "b")
+    node.now += ROTATION_INTERVAL - 1
+    assert node.nonces.current() == second
+    assert node.claim(first, "b")
     node.now += 1
-    assert node.nonces.newest() != second
-    assert node.takes(first, "c") is None
-    assert node.takes(second, "c")
+    assert node.nonces.current() != second
+    assert node.claim(first, "c") is None
+    assert node.claim(second, "c")
 
 
 def test_an_idle_node_forgets_its_claims() -> None:
-    node = Process(most=1000)
+    node = FakeNode(max_claims=1000)
     for number in range(1500):
-        assert node.takes(node.nonces.newest(), str(number))
+        assert node.claim(node.nonces.current(), str(number))
     for _ in range(2):
-        node.now += SECONDS
-        node.nonces.newest()
-    assert held(node.nonces) < 1000
+        node.now += ROTATION_INTERVAL
+        node.nonces.current()
+    assert claim_bytes(node.nonces) < 1000
 
 
-def held(nonces: ServerNonces) -> int:
+def claim_bytes(nonces: ServerNonces) -> int:
     return sum(sys.getsizeof(claims) + sum(map(sys.getsizeof, claims)) for claims in nonces._claims.values())  # noqa: SLF001 - to measure it
 
 
-def test_a_full_memory_is_eleven_megabytes() -> None:
-    node = Process(most=MOST)
-    for number in range(2 * MOST - 1):
-        assert node.takes(node.nonces.newest(), f"{number:022}")
-    assert held(node.nonces) < 11_000_000
+def test_memory_is_bounded() -> None:
+    node = FakeNode(max_claims=MAX_CLAIMS)
+    for number in range(2 * MAX_CLAIMS - 1):
+        assert node.claim(node.nonces.current(), f"{number:022}")
+    assert claim_bytes(node.nonces) < 11_000_000
 
 
-@given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 3), st.sampled_from([0.0, 1.0, SECONDS])), max_size=60))
-def test_whatever_comes_when_nothing_is_taken_twice(steps: list[tuple[int, int, float]]) -> None:
+@given(
+    st.lists(
+        st.tuples(st.integers(0, 5), st.integers(0, 3), st.sampled_from([0.0, 1.0, ROTATION_INTERVAL])), max_size=60
+    )
+)
+def test_nothing_is_accepted_twice(steps: list[tuple[int, int, float]]) -> None:
     """Each step advances the clock and claims one of a few nonces under some issued server nonce."""
-    node = Process(most=4)
-    out, taken = [node.nonces.newest()], set[tuple[str, int]]()
-    for back, own, later in steps:
-        node.now += later
-        if node.nonces.newest() not in out:
-            out.append(node.nonces.newest())
-        named = out[max(0, len(out) - 1 - back)]
-        answer = node.takes(named, str(own))
-        assert answer is not True or (named, own) not in taken
-        assert answer is not None or named != out[-1]
-        if answer:
-            taken.add((named, own))
+    node = FakeNode(max_claims=4)
+    issued, accepted = [node.nonces.current()], set[tuple[str, int]]()
+    for age, nonce, delay in steps:
+        node.now += delay
+        if node.nonces.current() not in issued:
+            issued.append(node.nonces.current())
+        server_nonce = issued[max(0, len(issued) - 1 - age)]
+        result = node.claim(server_nonce, str(nonce))
+        assert result is not True or (server_nonce, nonce) not in accepted
+        assert result is not None or server_nonce != issued[-1]
+        if result:
+            accepted.add((server_nonce, nonce))

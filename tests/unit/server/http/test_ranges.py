@@ -2,14 +2,14 @@
 
 import pytest
 
-from unibus.server.http.caching import NotModified, Slice, Unsatisfiable, choose
+from unibus.server.http.caching import ByteRange, NotModified, Unsatisfiable, select_range
 
 TAG = '"id"'
 WHOLE = (0, 100)
 
 
 @pytest.mark.parametrize(
-    ("wanted", "sent"),
+    ("header", "expected"),
     [
         (None, WHOLE),
         ("bytes=0-", (0, 100)),
@@ -26,16 +26,16 @@ WHOLE = (0, 100)
         ("bytes=999999999999999999-", None),
     ],
 )
-def test_one_range(wanted: str | None, sent: tuple[int, int] | None) -> None:
-    found = choose(100, TAG, wanted=wanted, if_none_match=None, if_range=None)
-    if sent is None:
-        assert isinstance(found, Unsatisfiable)
+def test_one_range(header: str | None, expected: tuple[int, int] | None) -> None:
+    result = select_range(100, TAG, range_header=header, if_none_match=None, if_range=None)
+    if expected is None:
+        assert isinstance(result, Unsatisfiable)
     else:
-        assert found == Slice(*sent, partial=wanted is not None)
+        assert result == ByteRange(*expected, partial=header is not None)
 
 
 @pytest.mark.parametrize(
-    "wanted",
+    "header",
     [
         "", "bytes", "bytes=", "bytes=-", "bytes=a-b", "bytes=5-4", "bytes=0-0,-1", "bytes=0-,0-,0-,0-", "items=0-1",
         "bytes=--1", "bytes=+1-2", "bytes=0x1-2", "bytes= 0-1", "bytes=٠-١", "bytes=" + "9" * 5000 + "-",
@@ -43,25 +43,31 @@ def test_one_range(wanted: str | None, sent: tuple[int, int] | None) -> None:
     ],
     ids=lambda text: ascii(text)[:24],
 )  # fmt: skip
-def test_what_is_no_range_of_ours_is_ignored(wanted: str) -> None:
-    assert choose(100, TAG, wanted=wanted, if_none_match=None, if_range=None) == Slice(0, 100, partial=False)
+def test_unsupported_range_is_ignored(header: str) -> None:
+    assert select_range(100, TAG, range_header=header, if_none_match=None, if_range=None) == ByteRange(
+        0, 100, partial=False
+    )
 
 
 @pytest.mark.parametrize("if_range", ['"other"', 'W/"id"', "Mon, 23 Nov 2026 12:00:00 GMT", ""])
-def test_a_range_of_something_else_is_the_whole(if_range: str) -> None:
-    found = choose(100, TAG, wanted="bytes=1-", if_none_match=None, if_range=if_range)
-    assert found == Slice(0, 100, partial=False)
+def test_mismatched_if_range_returns_everything(if_range: str) -> None:
+    result = select_range(100, TAG, range_header="bytes=1-", if_none_match=None, if_range=if_range)
+    assert result == ByteRange(0, 100, partial=False)
 
 
-def test_a_range_of_this() -> None:
-    assert choose(100, TAG, wanted="bytes=1-", if_none_match=None, if_range=TAG) == Slice(1, 100, partial=True)
+def test_matching_if_range_returns_the_range() -> None:
+    assert select_range(100, TAG, range_header="bytes=1-", if_none_match=None, if_range=TAG) == ByteRange(
+        1, 100, partial=True
+    )
 
 
-@pytest.mark.parametrize("known", [TAG, 'W/"id"', '"other", "id"', '"other",W/"id"', "*"])
-def test_who_has_it_gets_nothing(known: str) -> None:
-    assert isinstance(choose(100, TAG, wanted="bytes=1-", if_none_match=known, if_range=None), NotModified)
+@pytest.mark.parametrize("header", [TAG, 'W/"id"', '"other", "id"', '"other",W/"id"', "*"])
+def test_matching_etag_is_not_modified(header: str) -> None:
+    assert isinstance(select_range(100, TAG, range_header="bytes=1-", if_none_match=header, if_range=None), NotModified)
 
 
-@pytest.mark.parametrize("known", ['"other"', "id", "", '"i', 'id"'])
-def test_who_has_something_else_gets_it(known: str) -> None:
-    assert choose(100, TAG, wanted=None, if_none_match=known, if_range=None) == Slice(0, 100, partial=False)
+@pytest.mark.parametrize("header", ['"other"', "id", "", '"i', 'id"'])
+def test_other_etag_returns_everything(header: str) -> None:
+    assert select_range(100, TAG, range_header=None, if_none_match=header, if_range=None) == ByteRange(
+        0, 100, partial=False
+    )

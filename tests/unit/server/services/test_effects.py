@@ -4,29 +4,37 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.builders import Change, RoomStory, Story, user
+from tests.support.builders import DirectoryBuilder, RoomBuilder, SignedChange, user
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole, UserRole
-from unibus.server.services.effects import Announce, Cut, Retain, Withdraw, after_directory, after_room, taken_by
+from unibus.server.services.effects import (
+    Announce,
+    ApplyRetention,
+    Disconnect,
+    RevokeRoom,
+    directory_actions,
+    revoked_access,
+    room_actions,
+)
 
 
 @pytest.fixture
-def room() -> RoomStory:
+def room() -> RoomBuilder:
     """Ada's room with bob (member), rex (reader) and eve, who was revoked; cyd is on the bus."""
-    story = Story()
+    story = DirectoryBuilder()
     story.admit("bob", "cyd", "eve", "rex")
-    room = RoomStory(story)
+    room = RoomBuilder(story)
     room.add("bob", "eve")
     room.add("rex", role="reader")
     story.revoke("eve")
     return room
 
 
-def role(name: str, new: RoomRole) -> Callable[[RoomStory], Change]:
+def role(name: str, new: RoomRole) -> Callable[[RoomBuilder], SignedChange]:
     return lambda room: room.sign("ada", RoomSetRole(user=user(name), role=new))
 
 
 @pytest.mark.parametrize(
-    ("change", "poorer", "told"),
+    ("build", "restricted", "notified"),
     [
         (lambda r: r.removal("bob"), ["bob"], ["ada", "bob", "rex"]),
         (lambda r: r.sign("bob", RoomLeave()), ["bob"], ["ada", "bob", "rex"]),
@@ -39,31 +47,31 @@ def role(name: str, new: RoomRole) -> Callable[[RoomStory], Change]:
     ],
     ids=["remove", "leave", "demote", "promote", "archive", "add", "rotate", "rename"],
 )
-def test_after_a_record_of_a_room(
-    room: RoomStory, change: Callable[[RoomStory], Change], poorer: list[str], told: list[str]
+def test_room_actions(
+    room: RoomBuilder, build: Callable[[RoomBuilder], SignedChange], restricted: list[str], notified: list[str]
 ) -> None:
-    made = change(room)
-    record = room.take(made)
-    actions = after_room(record, room.state, room.story.directory, made.sealed)
+    change = build(room)
+    record = room.apply(change)
+    actions = room_actions(record, room.state, room.builder.directory, change.sealed)
     assert actions == (
-        *(Withdraw(one, room.id) for one in sorted(map(user, poorer))),
-        Announce(frozenset(map(user, told)), record, made.sealed),
+        *(RevokeRoom(member, room.id) for member in sorted(map(user, restricted))),
+        Announce(frozenset(map(user, notified)), record, change.sealed),
     )
-    assert taken_by(actions) == [(one, room.id) for one in sorted(map(user, poorer))]
+    assert revoked_access(actions) == [(member, room.id) for member in sorted(map(user, restricted))]
 
 
-def test_what_a_room_keeps_no_longer_is_deleted(room: RoomStory) -> None:
-    record = room.take(room.sign("ada", RoomRetention(seconds=60, bytes=2**20)))
-    *_, last = after_room(record, room.state, room.story.directory, {})
-    assert last == Retain(room.id, 60, 2**20)
+def test_retention_record_triggers_deletion(room: RoomBuilder) -> None:
+    record = room.apply(room.sign("ada", RoomRetention(seconds=60, bytes=2**20)))
+    *_, last = room_actions(record, room.state, room.builder.directory, {})
+    assert last == ApplyRetention(room.id, 60, 2**20)
 
 
-def test_after_a_record_of_the_directory(room: RoomStory) -> None:
-    story = room.story
-    record = story.take(story.revocation("bob"))
-    actions = after_directory(record, story.directory)
-    left = frozenset(map(user, ("ada", "cyd", "rex")))
-    assert actions == (Cut(user("bob")), Announce(left, record, {}))
-    assert taken_by(actions) == [(user("bob"), None)]
-    record = story.take(story.sign("ada", UserRole(user=user("cyd"), role="admin")))
-    assert after_directory(record, story.directory) == (Announce(left, record, {}),)
+def test_directory_actions(room: RoomBuilder) -> None:
+    story = room.builder
+    record = story.apply(story.sign_revoke("bob"))
+    actions = directory_actions(record, story.directory)
+    remaining = frozenset(map(user, ("ada", "cyd", "rex")))
+    assert actions == (Disconnect(user("bob")), Announce(remaining, record, {}))
+    assert revoked_access(actions) == [(user("bob"), None)]
+    record = story.apply(story.sign("ada", UserRole(user=user("cyd"), role="admin")))
+    assert directory_actions(record, story.directory) == (Announce(remaining, record, {}),)

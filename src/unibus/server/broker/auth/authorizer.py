@@ -3,15 +3,15 @@
 from collections.abc import Awaitable, Callable
 
 from unibus.errors import LimitReachedError, RateLimitedError, UnibusError, UnknownUserError
-from unibus.model.rates import Rates, address_key
-from unibus.server.broker.auth.callout_protocol import Attempt, prove, recall, wished_rooms
+from unibus.model.rate_limit import TokenBuckets, address_key
+from unibus.server.broker.auth.callout_protocol import LoginAttempt, authenticate, requested_rooms, restore_login
 from unibus.server.broker.auth.login_log import LoginLog
-from unibus.server.broker.auth.permissions import EVERYTHING, Permissions, permissions
-from unibus.server.broker.connections.registry import Connection, Registry
-from unibus.server.broker.connections.traffic import Pace
-from unibus.server.broker.options import BrokerOptions, BusAuth
+from unibus.server.broker.auth.permissions import ALLOW_ALL, Permissions, permissions_for
+from unibus.server.broker.connections.registry import ConnectionRegistry, RegisteredConnection
+from unibus.server.broker.connections.traffic import TrafficLimiter
+from unibus.server.broker.settings.options import BrokerOptions, BusAuth
 from unibus.server.services.audit import ACTOR
-from unibus.server.services.interfaces import BusPolicy, Grants
+from unibus.server.services.interfaces import AccessPolicy, Grants
 
 MAX_CONNECTIONS_PER_USER = 1000
 LOGIN_RATE, LOGIN_BURST = 50, 500
@@ -24,38 +24,38 @@ _MAX_RATE_KEYS = 10_000
 class _Authenticator:
     """Verifies credentials. Rate limits come first, because they cost less than a signature check."""
 
-    def __init__(self, pace: Pace) -> None:
-        self._pace = pace
-        self._logins = Rates(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
-        self._reauths = Rates(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
+    def __init__(self, traffic: TrafficLimiter) -> None:
+        self._traffic = traffic
+        self._logins = TokenBuckets(LOGIN_RATE, LOGIN_BURST, _MAX_RATE_KEYS)
+        self._reauths = TokenBuckets(REAUTH_RATE, REAUTH_BURST, _MAX_RATE_KEYS)
 
-    def authenticate(self, attempt: Attempt, bus: str, now: float) -> str:
-        user = self._verify_again(attempt, bus, now) if attempt.recalled else self._verify(attempt, bus, now)
+    def authenticate(self, attempt: LoginAttempt, bus: str, now: float) -> str:
+        user = self._reauthenticate(attempt, bus, now) if attempt.is_reauth else self._verify(attempt, bus, now)
         ACTOR.set(user)
-        if self._pace.kept_out(user, now):
+        if self._traffic.is_banned(user, now):
             raise RateLimitedError("this user is temporarily banned for exceeding a limit: try again later")
         return user
 
-    def _verify(self, attempt: Attempt, bus: str, now: float) -> str:
+    def _verify(self, attempt: LoginAttempt, bus: str, now: float) -> str:
         address = address_key(attempt.host)
-        if address is not None and self._logins.wait(address, now):
+        if address is not None and self._logins.acquire_or_delay(address, now):
             raise RateLimitedError(
                 f"more than {LOGIN_RATE} logins per second from this address: try again in a few seconds"
             )
-        return prove(attempt, bus)
+        return authenticate(attempt, bus)
 
-    def _verify_again(self, attempt: Attempt, bus: str, now: float) -> str:
+    def _reauthenticate(self, attempt: LoginAttempt, bus: str, now: float) -> str:
         """Reauthenticate an open connection.
 
         A failure means that the client sent another CONNECT. nats-server then reports neither that connection's end nor
         its traffic, so the user is banned temporarily.
         """
         try:
-            if self._reauths.wait(str(attempt.cid), now):
+            if self._reauths.acquire_or_delay(str(attempt.cid), now):
                 raise RateLimitedError("repeated CONNECT on one connection: open a new connection instead")
-            return prove(attempt, bus)
+            return authenticate(attempt, bus)
         except UnibusError:
-            self._pace.keep_out(attempt.claimed, now)
+            self._traffic.ban(attempt.unverified_user, now)
             raise
 
 
@@ -76,70 +76,70 @@ class LoginAuthorizer:
     def __init__(
         self,
         options: BrokerOptions,
-        policy: BusPolicy,
-        registry: Registry,
-        pace: Pace,
+        policy: AccessPolicy,
+        registry: ConnectionRegistry,
+        traffic: TrafficLimiter,
         log: LoginLog,
-        revoking: Callable[[str], bool],
+        is_revoking: Callable[[str], bool],
         prepare: Callable[[str], Awaitable[None]],
         monotonic: Callable[[], float],
     ) -> None:
         self._options = options
         self._policy = policy
         self._registry = registry
-        self._authenticator = _Authenticator(pace)
+        self._authenticator = _Authenticator(traffic)
         self._log = log
-        self._revoking = revoking
+        self._is_revoking = is_revoking
         self._prepare = prepare
         self._monotonic = monotonic
 
-    def restore_login(self, attempt: Attempt) -> Attempt:
+    def restore_login(self, attempt: LoginAttempt) -> LoginAttempt:
         """Return the attempt with its original credentials and rooms, if its connection was admitted before."""
-        known = self._registry.known(attempt.cid)
-        if known is None or known.rooms is None:
+        connection = self._registry.get(attempt.cid)
+        if connection is None or connection.rooms is None:
             return attempt
-        self._registry.asked(attempt.cid, known.user, self._monotonic())
-        return recall(attempt, known)
+        self._registry.register(attempt.cid, connection.user, self._monotonic())
+        return restore_login(attempt, connection)
 
-    async def decide(self, attempt: Attempt) -> Permissions:
+    async def decide(self, attempt: LoginAttempt) -> Permissions:
         """Return the permissions of a connection.
 
         Raises:
             UnibusError: The login is rejected. This happens only in enforce mode.
         """
         if self._options.mode is BusAuth.ENFORCE:
-            return permissions(await self._authorize(attempt), self._options.cluster_node)
+            return permissions_for(await self._authorize(attempt), self._options.cluster_node)
         if self._options.mode is BusAuth.WARN:
             try:
                 await self._authorize(attempt)
             except UnibusError as error:
                 self._log.tolerated(attempt, error)
             else:
-                return EVERYTHING
+                return ALLOW_ALL
         self._register(attempt).rooms = frozenset()
-        return EVERYTHING
+        return ALLOW_ALL
 
-    async def _authorize(self, attempt: Attempt) -> Grants:
+    async def _authorize(self, attempt: LoginAttempt) -> Grants:
         user = self._authenticator.authenticate(attempt, self._policy.bus_id(), self._monotonic())
-        rooms = wished_rooms(attempt)
+        rooms = requested_rooms(attempt)
         connection = self._register(attempt)
-        if self._registry.held_by(user) > MAX_CONNECTIONS_PER_USER:
-            self._registry.gone(attempt.cid)
+        if self._registry.count_for(user) > MAX_CONNECTIONS_PER_USER:
+            self._registry.remove(attempt.cid)
             raise LimitReachedError(f"limit of {MAX_CONNECTIONS_PER_USER} connections per user reached: close some")
         try:
-            grants = await self._policy.admit(user, rooms)
+            grants = await self._policy.authorize_connection(user, rooms)
             await self._prepare(user)
         except BaseException:
-            if not connection.alive:  # an open connection stays registered until the server reports its end
-                self._registry.gone(attempt.cid)
+            if not connection.is_open:  # an open connection stays registered until the server reports its end
+                self._registry.remove(attempt.cid)
             raise
-        if connection.revoked or self._revoking(user):
+        if connection.revoked or self._is_revoking(user):
             raise UnknownUserError("this user's rights changed during login: connect again")
         connection.rooms = frozenset((*grants.write, *grants.read))
         self._log.accepted(attempt)
         return grants
 
-    def _register(self, attempt: Attempt) -> Connection:
-        connection = self._registry.asked(attempt.cid, attempt.claimed, self._monotonic())
+    def _register(self, attempt: LoginAttempt) -> RegisteredConnection:
+        connection = self._registry.register(attempt.cid, attempt.unverified_user, self._monotonic())
         connection.nkey, connection.certificate = attempt.nkey, attempt.certificate
         return connection

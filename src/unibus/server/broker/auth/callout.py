@@ -20,10 +20,10 @@ from unibus.server.broker.auth.authorizer import LoginAuthorizer
 from unibus.server.broker.auth.login_log import LoginLog
 from unibus.server.broker.auth.login_queue import LoginQueue
 from unibus.server.broker.auth.permissions import Permissions
-from unibus.server.broker.keys import BusKeys
 from unibus.server.broker.process.config import AUTH_TIMEOUT
-from unibus.server.broker.workers import Workers
-from unibus.tasks import end_tasks
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.workers import WorkerPool
+from unibus.tasks import cancel_tasks
 
 MAX_CONCURRENT_LOGINS = 512
 _MAX_REQUEST_BYTES = 65_536
@@ -45,38 +45,38 @@ class CalloutCodec:
         random: Returns the given number of random bytes.
     """
 
-    keys: BusKeys
+    keys: BrokerKeys
     server_id: str
     lease: int | None = None
     clock: Callable[[], float] = time.time
     random: Callable[[int], bytes] = os.urandom
 
-    def decode(self, message: Msg) -> callout_protocol.Attempt:
+    def decode(self, message: Msg) -> callout_protocol.LoginAttempt:
         """Decrypt and verify a request.
 
         Raises:
             InvalidInputError: The request is malformed, expired or not from this server.
         """
-        return callout_protocol.read_request(
+        return callout_protocol.decode_request(
             message.data, _server_xkey(message), self.keys, self.server_id, int(self.clock())
         )
 
-    def encode_approval(self, attempt: callout_protocol.Attempt, granted: Permissions) -> bytes:
+    def encode_approval(self, attempt: callout_protocol.LoginAttempt, permissions: Permissions) -> bytes:
         """Build the encrypted response that admits a connection."""
         now, expires = int(self.clock()), None
         if self.lease:
             expires = now + self.lease + int.from_bytes(self.random(2)) % (self.lease // 2 + 1)
-        return self._encrypt(attempt, callout_protocol.approval(attempt, granted, self.keys, now, expires))
+        return self._encrypt(attempt, callout_protocol.build_approval(attempt, permissions, self.keys, now, expires))
 
-    def encode_rejection(self, attempt: callout_protocol.Attempt, code: str) -> bytes:
+    def encode_rejection(self, attempt: callout_protocol.LoginAttempt, code: str) -> bytes:
         """Build the encrypted response that rejects a connection."""
-        return self._encrypt(attempt, callout_protocol.refusal(attempt, code, self.keys, int(self.clock())))
+        return self._encrypt(attempt, callout_protocol.build_rejection(attempt, code, self.keys, int(self.clock())))
 
-    def _encrypt(self, attempt: callout_protocol.Attempt, response: str) -> bytes:
-        return callout_protocol.seal(response, attempt.reply_to, self.keys.curve, self.random(24))
+    def _encrypt(self, attempt: callout_protocol.LoginAttempt, response: str) -> bytes:
+        return callout_protocol.encrypt_response(response, attempt.server_xkey, self.keys.curve, self.random(24))
 
 
-class Callout:
+class CalloutService:
     """The auth callout service for one server run. `monotonic` is a monotonic clock, in seconds."""
 
     def __init__(
@@ -86,7 +86,7 @@ class Callout:
         self._authorizer = authorizer
         self._log = log
         self._monotonic = monotonic
-        self._workers = Workers("auth callout", MAX_CONCURRENT_LOGINS, log.logger)
+        self._workers = WorkerPool("auth callout", MAX_CONCURRENT_LOGINS, log.logger)
         self._queue: LoginQueue[Msg] = LoginQueue()
         self._queued = asyncio.Event()
         self._reader: asyncio.Task[None] | None = None
@@ -109,22 +109,22 @@ class Callout:
 
     async def close(self) -> None:
         """Stop responding. Pending logins are not admitted."""
-        await end_tasks(self._reader)
+        await cancel_tasks(self._reader)
         await self._workers.close()
 
     def _enqueue(self, message: Msg) -> None:
         if len(message.data) > _MAX_REQUEST_BYTES:
             self._log.write("info", "callout request too large")
             return
-        self._queue.join(message, self._monotonic())
+        self._queue.put(message, self._monotonic())
         self._queued.set()
 
     async def _read_queue(self) -> None:
         while True:
             await self._queued.wait()
-            until = self._monotonic() + _TIME_SLICE
-            while (now := self._monotonic()) <= until:
-                message = self._queue.next(now)
+            deadline = self._monotonic() + _TIME_SLICE
+            while (now := self._monotonic()) <= deadline:
+                message = self._queue.pop(now)
                 if message is None:
                     self._queued.clear()
                     break
@@ -147,7 +147,7 @@ class Callout:
         else:
             self._workers.run(self._handle(message, attempt))
 
-    async def _handle(self, message: Msg, attempt: callout_protocol.Attempt) -> None:
+    async def _handle(self, message: Msg, attempt: callout_protocol.LoginAttempt) -> None:
         try:
             async with asyncio.timeout(_DECISION_TIMEOUT):
                 response = self._codec.encode_approval(attempt, await self._authorizer.decide(attempt))
@@ -160,11 +160,11 @@ class Callout:
             response = self._reject(attempt, UnibusError())
         await self._respond(message, attempt, response)
 
-    def _reject(self, attempt: callout_protocol.Attempt, error: UnibusError) -> bytes:
+    def _reject(self, attempt: callout_protocol.LoginAttempt, error: UnibusError) -> bytes:
         self._log.rejected(attempt, error)
         return self._codec.encode_rejection(attempt, error.code)
 
-    async def _respond(self, message: Msg, attempt: callout_protocol.Attempt, response: bytes) -> None:
+    async def _respond(self, message: Msg, attempt: callout_protocol.LoginAttempt, response: bytes) -> None:
         try:
             await message.respond(response)
         except nats.errors.Error as error:  # our connection is lost; the client's login will time out

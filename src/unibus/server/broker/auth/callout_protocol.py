@@ -21,19 +21,19 @@ from unibus.errors import InvalidInputError, SignatureInvalidError, SignatureMis
 from unibus.model.names import check_room_id
 from unibus.server.broker.auth import nats_jwt
 from unibus.server.broker.auth.permissions import Permissions
-from unibus.server.broker.connections.registry import Connection
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.process.config import LOGIN, MEMBERS
+from unibus.server.broker.connections.registry import RegisteredConnection
+from unibus.server.broker.process.config import MEMBER_ACCOUNT, MEMBER_LOGIN
+from unibus.server.broker.settings.keys import BrokerKeys
 
 SUBJECT = "$SYS.REQ.USER.AUTH"
 XKEY_HEADER = "Nats-Server-Xkey"
-_SEALED = b"xkv1"
+_XKEY_PREFIX = b"xkv1"
 _AUDIENCE = "nats-authorization-request"
-_ONE_TIME = re.compile(r"U[A-Z2-7]{55}")
+_USER_NKEY = re.compile(r"U[A-Z2-7]{55}")
 """A user's public nkey. The server generates a new one for each request."""
 
 
-class _Client(BaseModel):
+class _ClientInfo(BaseModel):
     id: int
     kind: str
     type: str = ""
@@ -41,25 +41,25 @@ class _Client(BaseModel):
     nonce: str = ""
 
 
-class _Connect(BaseModel):
+class _ConnectOptions(BaseModel):
     nkey: str = ""
     sig: str = ""
     auth_token: str = ""
 
 
-class _Server(BaseModel):
+class _ServerInfo(BaseModel):
     id: str
 
 
 class _Request(BaseModel):
-    server_id: _Server
+    server_id: _ServerInfo
     user_nkey: str
-    client_info: _Client
-    connect_opts: _Connect
+    client_info: _ClientInfo
+    connect_opts: _ConnectOptions
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class LoginAttempt:
     """A connection's request to log in.
 
     Attributes:
@@ -73,8 +73,8 @@ class Attempt:
         is_reauth: Whether this connection was admitted before.
     """
 
-    server: str
-    one_time: str
+    server_id: str
+    ephemeral_nkey: str
     cid: int
     host: str
     transport: str
@@ -82,17 +82,17 @@ class Attempt:
     certificate: str
     nonce: str
     signature: str
-    wish: str
-    reply_to: str
-    recalled: bool = False
+    room_filter: str
+    server_xkey: str
+    is_reauth: bool = False
 
     @property
-    def claimed(self) -> str:
+    def unverified_user(self) -> str:
         """The unverified user that the certificate names, or the login key if there is no certificate."""
         return claimed_user(self.certificate) or self.nkey
 
 
-def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: int) -> Attempt:
+def decode_request(body: bytes, server_xkey: str, keys: BrokerKeys, server_id: str, now: int) -> LoginAttempt:
     """Decrypt a callout request and verify that our own server signed it.
 
     Args:
@@ -105,7 +105,7 @@ def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: in
     Raises:
         InvalidInputError: The request is malformed, expired or not from this server.
     """
-    claims = nats_jwt.read(_open(body, reply_to, keys.curve), server, kind="N")
+    claims = nats_jwt.decode(_decrypt(body, server_xkey, keys.curve), server_id, kind="N")
     expires = claims.get("exp")
     if claims.get("aud") != _AUDIENCE or claims.get("sub") != keys.issuer.public:
         raise InvalidInputError("callout request has the wrong audience or subject")
@@ -115,15 +115,15 @@ def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: in
         request = _Request.model_validate(claims.get("nats"))
     except ValidationError as error:
         raise InvalidInputError("callout request has missing or invalid fields") from error
-    if request.server_id.id != server:
+    if request.server_id.id != server_id:
         raise InvalidInputError("callout request is from another server")
-    if not _ONE_TIME.fullmatch(request.user_nkey):
+    if not _USER_NKEY.fullmatch(request.user_nkey):
         raise InvalidInputError("callout request has an invalid user_nkey")
     client, connect = request.client_info, request.connect_opts
-    certificate, _, wish = connect.auth_token.partition(";")
-    return Attempt(
-        server=server,
-        one_time=request.user_nkey,
+    certificate, _, room_filter = connect.auth_token.partition(";")
+    return LoginAttempt(
+        server_id=server_id,
+        ephemeral_nkey=request.user_nkey,
         cid=client.id,
         host=client.host,
         transport=f"{client.kind}/{client.type}",
@@ -131,12 +131,12 @@ def read_request(body: bytes, reply_to: str, keys: BusKeys, server: str, now: in
         certificate=certificate,
         nonce=client.nonce,
         signature=connect.sig,
-        wish=wish,
-        reply_to=reply_to,
+        room_filter=room_filter,
+        server_xkey=server_xkey,
     )
 
 
-def prove(attempt: Attempt, bus: str) -> str:
+def authenticate(attempt: LoginAttempt, bus: str) -> str:
     """Verify the attempt's credentials for `bus` and return the user.
 
     Raises:
@@ -147,84 +147,88 @@ def prove(attempt: Attempt, bus: str) -> str:
         raise SignatureInvalidError("only NATS clients may connect, over TCP or a WebSocket")
     if not attempt.nkey or not attempt.certificate or not attempt.signature or not attempt.nonce:
         raise SignatureMissingError("connect with the seed and the token from `unibus identity nats-seed`")
-    if not verify(attempt.nkey, attempt.nonce.encode(), _signature(attempt.signature)):
+    if not verify(attempt.nkey, attempt.nonce.encode(), _decode_signature(attempt.signature)):
         raise SignatureInvalidError("invalid signature over the server nonce")
     return verify_certificate(attempt.certificate, attempt.nkey, bus)
 
 
-def recall(attempt: Attempt, known: Connection) -> Attempt:
+def restore_login(attempt: LoginAttempt, connection: RegisteredConnection) -> LoginAttempt:
     """Restore the original login of an open connection that nats-server is reauthenticating.
 
     nats-server has discarded the nkey and token by then, but not the signature, which is verified again. If the client
     sent a second CONNECT, its new values must be ignored: nats-server before 2.12.8 lets it keep its subscriptions, and
     a later removal finds connections by their rooms.
     """
-    wish = ROOMS_PREFIX + ",".join(sorted(known.rooms or ()))
-    return replace(attempt, nkey=known.nkey, certificate=known.certificate, wish=wish, recalled=True)
+    room_filter = ROOMS_PREFIX + ",".join(sorted(connection.rooms or ()))
+    return replace(
+        attempt, nkey=connection.nkey, certificate=connection.certificate, room_filter=room_filter, is_reauth=True
+    )
 
 
-def wished_rooms(attempt: Attempt) -> tuple[str, ...] | None:
+def requested_rooms(attempt: LoginAttempt) -> tuple[str, ...] | None:
     """Return the rooms listed in the auth token (`;rooms=<id>,<id>`), or None for all rooms.
 
     Raises:
         InvalidInputError: The list is malformed.
     """
-    if not attempt.wish:
+    if not attempt.room_filter:
         return None
-    if not attempt.wish.startswith(ROOMS_PREFIX):
+    if not attempt.room_filter.startswith(ROOMS_PREFIX):
         raise InvalidInputError(f"the auth token must be <certificate> or <certificate>;{ROOMS_PREFIX}<id>,<id>")
-    listed = attempt.wish.removeprefix(ROOMS_PREFIX)
-    return tuple(dict.fromkeys(check_room_id(room) for room in listed.split(","))) if listed else ()
+    room_list = attempt.room_filter.removeprefix(ROOMS_PREFIX)
+    return tuple(dict.fromkeys(check_room_id(room) for room in room_list.split(","))) if room_list else ()
 
 
-def approval(attempt: Attempt, granted: Permissions, keys: BusKeys, now: int, until: int | None = None) -> str:
+def build_approval(
+    attempt: LoginAttempt, permissions: Permissions, keys: BrokerKeys, now: int, expires_at: int | None = None
+) -> str:
     """Build the response that admits a connection to the members' account until `expires_at` (Unix seconds)."""
     user = {
         "iat": now,
-        "sub": attempt.one_time,
-        "aud": MEMBERS,
-        "name": LOGIN,
-        "nats": {"type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1, **granted.claims()},
-        **({} if until is None else {"exp": until}),
+        "sub": attempt.ephemeral_nkey,
+        "aud": MEMBER_ACCOUNT,
+        "name": MEMBER_LOGIN,
+        "nats": {"type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1, **permissions.claims()},
+        **({} if expires_at is None else {"exp": expires_at}),
     }
-    return _answer(attempt, {"jwt": nats_jwt.sign(user, keys.issuer)}, keys, now)
+    return _sign_response(attempt, {"jwt": nats_jwt.sign(user, keys.issuer)}, keys, now)
 
 
-def refusal(attempt: Attempt, reason: str, keys: BusKeys, now: int) -> str:
+def build_rejection(attempt: LoginAttempt, reason: str, keys: BrokerKeys, now: int) -> str:
     """Build the response that rejects a connection. `reason` goes to the server's log, not to the client."""
-    return _answer(attempt, {"error": reason}, keys, now)
+    return _sign_response(attempt, {"error": reason}, keys, now)
 
 
-def seal(answer: str, reply_to: str, curve: PrivateKey, nonce: bytes) -> bytes:
+def encrypt_response(response: str, server_xkey: str, curve: PrivateKey, nonce: bytes) -> bytes:
     """Encrypt a response for the server's curve key. `nonce` is 24 fresh random bytes."""
-    return _SEALED + _box(curve, reply_to).encrypt(answer.encode(), nonce)
+    return _XKEY_PREFIX + _box(curve, server_xkey).encrypt(response.encode(), nonce)
 
 
-def _answer(attempt: Attempt, verdict: Mapping[str, object], keys: BusKeys, now: int) -> str:
-    nats = {"type": "authorization_response", "version": 2, **verdict}
-    claims = {"iat": now, "sub": attempt.one_time, "aud": attempt.server, "nats": nats}
+def _sign_response(attempt: LoginAttempt, result: Mapping[str, object], keys: BrokerKeys, now: int) -> str:
+    nats = {"type": "authorization_response", "version": 2, **result}
+    claims = {"iat": now, "sub": attempt.ephemeral_nkey, "aud": attempt.server_id, "nats": nats}
     return nats_jwt.sign(claims, keys.issuer)
 
 
-def _open(body: bytes, reply_to: str, curve: PrivateKey) -> bytes:
-    if not reply_to or not body.startswith(_SEALED):
+def _decrypt(body: bytes, server_xkey: str, curve: PrivateKey) -> bytes:
+    if not server_xkey or not body.startswith(_XKEY_PREFIX):
         raise InvalidInputError("callout request is not encrypted")
     try:
-        return _box(curve, reply_to).decrypt(body.removeprefix(_SEALED))
+        return _box(curve, server_xkey).decrypt(body.removeprefix(_XKEY_PREFIX))
     except (CryptoError, ValueError) as error:
         raise InvalidInputError("callout request is not encrypted for this daemon") from error
 
 
 @lru_cache(maxsize=4)
-def _box(curve: PrivateKey, reply_to: str) -> Box:
+def _box(curve: PrivateKey, server_xkey: str) -> Box:
     """Derive the shared key, which is constant while the server runs."""
-    return Box(curve, PublicKey(decode_public(reply_to, "X")))
+    return Box(curve, PublicKey(decode_public(server_xkey, "X")))
 
 
-def _signature(text: str) -> bytes:
+def _decode_signature(text: str) -> bytes:
     """Accept both base64 alphabets (RFC 4648), padded or not, because clients differ."""
-    plain = text.rstrip("=").replace("-", "+").replace("_", "/")
+    unpadded = text.rstrip("=").replace("-", "+").replace("_", "/")
     try:
-        return base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
+        return base64.b64decode(unpadded + "=" * (-len(unpadded) % 4), validate=True)
     except (binascii.Error, ValueError) as error:
         raise SignatureInvalidError("the signature is not base64") from error

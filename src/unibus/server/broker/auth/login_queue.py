@@ -11,10 +11,10 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-FAIR = 0.25
-LATE = 1.5
+MAX_FIFO_WAIT = 0.25
+MAX_WAIT = 1.5
 """Seconds after which a response would miss `config.AUTH_TIMEOUT`."""
-MOST = 20_000
+MAX_QUEUED_LOGINS = 20_000
 """Each queued login takes a few kilobytes."""
 
 
@@ -22,21 +22,21 @@ class LoginQueue(Generic[T]):
     """Waiting logins. Times are seconds of a monotonic clock."""
 
     def __init__(self) -> None:
-        self._waiting: deque[tuple[float, T]] = deque(maxlen=MOST)
+        self._entries: deque[tuple[float, T]] = deque(maxlen=MAX_QUEUED_LOGINS)
 
     def __len__(self) -> int:
-        return len(self._waiting)
+        return len(self._entries)
 
-    def join(self, one: T, now: float) -> None:
+    def put(self, login: T, now: float) -> None:
         """Add a login. If the queue is full, the oldest is dropped."""
-        self._waiting.append((now, one))
+        self._entries.append((now, login))
 
-    def next(self, now: float) -> T | None:
+    def pop(self, now: float) -> T | None:
         """Remove and return the next login, or None if the queue is empty."""
-        waiting = self._waiting
-        while waiting and waiting[0][0] < now - LATE:
-            waiting.popleft()
-        if not waiting:
+        entries = self._entries
+        while entries and entries[0][0] < now - MAX_WAIT:
+            entries.popleft()
+        if not entries:
             return None
-        _, one = waiting.popleft() if waiting[0][0] >= now - FAIR else waiting.pop()
-        return one
+        _, login = entries.popleft() if entries[0][0] >= now - MAX_FIFO_WAIT else entries.pop()
+        return login

@@ -11,27 +11,27 @@ from unibus.crypto.nkeys import SigningKey, verify
 from unibus.errors import InvalidInputError
 
 _HEADER = {"typ": "JWT", "alg": "ed25519-nkey"}
-_WRITTEN = b64u(dump_json(_HEADER))
+_ENCODED_HEADER = b64u(dump_json(_HEADER))
 
 
 def sign(claims: Mapping[str, object], issuer: SigningKey) -> str:
     """Return a token with `claims`, issued (`iss`) and signed by `issuer`."""
-    signed = f"{_WRITTEN}.{b64u(dump_json({**claims, 'iss': issuer.public}))}"
-    return f"{signed}.{b64u(issuer.sign(signed.encode()))}"
+    signing_input = f"{_ENCODED_HEADER}.{b64u(dump_json({**claims, 'iss': issuer.public}))}"
+    return f"{signing_input}.{b64u(issuer.sign(signing_input.encode()))}"
 
 
-def read(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
+def decode(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
     """Verify a token and return its claims.
 
     Raises:
         InvalidInputError: The token is malformed or not signed by `issuer`, an nkey of type `kind`.
     """
     try:
-        head, body, signature = token.split(b".")
+        header, body, signature = token.split(b".")
     except ValueError as error:
         raise InvalidInputError("invalid JWT: expected three parts") from error
-    _check_header(head)
-    if not verify(issuer, head + b"." + body, unb64u(signature, size=64), kind):
+    _check_header(header)
+    if not verify(issuer, header + b"." + body, unb64u(signature, size=64), kind):
         raise InvalidInputError("invalid JWT signature")
     claims = load_json(unb64u(body))
     if not isinstance(claims, dict) or claims.get("iss") != issuer:
@@ -40,6 +40,6 @@ def read(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
 
 
 @lru_cache(maxsize=4)
-def _check_header(head: bytes) -> None:
-    if load_json(unb64u(head)) != _HEADER:
+def _check_header(header: bytes) -> None:
+    if load_json(unb64u(header)) != _HEADER:
         raise InvalidInputError("unsupported JWT header: expected ed25519-nkey")

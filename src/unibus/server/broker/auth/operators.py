@@ -15,21 +15,21 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
-from unibus.server.broker.cluster_settings import REPLICAS, operators_subject
+from unibus.server.broker.settings.cluster import REPLICA_COUNTS, operators_subject
 from unibus.server.broker.system_connections import JETSTREAM_TIMEOUT, SystemConnections
-from unibus.server.services.interfaces import Scaled
+from unibus.server.services.interfaces import ScaleHook
 
-_INVALID, _UNAVAILABLE = 10052, 10008  # JetStream error codes that stock tools recognize
-_LISTS = frozenset({"STREAM.NAMES", "STREAM.LIST"})
-_OWN = "_nats."
+_ERR_INVALID_CONFIG, _ERR_UNAVAILABLE = 10052, 10008  # JetStream error codes that stock tools recognize
+_LIST_CALLS = frozenset({"STREAM.NAMES", "STREAM.LIST"})
+_SERVER_METADATA_PREFIX = "_nats."
 """nats-server adds this metadata itself; tools may echo or omit it."""
 
 
-class Refused(Exception):
+class OperatorRequestError(Exception):
     """An operator's request is not forwarded. The message is shown to the operator."""
 
 
-def passed_on(call: str, data: bytes) -> dict[str, object] | None:
+def sanitize_request(call: str, data: bytes) -> dict[str, object] | None:
     """Return the body to forward to the JetStream API `call`, or None for an empty one.
 
     The rest of `data` is dropped, because it could request a stream's subjects, which name members.
@@ -37,16 +37,16 @@ def passed_on(call: str, data: bytes) -> dict[str, object] | None:
     Raises:
         OperatorRequestError: The call is not allowed. This includes STREAM.UPDATE, which `validate_update` handles.
     """
-    if call in _LISTS:
-        offset = _object(data).get("offset") if data else None
+    if call in _LIST_CALLS:
+        offset = _parse_object(data).get("offset") if data else None
         return {"offset": offset} if type(offset) is int and offset > 0 else None
     kind, _, stream = call.rpartition(".")
     if call == "INFO" or (kind in {"STREAM.INFO", "STREAM.LEADER.STEPDOWN"} and stream):
         return None
-    raise Refused("operators may not use this API call")
+    raise OperatorRequestError("operators may not use this API call")
 
 
-def raised(found: Mapping[str, object], data: bytes) -> dict[str, object]:
+def validate_update(config: Mapping[str, object], data: bytes) -> dict[str, object]:
     """Return the stream's `config` with the replica count that `data` requests.
 
     Tools send every setting that they know. Settings that they omit stay unchanged.
@@ -54,103 +54,109 @@ def raised(found: Mapping[str, object], data: bytes) -> dict[str, object]:
     Raises:
         OperatorRequestError: The request changes another setting, or its replica count is invalid or lower.
     """
-    wanted = _object(data)
-    wanted.pop("pedantic", None)  # a request option, not a stream setting
-    replicas, now = wanted.pop("num_replicas", None), found.get("num_replicas", 1)
-    for name, value in wanted.items():
-        if value is not None and _plain(value) != _plain(found.get(name)):
-            raise Refused(f"cannot change {name}: operators may change only the replica count")
-    if replicas not in REPLICAS or type(replicas) is not int:
-        raise Refused(f"the replica count must be 1, 3 or 5, not {dump_json(replicas).decode()}")
-    if not isinstance(now, int) or replicas < now:
-        raise Refused(f"cannot lower the replica count from {now} to {replicas}")
-    return {**found, "num_replicas": replicas}
+    new_config = _parse_object(data)
+    new_config.pop("pedantic", None)  # a request option, not a stream setting
+    replicas, current_replicas = new_config.pop("num_replicas", None), config.get("num_replicas", 1)
+    for name, value in new_config.items():
+        if value is not None and _strip_defaults(value) != _strip_defaults(config.get(name)):
+            raise OperatorRequestError(f"cannot change {name}: operators may change only the replica count")
+    if replicas not in REPLICA_COUNTS or type(replicas) is not int:
+        raise OperatorRequestError(f"the replica count must be 1, 3 or 5, not {dump_json(replicas).decode()}")
+    if not isinstance(current_replicas, int) or replicas < current_replicas:
+        raise OperatorRequestError(f"cannot lower the replica count from {current_replicas} to {replicas}")
+    return {**config, "num_replicas": replicas}
 
 
-class OperatorTools:
+class OperatorProxy:
     """Serves the operators connected to one server. `node` is its name in a cluster, otherwise None."""
 
-    def __init__(self, links: SystemConnections, node: str | None, scaled: Scaled, log: FilteringBoundLogger) -> None:
-        self._links = links
+    def __init__(
+        self, conns: SystemConnections, node: str | None, on_scale: ScaleHook, log: FilteringBoundLogger
+    ) -> None:
+        self._conns = conns
         self._subject = operators_subject(node)
-        self._scaled = scaled
+        self._on_scale = on_scale
         self._log = log
 
-    async def open(self) -> None:
+    async def start(self) -> None:
         """Start handling requests, one at a time."""
-        await self._links.core.subscribe(self._subject, cb=self._asked)
+        await self._conns.core.subscribe(self._subject, cb=self._on_request)
 
-    async def _asked(self, message: Msg) -> None:
+    async def _on_request(self, message: Msg) -> None:
         call = message.subject.removeprefix(self._subject.removesuffix(">"))
         try:
-            answer = await self._answer(call, message)
-        except Refused as refused:
-            self._log.info("operator request rejected", call=call, reason=str(refused))
-            answer = _error(403, _INVALID, f"unibus: {refused}")
+            response = await self._handle(call, message)
+        except OperatorRequestError as rejection:
+            self._log.info("operator request rejected", call=call, reason=str(rejection))
+            response = _error(403, _ERR_INVALID_CONFIG, f"unibus: {rejection}")
         except (nats.errors.Error, OSError, TimeoutError, UnibusError) as error:
             self._log.warning("operator request failed", call=call, error=str(error))
-            answer = _error(503, _UNAVAILABLE, "JetStream system temporarily unavailable")
+            response = _error(503, _ERR_UNAVAILABLE, "JetStream system temporarily unavailable")
         if message.reply:
             with contextlib.suppress(nats.errors.Error):  # the supervisor reports a broken connection
-                await message.respond(answer)
+                await message.respond(response)
 
-    async def _answer(self, call: str, message: Msg) -> bytes:
+    async def _handle(self, call: str, message: Msg) -> bytes:
         kind, _, stream = call.rpartition(".")
         if kind != "STREAM.UPDATE" or not stream:
-            return await self._ask(call, passed_on(call, message.data))
-        noted: object = None
+            return await self._forward(call, sanitize_request(call, message.data))
+        audited_replicas: object = None
         while True:
-            told = await self._ask(f"STREAM.INFO.{stream}", None)
-            match json.loads(told):
-                case {"config": dict(found)}:
-                    wanted = raised(found, message.data)
+            info = await self._forward(f"STREAM.INFO.{stream}", None)
+            match json.loads(info):
+                case {"config": dict(config)}:
+                    new_config = validate_update(config, message.data)
                 case _:
-                    return told  # JetStream's error: no such stream, or no leader
-            replicas = wanted["num_replicas"]
-            if replicas in {noted, found.get("num_replicas")}:
-                return await self._ask(call, wanted)
+                    return info  # JetStream's error: no such stream, or no leader
+            replicas = new_config["num_replicas"]
+            if replicas in {audited_replicas, config.get("num_replicas")}:
+                return await self._forward(call, new_config)
             # Audit first, because the store may reject writes while it is being replicated. Then read the configuration
             # again.
-            await self._note(message, stream, int(str(replicas)))
-            noted = replicas
+            await self._audit(message, stream, int(str(replicas)))
+            audited_replicas = replicas
 
-    async def _note(self, message: Msg, stream: str, replicas: int) -> None:
-        operator, host = _who(message)
+    async def _audit(self, message: Msg, stream: str, replicas: int) -> None:
+        operator, host = _requester(message)
         self._log.info("operator requested more replicas", stream=stream, replicas=replicas)
         try:
-            await self._scaled(operator, host, stream, replicas)
+            await self._on_scale(operator, host, stream, replicas)
         except StorageUnavailableError:  # another stream may be scaling up right now
-            await self._scaled(operator, host, stream, replicas)
+            await self._on_scale(operator, host, stream, replicas)
 
-    async def _ask(self, call: str, body: dict[str, object] | None) -> bytes:
+    async def _forward(self, call: str, body: dict[str, object] | None) -> bytes:
         data = b"" if body is None else dump_json(body)
-        return (await self._links.core.request(f"$JS.API.{call}", data, timeout=JETSTREAM_TIMEOUT)).data
+        return (await self._conns.core.request(f"$JS.API.{call}", data, timeout=JETSTREAM_TIMEOUT)).data
 
 
-def _object(data: bytes) -> dict[str, object]:
+def _parse_object(data: bytes) -> dict[str, object]:
     try:
-        found = load_json(data)
+        body = load_json(data)
     except InvalidInputError as error:
-        raise Refused("the request is not a JSON object") from error
-    if not isinstance(found, dict):
-        raise Refused("the request is not a JSON object")
-    return found
+        raise OperatorRequestError("the request is not a JSON object") from error
+    if not isinstance(body, dict):
+        raise OperatorRequestError("the request is not a JSON object")
+    return body
 
 
-def _plain(value: object) -> object:
+def _strip_defaults(value: object) -> object:
     """Drop default values, which tools send and JetStream omits."""
     if isinstance(value, Mapping):
-        value = {name: one for name, said in value.items() if not name.startswith(_OWN) and (one := _plain(said))}
+        value = {
+            name: stripped
+            for name, item in value.items()
+            if not name.startswith(_SERVER_METADATA_PREFIX) and (stripped := _strip_defaults(item))
+        }
     return value or None
 
 
-def _who(message: Msg) -> tuple[str, str]:
+def _requester(message: Msg) -> tuple[str, str]:
     """Return the operator and address from a header that nats-server overwrites, so clients cannot forge it."""
     match json.loads((message.headers or {}).get("Nats-Request-Info", "null")):
         case {"user": str(user), "host": str(host)}:
             return user, host
-        case told:
-            raise BrokerUnavailableError(f"nats-server did not identify the requester: {told}")
+        case info:
+            raise BrokerUnavailableError(f"nats-server did not identify the requester: {info}")
 
 
 def _error(status: int, code: int, description: str) -> bytes:

@@ -6,7 +6,7 @@ An allow list must never be empty, because nats-server treats that as "allow eve
 from dataclasses import dataclass
 
 from unibus.model import subjects
-from unibus.server.broker.cluster_settings import node_local
+from unibus.server.broker.settings.cluster import node_local
 from unibus.server.services.interfaces import Grants
 
 
@@ -22,11 +22,11 @@ class Permissions:
         return {"pub": _rule(self.publish), "sub": _rule(self.subscribe)}
 
 
-EVERYTHING = Permissions(publish=(">",), subscribe=(">",))
+ALLOW_ALL = Permissions(publish=(">",), subscribe=(">",))
 """For the `warn` and `off` modes: all subjects of the members' account, which has no JetStream."""
 
 
-def permissions(grants: Grants, node: str | None = None) -> Permissions:
+def permissions_for(grants: Grants, node: str | None = None) -> Permissions:
     """Return a member's permissions: its own sender subjects, requests, replies, deliveries and announcements.
 
     All readers of a room receive its broadcast signals. A direct signal reaches only its recipient, who needs write

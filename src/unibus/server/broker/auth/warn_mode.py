@@ -8,60 +8,66 @@ import asyncio
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError, UnibusError
-from unibus.server.broker.auth.permissions import permissions
-from unibus.server.broker.connections.registry import Registry
-from unibus.server.broker.process.connz import Connection, ask_connections
+from unibus.server.broker.auth.permissions import permissions_for
+from unibus.server.broker.connections.registry import ConnectionRegistry
+from unibus.server.broker.process.connz import ConnzEntry, fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.services.interfaces import BusPolicy
+from unibus.server.services.interfaces import AccessPolicy
 
-EVERY = 2.0  # seconds
-PAGE = 256
+POLL_INTERVAL = 2.0  # seconds
+PAGE_SIZE = 256
 
 
-def covers(allowed: str, wanted: str) -> bool:
+def covers(allowed: str, subject: str) -> bool:
     """Return whether `allowed` matches everything that `subject` does, given the NATS wildcards `*` and `>`."""
-    have, want = allowed.split("."), wanted.split(".")
-    for index, part in enumerate(have):
-        if part == ">":
-            return len(want) > index
-        if index >= len(want) or want[index] == ">" or part not in {"*", want[index]}:
+    allowed_tokens, tokens = allowed.split("."), subject.split(".")
+    for index, token in enumerate(allowed_tokens):
+        if token == ">":
+            return len(tokens) > index
+        if index >= len(tokens) or tokens[index] == ">" or token not in {"*", tokens[index]}:
             return False
-    return len(have) == len(want)
+    return len(allowed_tokens) == len(tokens)
 
 
 async def watch_subscriptions(
-    links: SystemConnections, server: str, registry: Registry, policy: BusPolicy, log: FilteringBoundLogger
+    conns: SystemConnections,
+    server_id: str,
+    registry: ConnectionRegistry,
+    policy: AccessPolicy,
+    log: FilteringBoundLogger,
 ) -> None:
     """Log each subscription that `enforce` mode would reject, until cancelled."""
-    told: set[tuple[int, str]] = set()
+    previous: set[tuple[int, str]] = set()
     while True:
         try:
-            found = await _connections(links, server)
+            connections = await _fetch_all_connections(conns, server_id)
         except BrokerUnavailableError:
-            found = []  # the supervisor handles an unresponsive server
-        for connection in found:
-            known = registry.known(connection.cid)
-            if known is None:
+            connections = []  # the supervisor handles an unresponsive server
+        for connection in connections:
+            entry = registry.get(connection.cid)
+            if entry is None:
                 continue
-            for subject in await _refused(known.user, connection.subscriptions_list, policy):
-                if (connection.cid, subject) not in told:
-                    log.warning("enforce mode would reject this subscription", user=known.user, subject=subject)
-        told = {(connection.cid, subject) for connection in found for subject in connection.subscriptions_list}
-        await asyncio.sleep(EVERY)
+            for subject in await _forbidden_subjects(entry.user, connection.subscriptions_list, policy):
+                if (connection.cid, subject) not in previous:
+                    log.warning("enforce mode would reject this subscription", user=entry.user, subject=subject)
+        previous = {
+            (connection.cid, subject) for connection in connections for subject in connection.subscriptions_list
+        }
+        await asyncio.sleep(POLL_INTERVAL)
 
 
-async def _refused(user: str, subscribed: list[str], policy: BusPolicy) -> list[str]:
+async def _forbidden_subjects(user: str, subjects: list[str], policy: AccessPolicy) -> list[str]:
     try:
-        allowed = permissions(await policy.admit(user, None)).subscribe
+        allowed = permissions_for(await policy.authorize_connection(user, None)).subscribe
     except UnibusError:
         return []  # the login itself would be rejected, which is already logged
-    return [subject for subject in subscribed if not any(covers(one, subject) for one in allowed)]
+    return [subject for subject in subjects if not any(covers(pattern, subject) for pattern in allowed)]
 
 
-async def _connections(links: SystemConnections, server: str) -> list[Connection]:
-    found: list[Connection] = []
+async def _fetch_all_connections(conns: SystemConnections, server_id: str) -> list[ConnzEntry]:
+    connections: list[ConnzEntry] = []
     while True:
-        page = await ask_connections(links, server, subscriptions=True, limit=PAGE, offset=len(found))
-        found += page.connections
-        if not page.connections or len(found) >= page.total:
-            return found
+        page = await fetch_connections(conns, server_id, subscriptions=True, limit=PAGE_SIZE, offset=len(connections))
+        connections += page.connections
+        if not page.connections or len(connections) >= page.total:
+            return connections

@@ -10,28 +10,28 @@ from collections.abc import Callable
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
-from unibus.model.health import ClusterStatus
+from unibus.model.api.health import ClusterStatus
 from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
-from unibus.server.broker.cluster_settings import Cluster
-from unibus.server.broker.consumers.listing import end_orphans
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.process.posture import Posture, leading
+from unibus.server.broker.consumers.listing import delete_orphans
+from unibus.server.broker.process.posture import ServerPosture, fetch_leader
+from unibus.server.broker.settings.cluster import ClusterOptions
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.loss import Marker
-from unibus.server.broker.stream.replicas import Copies, read_copies
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.broker.stream.replicas import ReplicationState, replication_state
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-RECORDS = "KV_unibus"
+RECORDS_STREAM = "KV_unibus"
 """Backs the KV bucket of records. The store creates it."""
-BLOBS = "OBJ_unibus-blobs"
+BLOBS_STREAM = "OBJ_unibus-blobs"
 """Backs the object store of blobs. The store creates it for the first blob."""
-EVERY = 1.0
-_ANSWER_WITHIN = 2.0
+POLL_INTERVAL = 1.0
+_STREAM_INFO_TIMEOUT = 2.0
 
 
-class ClusterWatch:
+class ClusterMonitor:
     """The latest known state of the cluster.
 
     Attributes:
@@ -42,25 +42,25 @@ class ClusterWatch:
 
     def __init__(
         self,
-        links: SystemConnections,
+        conns: SystemConnections,
         options: BrokerOptions,
-        cluster: Cluster,
-        marker: Marker,
+        cluster: ClusterOptions,
+        loss_detector: LossDetector,
         log: FilteringBoundLogger,
     ) -> None:
-        self._links = links
-        self._marker = marker
+        self._conns = conns
+        self._loss_detector = loss_detector
         self._cluster = cluster
         self._options = options
         self._log = log
-        self._made = self._marked = False
-        self._swept: frozenset[str] = frozenset()
-        self._sweeping: asyncio.Task[None] | None = None
+        self._stream_created = self._loss_checked = False
+        self._servers_at_last_cleanup: frozenset[str] = frozenset()
+        self._cleanup_task: asyncio.Task[None] | None = None
         self.reason = "waiting for the cluster"
-        self.view: ClusterStatus | None = None
+        self.status: ClusterStatus | None = None
         self.peers: tuple[str, ...] = ()
 
-    async def look(self, posture: Posture, on_deleted: Callable[[str], None]) -> None:
+    async def poll(self, posture: ServerPosture, on_deleted: Callable[[str], None]) -> None:
         """Refresh the state, and delete orphaned consumers if the set of servers has changed.
 
         Args:
@@ -73,57 +73,67 @@ class ClusterWatch:
         routes = posture.routes
         if routes is None:
             raise BrokerUnavailableError("nats-server is configured for a cluster but is running standalone")
-        peers = view.read_peers(await self._links.server(f"{posture.server}.ROUTEZ"))
-        streams: dict[str, Copies] = {}
-        reason = view.hindrance(routes, peers, len(self._cluster.peers) + 1)
+        peers = view.parse_peers(await self._conns.request_server(f"{posture.server_id}.ROUTEZ"))
+        streams: dict[str, ReplicationState] = {}
+        reason = view.quorum_problem(routes, peers, len(self._cluster.peers) + 1)
         try:
             if not reason:
-                streams = await self._streams()
-                reason = view.unkept(streams.get(STREAM))
+                streams = await self._fetch_streams()
+                reason = view.stream_problem(streams.get(STREAM))
             if not reason:
-                await (self._marker.note if self._marked else self._marker.begin)(self._links)
-                self._marked = True
+                await (self._loss_detector.update if self._loss_checked else self._loss_detector.check_at_start)(
+                    self._conns
+                )
+                self._loss_checked = True
         except BrokerUnavailableError as error:
             reason = f"waiting for the cluster: {error.message}"
-        self._note(reason)
-        self.view = view.shown(routes, peers, streams)
+        self._set_reason(reason)
+        self.status = view.build_status(routes, peers, streams)
         self.peers = tuple(peer.name for peer in peers)
-        alive = frozenset((posture.server, *(peer.server for peer in peers)))
-        if not self.reason and alive != self._swept and (self._sweeping is None or self._sweeping.done()):
-            self._sweeping = asyncio.create_task(self._sweep(alive, routes.leader, on_deleted), name="orphan cleanup")
+        live_servers = frozenset((posture.server_id, *(peer.server for peer in peers)))
+        if (
+            not self.reason
+            and live_servers != self._servers_at_last_cleanup
+            and (self._cleanup_task is None or self._cleanup_task.done())
+        ):
+            self._cleanup_task = asyncio.create_task(
+                self._delete_orphans(live_servers, routes.leader, on_deleted), name="orphan cleanup"
+            )
 
     async def close(self) -> None:
         """Cancel the cleanup of orphaned consumers."""
-        await end_tasks(self._sweeping)
+        await cancel_tasks(self._cleanup_task)
 
-    async def _streams(self) -> dict[str, Copies]:
-        if not self._made:
+    async def _fetch_streams(self) -> dict[str, ReplicationState]:
+        if not self._stream_created:
             options = self._options
-            await rooms_stream.ensure(self._links, options.max_payload, self._cluster.replicas, bounded=options.records)
-            self._made = True
-        found = {}
-        for name in (STREAM, RECORDS, BLOBS):
-            info = await self._links.js.with_timeout(_ANSWER_WITHIN).stream_info(name)
+            await rooms_stream.ensure(self._conns, options.max_payload, self._cluster.replicas, bounded=options.records)
+            self._stream_created = True
+        streams = {}
+        for name in (STREAM, RECORDS_STREAM, BLOBS_STREAM):
+            info = await self._conns.js.with_timeout(_STREAM_INFO_TIMEOUT).stream_info(name)
             if info is not None:
-                found[name] = read_copies(info)
-        return found
+                streams[name] = replication_state(info)
+        return streams
 
-    async def _sweep(self, alive: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]) -> None:
+    async def _delete_orphans(
+        self, live_servers: frozenset[str], leader: str | None, on_deleted: Callable[[str], None]
+    ) -> None:
         try:
-            ended = await end_orphans(self._links, alive)
-            if await leading(self._links, self._options.node) != leader:
+            deleted_names = await delete_orphans(self._conns, live_servers)
+            if await fetch_leader(self._conns, self._options.node) != leader:
                 return  # without a leader, a server lists only its own consumers
         except BrokerUnavailableError as error:
             self._log.info("cannot delete orphaned consumers yet", reason=error.message)
             return
-        self._swept = alive
-        for token in ended:
+        self._servers_at_last_cleanup = live_servers
+        for token in deleted_names:
             on_deleted(token)
-        if ended:
-            self._log.info("deleted orphaned consumers", count=len(ended))
+        if deleted_names:
+            self._log.info("deleted orphaned consumers", count=len(deleted_names))
 
-    def _note(self, reason: str) -> None:
+    def _set_reason(self, reason: str) -> None:
         if reason != self.reason:
-            say = self._log.warning if reason else self._log.info
-            say("cluster unavailable" if reason else "cluster available", reason=reason or None)
+            log = self._log.warning if reason else self._log.info
+            log("cluster unavailable" if reason else "cluster available", reason=reason or None)
         self.reason = reason

@@ -14,155 +14,160 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.consumers.listing import deliveries_of, end_deliveries
+from unibus.server.broker.consumers.listing import delete_consumers, list_revoked
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.broker.workers import Workers
-from unibus.server.services.interfaces import Taken
-from unibus.tasks import end_tasks
+from unibus.server.broker.workers import WorkerPool
+from unibus.server.services.interfaces import RevokedAccess
+from unibus.tasks import cancel_tasks
 
-WITHIN = 3.0
+CONFIRM_TIMEOUT = 3.0
 """Seconds that a peer has to apply a record. After four seconds the client would fail over."""
-END_WITHIN = 0.5
+DELETE_TIMEOUT = 0.5
 """Extra seconds to delete the consumers of unresponsive nodes. After that, deletion continues in the background."""
-UNREACHED = 1.0
+NO_RESPONDERS_TIMEOUT = 1.0
 """Seconds to retry a daemon that is not subscribed: it has stopped, or receives records in another way."""
-_LATE = 0.5
+_LISTING_DELAY = 0.5
 """Seconds before consumers are listed while peers are still pending. Listing takes four seconds if a server hangs."""
-_AGAIN = 0.1
-_MOST_AT_ONCE = 1000
+_RETRY_INTERVAL = 0.1
+_MAX_CONCURRENT_REQUESTS = 1000
 
-UntilFollowed = Callable[[str, int], Awaitable[None]]
+WaitApplied = Callable[[str, int], Awaitable[None]]
 """Waits until the record at this position of a log has taken effect on this node."""
 
 
-def subject(node: str) -> str:
+def confirmation_subject(node: str) -> str:
     """Return the subject in CORE on which the daemon of `node` receives confirmation requests."""
     return f"effect.{node}"
 
 
-class Peers:
+class PeerConfirmations:
     """Requests and gives confirmations for `node`. `live_nodes` returns the nodes with a recent heartbeat."""
 
     def __init__(
-        self, node: str, alive: Callable[[], Collection[str]], followed: UntilFollowed, log: FilteringBoundLogger
+        self, node: str, live_nodes: Callable[[], Collection[str]], wait_applied: WaitApplied, log: FilteringBoundLogger
     ) -> None:
         self._node = node
-        self._alive = alive
-        self._followed = followed
+        self._live_nodes = live_nodes
+        self._wait_applied = wait_applied
         self._log = log
-        self._links: SystemConnections | None = None
-        self._silent: dict[str, asyncio.Task[None]] = {}
-        self._ending: set[asyncio.Task[None]] = set()
+        self._conns: SystemConnections | None = None
+        self._unresponsive: dict[str, asyncio.Task[None]] = {}
+        self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
-    async def listen(self, links: SystemConnections) -> Callable[[], Awaitable[None]]:
+    async def listen(self, conns: SystemConnections) -> Callable[[], Awaitable[None]]:
         """Start exchanging confirmations, and return a function that stops it."""
-        answering = Workers("removal confirmation", _MOST_AT_ONCE, self._log)
+        workers = WorkerPool("removal confirmation", _MAX_CONCURRENT_REQUESTS, self._log)
 
-        async def asked(message: Msg) -> None:
-            if not answering.full:
-                answering.run(self._answer(message))
+        async def on_request(message: Msg) -> None:
+            if not workers.full:
+                workers.run(self._respond(message))
 
         async def close() -> None:
-            self._links = None
-            await end_tasks(*self._silent.values(), *self._ending)
-            self._silent.clear()
-            await answering.close()
+            self._conns = None
+            await cancel_tasks(*self._unresponsive.values(), *self._cleanup_tasks)
+            self._unresponsive.clear()
+            await workers.close()
 
-        await links.core.subscribe(subject(self._node), cb=asked)
-        await links.core.flush()
-        self._links = links
+        await conns.core.subscribe(confirmation_subject(self._node), cb=on_request)
+        await conns.core.flush()
+        self._conns = conns
         return close
 
-    async def took_effect(self, log: str, position: int, taken: Collection[Taken]) -> None:
+    async def wait_confirmed(self, log: str, position: int, revocations: Collection[RevokedAccess]) -> None:
         """Wait until all live peers have applied a record. A peer that times out is skipped until it responds."""
-        links = self._links
-        others = set(self._alive()) - {self._node}
-        if links is None or not others:
+        conns = self._conns
+        peers = set(self._live_nodes()) - {self._node}
+        if conns is None or not peers:
             return
         body = dump_json({"log": log, "position": position})
-        known = self._silent.keys() & others
-        asking = [
-            asyncio.create_task(self._ask(links, node, body), name="removal confirmation") for node in others - known
+        unresponsive = self._unresponsive.keys() & peers
+        requests = [
+            asyncio.create_task(self._confirm(conns, node, body), name="removal confirmation")
+            for node in peers - unresponsive
         ]
-        ending = asyncio.create_task(self._end_of_silent(links, others, taken, asking), name="peer consumer cleanup")
-        self._ending.add(ending)
-        ending.add_done_callback(self._ending.discard)
-        if asking:
-            await asyncio.wait(asking)
-        if self._silent.keys() & others:
-            await asyncio.wait([ending], timeout=END_WITHIN)
+        cleanup = asyncio.create_task(
+            self._delete_unconfirmed_consumers(conns, peers, revocations, requests), name="peer consumer cleanup"
+        )
+        self._cleanup_tasks.add(cleanup)
+        cleanup.add_done_callback(self._cleanup_tasks.discard)
+        if requests:
+            await asyncio.wait(requests)
+        if self._unresponsive.keys() & peers:
+            await asyncio.wait([cleanup], timeout=DELETE_TIMEOUT)
         else:
-            await end_tasks(ending)
+            await cancel_tasks(cleanup)
 
-    async def _end_of_silent(
+    async def _delete_unconfirmed_consumers(
         self,
-        links: SystemConnections,
-        others: Collection[str],
-        taken: Collection[Taken],
-        asking: Collection[asyncio.Task[None]],
+        conns: SystemConnections,
+        peers: Collection[str],
+        revocations: Collection[RevokedAccess],
+        requests: Collection[asyncio.Task[None]],
     ) -> None:
         try:
-            if asking and not self._silent.keys() & others:
-                await asyncio.sleep(_LATE)
-            found = await deliveries_of(links, taken)
-            if asking:
-                await asyncio.wait(asking)
-            if found and self._silent.keys() & others:
-                await end_deliveries(links, found)
+            if requests and not self._unresponsive.keys() & peers:
+                await asyncio.sleep(_LISTING_DELAY)
+            names = await list_revoked(conns, revocations)
+            if requests:
+                await asyncio.wait(requests)
+            if names and self._unresponsive.keys() & peers:
+                await delete_consumers(conns, names)
         except BrokerUnavailableError as error:
             self._log.warning("cannot delete the consumers of unresponsive nodes", reason=error.message)
 
-    async def _ask(self, links: SystemConnections, node: str, body: bytes) -> None:
+    async def _confirm(self, conns: SystemConnections, node: str, body: bytes) -> None:
         """Wait until `node` has confirmed or is marked unresponsive."""
         try:
-            await _request(links, node, body)
+            await _request(conns, node, body)
         except (TimeoutError, nats.errors.NoRespondersError):
-            if node not in self._silent:
+            if node not in self._unresponsive:
                 self._log.warning("node did not confirm a removal", node=node)
-                self._silent[node] = asyncio.create_task(
-                    self._win_back(links, node, body), name="removal confirmation retry"
+                self._unresponsive[node] = asyncio.create_task(
+                    self._retry_unresponsive(conns, node, body), name="removal confirmation retry"
                 )
         except nats.errors.Error as error:
             self._log.warning("cannot request removal confirmation", reason=str(error))
 
-    async def _win_back(self, links: SystemConnections, node: str, body: bytes) -> None:
+    async def _retry_unresponsive(self, conns: SystemConnections, node: str, body: bytes) -> None:
         """Retry until `node` responds or its heartbeats stop."""
         try:
-            while node in self._alive():
+            while node in self._live_nodes():
                 try:
-                    await _request(links, node, body)
+                    await _request(conns, node, body)
                     break
                 except (TimeoutError, nats.errors.NoRespondersError):
                     continue
         except nats.errors.Error as error:
             self._log.warning("stopped retrying unresponsive node", node=node, reason=str(error))
         finally:
-            self._silent.pop(node, None)
+            self._unresponsive.pop(node, None)
 
-    async def _answer(self, message: Msg) -> None:
-        told = json.loads(message.data)
+    async def _respond(self, message: Msg) -> None:
+        request = json.loads(message.data)
         try:
-            async with asyncio.timeout(WITHIN):
-                await self._followed(told["log"], told["position"])
+            async with asyncio.timeout(CONFIRM_TIMEOUT):
+                await self._wait_applied(request["log"], request["position"])
             await message.respond(b"{}")
         except (TimeoutError, nats.errors.Error) as error:
-            self._log.warning("cannot confirm a removal yet", log=told["log"], error=repr(error))
+            self._log.warning("cannot confirm a removal yet", log=request["log"], error=repr(error))
 
 
-async def _request(links: SystemConnections, node: str, body: bytes) -> None:
+async def _request(conns: SystemConnections, node: str, body: bytes) -> None:
     loop = asyncio.get_running_loop()
-    began = loop.time()
+    started_at = loop.time()
     while True:
-        left = began + WITHIN - loop.time()
+        remaining = started_at + CONFIRM_TIMEOUT - loop.time()
         try:
             # Leave time for a second attempt, because a broken route loses the messages in flight.
-            await links.core.request(subject(node), body, timeout=max(_AGAIN, min(left, WITHIN / 2)))
+            await conns.core.request(
+                confirmation_subject(node), body, timeout=max(_RETRY_INTERVAL, min(remaining, CONFIRM_TIMEOUT / 2))
+            )
         except nats.errors.NoRespondersError:
-            if loop.time() - began > UNREACHED:
+            if loop.time() - started_at > NO_RESPONDERS_TIMEOUT:
                 raise
-            await asyncio.sleep(_AGAIN)
+            await asyncio.sleep(_RETRY_INTERVAL)
         except nats.errors.TimeoutError:
-            if loop.time() - began > WITHIN - _AGAIN:
+            if loop.time() - started_at > CONFIRM_TIMEOUT - _RETRY_INTERVAL:
                 raise
         else:
             return

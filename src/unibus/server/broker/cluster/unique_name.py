@@ -27,17 +27,17 @@ class Route(BaseModel):
     in_msgs: int
 
 
-class _Routes(BaseModel):
+class _Routez(BaseModel):
     routes: list[Route] = []
 
 
 def older_duplicates(routes: Sequence[Route], server_id: str, name: str) -> list[Route]:
     """Select a peer's routes to other servers called `name` that connected before `server_id` did."""
-    own = [route.rid for route in routes if route.remote_id == server_id]
-    return [route for route in routes if route.remote_name == name and all(route.rid < rid for rid in own)]
+    own_route_ids = [route.rid for route in routes if route.remote_id == server_id]
+    return [route for route in routes if route.remote_name == name and all(route.rid < rid for rid in own_route_ids)]
 
 
-async def ensure_unique_name(links: SystemConnections, server_id: str, name: str) -> None:
+async def ensure_unique_name(conns: SystemConnections, server_id: str, name: str) -> None:
     """Wait until the connected peers confirm that no other server had this name first.
 
     Args:
@@ -52,10 +52,10 @@ async def ensure_unique_name(links: SystemConnections, server_id: str, name: str
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         with contextlib.suppress(BrokerUnavailableError):  # a peer is slow or has just left: retry
-            peers = {route.remote_id for route in await _read_routes(links, server_id)}
+            peers = {route.remote_id for route in await _read_routes(conns, server_id)}
             unique = bool(peers)
             for peer in peers:
-                for route in older_duplicates(await _read_routes(links, peer), server_id, name):
+                for route in older_duplicates(await _read_routes(conns, peer), server_id, name):
                     unique = False
                     message_counts[peer, route.rid].add(route.in_msgs)
             if unique:
@@ -64,5 +64,5 @@ async def ensure_unique_name(links: SystemConnections, server_id: str, name: str
             raise StartupError(f"the cluster has a node called {name} already: choose another name with --node-name")
 
 
-async def _read_routes(links: SystemConnections, server_id: str) -> list[Route]:
-    return (await links.described(_Routes, f"{server_id}.ROUTEZ")).routes
+async def _read_routes(conns: SystemConnections, server_id: str) -> list[Route]:
+    return (await conns.query(_Routez, f"{server_id}.ROUTEZ")).routes

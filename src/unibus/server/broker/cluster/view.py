@@ -6,10 +6,10 @@ from dataclasses import asdict, dataclass
 from pydantic import BaseModel, ValidationError
 
 from unibus.errors import BrokerUnavailableError
-from unibus.model.health import ClusterStatus, RouteStatus, StreamStatus
+from unibus.model.api.health import ClusterStatus, RouteStatus, StreamStatus
 from unibus.model.subjects import STREAM
-from unibus.server.broker.process.posture import Routes
-from unibus.server.broker.stream.replicas import Copies
+from unibus.server.broker.process.posture import ClusterPosture
+from unibus.server.broker.stream.replicas import ReplicationState
 
 
 class _Route(BaseModel):
@@ -22,12 +22,12 @@ class _RouteList(BaseModel):
     routes: list[_Route] = []
 
 
-class _RouteAnswer(BaseModel):
+class _RoutezResponse(BaseModel):
     data: _RouteList
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class RoutePeer:
     """A connected server, with its id (`N…`) in `server` and the measured round-trip time in `rtt`."""
 
     name: str
@@ -35,32 +35,32 @@ class Peer:
     rtt: str
 
 
-def read_peers(answer: Mapping[str, object]) -> tuple[Peer, ...]:
+def parse_peers(response: Mapping[str, object]) -> tuple[RoutePeer, ...]:
     """Return the servers in a ROUTEZ response.
 
     Raises:
         BrokerUnavailableError: The response is malformed.
     """
     try:
-        routes = _RouteAnswer.model_validate(answer).data.routes
+        routes = _RoutezResponse.model_validate(response).data.routes
     except ValidationError as error:
         raise BrokerUnavailableError("invalid ROUTEZ response from nats-server") from error
-    found = {route.remote_name: Peer(route.remote_name, route.remote_id, route.rtt) for route in routes}
-    return tuple(found[name] for name in sorted(found))
+    peers = {route.remote_name: RoutePeer(route.remote_name, route.remote_id, route.rtt) for route in routes}
+    return tuple(peers[name] for name in sorted(peers))
 
 
-def hindrance(routes: Routes, peers: Sequence[Peer], known: int) -> str:
+def quorum_problem(routes: ClusterPosture, peers: Sequence[RoutePeer], configured_size: int) -> str:
     """Return why the cluster has no quorum, or "" if it has one. `configured_size` includes this server."""
-    size, there = max(routes.size, known), len(peers) + 1
+    size, online = max(routes.size, configured_size), len(peers) + 1
     # An isolated leader takes seconds to step down, but its routes close sooner.
-    if there < size // 2 + 1:
-        return f"waiting for the cluster: {there} of {size} nodes"
+    if online < size // 2 + 1:
+        return f"waiting for the cluster: {online} of {size} nodes"
     if routes.leader is None:
         return f"waiting for the cluster: its {size} nodes are electing a leader"
     return ""
 
 
-def unkept(messages: Copies | None) -> str:
+def stream_problem(messages: ReplicationState | None) -> str:
     """Return why messages cannot be stored, or "" if they can. `messages` is None if there is no stream."""
     if messages is None:
         return "waiting for the cluster: the message stream does not exist yet"
@@ -69,16 +69,18 @@ def unkept(messages: Copies | None) -> str:
     return ""
 
 
-def shown(routes: Routes, peers: Sequence[Peer], streams: Mapping[str, Copies]) -> ClusterStatus:
+def build_status(
+    routes: ClusterPosture, peers: Sequence[RoutePeer], streams: Mapping[str, ReplicationState]
+) -> ClusterStatus:
     """Build the cluster's part of `/healthz`. If JetStream described no `streams`, there is no quorum."""
     return ClusterStatus(
         name=routes.cluster,
         size=routes.size,
         leader=routes.leader,
-        quorum=bool(streams) and all(copies.quorum for copies in streams.values()),
-        ha=STREAM in streams and all(copies.replicas >= 3 for copies in streams.values()),
+        quorum=bool(streams) and all(state.quorum for state in streams.values()),
+        ha=STREAM in streams and all(state.replicas >= 3 for state in streams.values()),
         route_tls=routes.tls,
-        route_tls_not_after=routes.tls_until,
+        route_tls_not_after=routes.tls_not_after,
         peers=[RouteStatus(**asdict(peer)) for peer in peers],
-        streams={name: StreamStatus(**asdict(copies), quorum=copies.quorum) for name, copies in streams.items()},
+        streams={name: StreamStatus(**asdict(state), quorum=state.quorum) for name, state in streams.items()},
     )

@@ -9,16 +9,16 @@ from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.records import Record
 
 
-def announcements(
+def build_announcements(
     users: Iterable[str], record: Record, sealed: Mapping[str, bytes], *, private: bool
 ) -> Iterator[tuple[str, bytes]]:
     """Yield each user with the JSON that announces the log's new head.
 
     On a `private` bus it includes the record and the user's sealed key, so that users do not all fetch them at once.
     """
-    told: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
+    event: dict[str, object] = {"log": record.log, "sequence": record.sequence, "hash": record.head.hash}
     if private and not record.padded:  # padding would let a signer send 64 KB to thousands of users
-        told["record"] = record.raw.decode("ascii")
-    body = dump_json(told)
+        event["record"] = record.raw.decode("ascii")
+    body = dump_json(event)
     for user in users:
-        yield user, dump_json(told | {"sealed": b64u(sealed[user])}) if private and user in sealed else body
+        yield user, dump_json(event | {"sealed": b64u(sealed[user])}) if private and user in sealed else body

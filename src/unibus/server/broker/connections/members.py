@@ -14,14 +14,14 @@ from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError, RateLimitedError, UnibusError
-from unibus.server.broker.connections.registry import Registry
-from unibus.server.broker.connections.traffic import Pace, Received
+from unibus.server.broker.connections.registry import ConnectionRegistry
+from unibus.server.broker.connections.traffic import TrafficCounters, TrafficLimiter
 from unibus.server.broker.consumers.manager import ConsumerManager
-from unibus.server.broker.process.config import MEMBERS
+from unibus.server.broker.process.config import MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
 
-class Members:
+class MemberConnections:
     """The members' connections to one server, and their traffic.
 
     Args:
@@ -36,84 +36,88 @@ class Members:
 
     def __init__(
         self,
-        links: SystemConnections,
-        server: str,
-        deliveries: ConsumerManager,
+        conns: SystemConnections,
+        server_id: str,
+        consumers: ConsumerManager,
         monotonic: Callable[[], float],
-        disobeyed: Callable[[BrokerUnavailableError], Awaitable[None]],
-        cut_off: Callable[[str, UnibusError], None],
+        on_revocation_failed: Callable[[BrokerUnavailableError], Awaitable[None]],
+        on_limit_exceeded: Callable[[str, UnibusError], None],
         log: FilteringBoundLogger,
     ) -> None:
-        self._links = links
-        self._server = server
-        self._deliveries = deliveries
+        self._conns = conns
+        self._server_id = server_id
+        self._consumers = consumers
         self._monotonic = monotonic
-        self._disobeyed = disobeyed
-        self._cut_off = cut_off
+        self._on_revocation_failed = on_revocation_failed
+        self._on_limit_exceeded = on_limit_exceeded
         self._log = log
-        self._left = asyncio.Event()
-        self.registry = Registry()
-        self.pace = Pace()
+        self._disconnected = asyncio.Event()
+        self.registry = ConnectionRegistry()
+        self.traffic = TrafficLimiter()
 
     async def watch(self, ingest_login: str) -> None:
         """Subscribe to connect and disconnect events. `ingest_login` is the daemon's own nkey in their account."""
-        await self._links.system.subscribe(f"$SYS.ACCOUNT.{MEMBERS}.*", cb=partial(self._came_or_went, ingest_login))
-        await self._links.system.flush()
+        await self._conns.system.subscribe(
+            f"$SYS.ACCOUNT.{MEMBER_ACCOUNT}.*", cb=partial(self._on_connection_event, ingest_login)
+        )
+        await self._conns.system.flush()
 
-    async def cut(self, user: str, room: str | None) -> None:
+    async def disconnect(self, user: str, room: str | None) -> None:
         """Close a user's connections and then their deliveries, for `room` or for all rooms."""
         try:
-            await self._links.kick(self._server, self.registry.revoke(user, room))
-            await self._deliveries.end(user, room)
-            if self._deliveries.lingers(user):  # a leftover consumer cannot reach a disconnected user
-                await self._links.kick(self._server, self.registry.revoke(user))
+            await self._conns.kick(self._server_id, self.registry.revoke(user, room))
+            await self._consumers.revoke(user, room)
+            if self._consumers.has_pending_revocation(user):  # a leftover consumer cannot reach a disconnected user
+                await self._conns.kick(self._server_id, self.registry.revoke(user))
         except BrokerUnavailableError as error:
-            await self._disobeyed(error)
+            await self._on_revocation_failed(error)
 
-    async def keep_out(self, user: str) -> None:
+    async def ban(self, user: str) -> None:
         """Disconnect a user who exceeded a limit, and reject their logins temporarily.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        if not self.pace.kept_out(user, self._monotonic()):
+        if not self.traffic.is_banned(user, self._monotonic()):
             self._log.warning("user temporarily banned", user=user)
-            self._cut_off(user, RateLimitedError("temporarily banned for exceeding a traffic or memory limit"))
-        self.pace.keep_out(user, self._monotonic())
-        await self._links.kick(self._server, self.registry.revoke(user))
+            self._on_limit_exceeded(
+                user, RateLimitedError("temporarily banned for exceeding a traffic or memory limit")
+            )
+        self.traffic.ban(user, self._monotonic())
+        await self._conns.kick(self._server_id, self.registry.revoke(user))
 
-    async def send_away(self) -> int:
+    async def disconnect_all(self) -> int:
         """Close all connections and return how many were not already revoked.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
         cids = self.registry.revoke_all()
-        await self._links.kick(self._server, cids)
+        await self._conns.kick(self._server_id, cids)
         return len(cids)
 
-    async def wait_gone(self, seconds: float) -> None:
+    async def wait_disconnected(self, timeout: float) -> None:
         """Wait until nobody is connected, for at most `timeout` seconds."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout):
                 while len(self.registry):
-                    self._left.clear()
-                    await self._left.wait()
+                    self._disconnected.clear()
+                    await self._disconnected.wait()
 
-    async def _came_or_went(self, ingest_login: str, message: Msg) -> None:
+    async def _on_connection_event(self, ingest_login: str, message: Msg) -> None:
         event = json.loads(message.data)
-        if event["server"]["id"] != self._server:
+        if event["server"]["id"] != self._server_id:
             return  # connection ids are per server
         cid = int(event["client"]["id"])
-        if event["client"].get("user") == ingest_login and self.registry.known(cid) is None:
+        if event["client"].get("user") == ingest_login and self.registry.get(cid) is None:
             return
         if message.subject.endswith(".DISCONNECT"):
-            sent = Received(event["sent"]["msgs"], event["sent"]["bytes"])
-            self.pace.gone(cid, self.registry.user_of(cid), sent, self._monotonic())
-            self.registry.gone(cid)
-            self._left.set()
-        elif message.subject.endswith(".CONNECT") and not self.registry.came_up(cid):
+            counters = TrafficCounters(event["sent"]["msgs"], event["sent"]["bytes"])
+            self.traffic.on_disconnect(cid, self.registry.user_of(cid), counters, self._monotonic())
+            self.registry.remove(cid)
+            self._disconnected.set()
+        elif message.subject.endswith(".CONNECT") and not self.registry.mark_open(cid):
             try:
-                await self._links.kick(self._server, [cid])
+                await self._conns.kick(self._server_id, [cid])
             except BrokerUnavailableError as error:
-                await self._disobeyed(error)
+                await self._on_revocation_failed(error)

@@ -7,12 +7,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
-FORGET_AFTER = 10.0
+PENDING_TIMEOUT = 10.0
 """Seconds after which a pending connection can no longer open. The server times it out much earlier."""
 
 
 @dataclass(slots=True)
-class Connection:
+class RegisteredConnection:
     """A pending or open connection.
 
     Attributes:
@@ -25,101 +25,105 @@ class Connection:
 
     cid: int
     user: str
-    asked_at: float
+    requested_at: float
     rooms: frozenset[str] | None = None
     nkey: str = ""
     certificate: str = ""
-    alive: bool = False
+    is_open: bool = False
     revoked: bool = False
     subscriptions: int = 0
     published: int = 0
 
-    def may_carry(self, room: str) -> bool:
+    def may_use(self, room: str) -> bool:
         """Return whether the connection may use `room`, or might once its login is decided."""
         return self.rooms is None or room in self.rooms
 
 
-class Registry:
+class ConnectionRegistry:
     """The members' connections to one server, by connection id (`cid`)."""
 
     def __init__(self) -> None:
-        self._all: dict[int, Connection] = {}
-        self._waiting: dict[int, Connection] = {}
-        self._held: Counter[str] = Counter()
+        self._connections: dict[int, RegisteredConnection] = {}
+        self._pending: dict[int, RegisteredConnection] = {}
+        self._counts: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        return sum(1 for connection in self._all.values() if connection.alive)
+        return sum(1 for connection in self._connections.values() if connection.is_open)
 
-    def asked(self, cid: int, user: str, now: float) -> Connection:
+    def register(self, cid: int, user: str, now: float) -> RegisteredConnection:
         """Register a login request at time `now`, in seconds.
 
         An open connection that is reauthenticated keeps its state, but expires unless it is reported open again: the
         server does not always report the disconnect if it rejects the login.
         """
-        while self._waiting and (oldest := next(iter(self._waiting.values()))).asked_at < now - FORGET_AFTER:
-            self.gone(oldest.cid)
-        if (known := self.known(cid)) is not None and known.user == user:
-            known.asked_at = now
-            self._waiting.pop(cid, None)
-            self._waiting[cid] = known
-            return known
-        self.gone(cid)
-        connection = Connection(cid, user, now)
-        self._held[user] += 1
-        self._all[cid] = self._waiting[cid] = connection
+        while self._pending and (oldest := next(iter(self._pending.values()))).requested_at < now - PENDING_TIMEOUT:
+            self.remove(oldest.cid)
+        if (existing := self.get(cid)) is not None and existing.user == user:
+            existing.requested_at = now
+            self._pending.pop(cid, None)
+            self._pending[cid] = existing
+            return existing
+        self.remove(cid)
+        connection = RegisteredConnection(cid, user, now)
+        self._counts[user] += 1
+        self._connections[cid] = self._pending[cid] = connection
         return connection
 
-    def known(self, cid: int) -> Connection | None:
+    def get(self, cid: int) -> RegisteredConnection | None:
         """Return a pending or open connection, or None."""
-        return self._all.get(cid)
+        return self._connections.get(cid)
 
     def user_of(self, cid: int) -> str:
         """Return a connection's user, or "" if it is unknown."""
-        known = self._all.get(cid)
-        return known.user if known is not None else ""
+        connection = self._connections.get(cid)
+        return connection.user if connection is not None else ""
 
-    def held_by(self, user: str) -> int:
+    def count_for(self, user: str) -> int:
         """Count a user's pending and open connections."""
-        return self._held[user]
+        return self._counts[user]
 
     def connected(self, users: Set[str]) -> set[str]:
         """Return the subset of `users` with a pending or open connection."""
-        return self._held.keys() & users
+        return self._counts.keys() & users
 
-    def staying(self) -> Iterator[Connection]:
+    def unrevoked(self) -> Iterator[RegisteredConnection]:
         """Iterate over the connections that are not revoked."""
-        return (connection for connection in self._all.values() if not connection.revoked)
+        return (connection for connection in self._connections.values() if not connection.revoked)
 
-    def came_up(self, cid: int) -> bool:
+    def mark_open(self, cid: int) -> bool:
         """Mark a connection as open. Return False if it is revoked or unknown, and so must be closed."""
-        connection = self._all.get(cid)
+        connection = self._connections.get(cid)
         if connection is None:
             return False
-        connection.alive = True
-        self._waiting.pop(cid, None)
+        connection.is_open = True
+        self._pending.pop(cid, None)
         return not connection.revoked
 
-    def gone(self, cid: int) -> None:
+    def remove(self, cid: int) -> None:
         """Remove a closed connection."""
-        left = self._all.pop(cid, None)
-        self._waiting.pop(cid, None)
-        if left is not None:
-            self._held[left.user] -= 1
-            if not self._held[left.user]:
-                del self._held[left.user]
+        connection = self._connections.pop(cid, None)
+        self._pending.pop(cid, None)
+        if connection is not None:
+            self._counts[connection.user] -= 1
+            if not self._counts[connection.user]:
+                del self._counts[connection.user]
 
     def revoke(self, user: str, room: str | None = None) -> list[int]:
         """Revoke a user's connections, or only those that may use `room`, and return their ids."""
-        return _revoke(one for one in self._all.values() if one.user == user and (room is None or one.may_carry(room)))
+        return _revoke(
+            connection
+            for connection in self._connections.values()
+            if connection.user == user and (room is None or connection.may_use(room))
+        )
 
     def revoke_all(self) -> list[int]:
         """Revoke all connections and return the ids of the newly revoked ones."""
-        return _revoke(one for one in self._all.values() if not one.revoked)
+        return _revoke(connection for connection in self._connections.values() if not connection.revoked)
 
 
-def _revoke(reached: Iterable[Connection]) -> list[int]:
-    numbers = []
-    for connection in reached:
+def _revoke(connections: Iterable[RegisteredConnection]) -> list[int]:
+    cids = []
+    for connection in connections:
         connection.revoked = True
-        numbers.append(connection.cid)
-    return numbers
+        cids.append(connection.cid)
+    return cids

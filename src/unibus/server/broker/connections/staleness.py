@@ -9,47 +9,50 @@ from collections.abc import Callable
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.server.broker.connections.members import Members
+from unibus.server.broker.connections.members import MemberConnections
 
-AWAY_AFTER = 15.0
+STALE_TIMEOUT = 15.0
 """Longer than a leader election (4 to 10 s), which should not disconnect anybody."""
-_EVERY = 1.0
+_POLL_INTERVAL = 1.0
 
 
-class Staleness:
+class StalenessTimer:
     """Measures how long a node has been stale."""
 
     def __init__(self) -> None:
         self._since: float | None = None
 
     @property
-    def absent(self) -> bool:
+    def is_stale(self) -> bool:
         """Whether the node was stale at the last update."""
         return self._since is not None
 
-    def lost(self, reason: str | None, now: float) -> bool:
+    def update(self, reason: str | None, now: float) -> bool:
         """Record why the node is stale (None if it is current), and return whether that has lasted too long."""
         if reason is None:
             self._since = None
             return False
         if self._since is None:
             self._since = now
-        return now - self._since >= AWAY_AFTER
+        return now - self._since >= STALE_TIMEOUT
 
 
 async def watch_staleness(
-    members: Members, current: Callable[[], str | None], clock: Callable[[], float], log: FilteringBoundLogger
+    members: MemberConnections,
+    stale_reason: Callable[[], str | None],
+    clock: Callable[[], float],
+    log: FilteringBoundLogger,
 ) -> None:
     """Poll `stale_reason` until cancelled. `clock` is monotonic.
 
     Raises:
         BrokerUnavailableError: The members could not be disconnected.
     """
-    standing = Staleness()
+    timer = StalenessTimer()
     while True:
-        reason = current()
-        if reason is not None and not standing.absent and members.registry:
+        reason = stale_reason()
+        if reason is not None and not timer.is_stale and members.registry:
             log.warning("node is stale: members stay connected for now", reason=reason)
-        if standing.lost(reason, clock()) and (gone := await members.send_away()):
-            log.warning("node is stale: disconnected all members", reason=reason, members=gone)
-        await asyncio.sleep(_EVERY)
+        if timer.update(reason, clock()) and (count := await members.disconnect_all()):
+            log.warning("node is stale: disconnected all members", reason=reason, members=count)
+        await asyncio.sleep(_POLL_INTERVAL)

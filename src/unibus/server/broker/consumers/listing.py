@@ -14,18 +14,18 @@ from unibus.errors import BrokerUnavailableError
 from unibus.model import subjects
 from unibus.model.names import TOKEN
 from unibus.model.subjects import STREAM
-from unibus.server.broker.consumers.registry import SERVER
+from unibus.server.broker.consumers.registry import SERVER_ID_KEY
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.services.interfaces import Taken
+from unibus.server.services.interfaces import RevokedAccess
 
-LISTED_WITHIN = 10.0
+LIST_TIMEOUT = 10.0
 """nats-server itself waits four seconds for unresponsive servers."""
-_AT_ONCE = 64
-_OVERLAP = 64
+_MAX_CONCURRENT_DELETES = 64
+_PAGE_OVERLAP = 64
 """Pages are addressed by offset, so without an overlap a deletion between two requests would hide a name."""
 
 
-class Settings(BaseModel):
+class ConsumerSettings(BaseModel):
     """The relevant part of a consumer's configuration."""
 
     metadata: dict[str, str] = {}
@@ -33,21 +33,21 @@ class Settings(BaseModel):
     filter_subject: str = ""
 
 
-class Consumer(BaseModel):
+class ListedConsumer(BaseModel):
     """An entry of a CONSUMER.LIST response."""
 
     name: str
-    config: Settings = Settings()
+    config: ConsumerSettings = ConsumerSettings()
     cluster: dict[str, object] = {}
 
 
-class _Page(BaseModel):
+class _ListPage(BaseModel):
     total: int
-    consumers: list[Consumer] | None = None
+    consumers: list[ListedConsumer] | None = None
     missing: list[str] | None = None
 
 
-class _Names(BaseModel):
+class _NamesPage(BaseModel):
     total: int = 0
     consumers: list[str] | None = None
 
@@ -58,96 +58,97 @@ def consumer_host(consumer_info: dict[str, object]) -> str:
     return str(cluster.get("leader", "")) if isinstance(cluster, dict) else ""
 
 
-async def consumer_names(links: SystemConnections) -> set[str]:
+async def list_consumer_names(conns: SystemConnections) -> set[str]:
     """Return all consumer names, including those whose deletion is proposed but not committed.
 
     Raises:
         BrokerUnavailableError: The request failed, or the list may be incomplete.
     """
-    found: set[str] = set()
+    all_names: set[str] = set()
     offset = 0
     while True:
-        answer = await links.js.request_or_none(f"CONSUMER.NAMES.{STREAM}", {"offset": offset})
+        response = await conns.js.request_or_none(f"CONSUMER.NAMES.{STREAM}", {"offset": offset})
         try:
-            page = _Names.model_validate(answer or {})
+            page = _NamesPage.model_validate(response or {})
         except ValidationError as error:
             raise BrokerUnavailableError("invalid CONSUMER.NAMES response from nats-server") from error
         names = page.consumers or []  # sorted
-        if found and (not names or names[0] > max(found)):
+        if all_names and (not names or names[0] > max(all_names)):
             raise BrokerUnavailableError("too many consumers were deleted during the listing")
-        found.update(names)
+        all_names.update(names)
         if offset + len(names) >= page.total:
-            return found
-        offset += max(len(names) - _OVERLAP, 1)
+            return all_names
+        offset += max(len(names) - _PAGE_OVERLAP, 1)
 
 
-async def consumers(links: SystemConnections) -> tuple[list[Consumer], list[str]]:
+async def list_consumers(conns: SystemConnections) -> tuple[list[ListedConsumer], list[str]]:
     """Return all consumers, and the names of those whose server did not respond.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    found: list[Consumer] = []
-    silent: set[str] = set()
-    seen = 0
+    consumers: list[ListedConsumer] = []
+    unresponsive: set[str] = set()
+    offset = 0
     while True:
         # nats.js drops `total` and `missing`.
-        answer = await links.js.with_timeout(LISTED_WITHIN).request(f"CONSUMER.LIST.{STREAM}", {"offset": seen})
+        response = await conns.js.with_timeout(LIST_TIMEOUT).request(f"CONSUMER.LIST.{STREAM}", {"offset": offset})
         try:
-            page = _Page.model_validate(answer)
+            page = _ListPage.model_validate(response)
         except ValidationError as error:
             raise BrokerUnavailableError("invalid CONSUMER.LIST response from nats-server") from error
-        there, missing = page.consumers or [], page.missing or []
-        found += there
-        silent |= {name for name in missing if TOKEN.fullmatch(name)}
-        seen += len(there) + len(missing)
-        if not (there or missing) or seen >= page.total:
-            return found, sorted(silent)
+        entries, missing = page.consumers or [], page.missing or []
+        consumers += entries
+        unresponsive |= {name for name in missing if TOKEN.fullmatch(name)}
+        offset += len(entries) + len(missing)
+        if not (entries or missing) or offset >= page.total:
+            return consumers, sorted(unresponsive)
 
 
-async def end_deliveries(links: SystemConnections, names: Sequence[str]) -> None:
+async def delete_consumers(conns: SystemConnections, names: Sequence[str]) -> None:
     """Delete the named consumers, if they exist.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    for first in range(0, len(names), _AT_ONCE):
-        ending = (links.js.delete_consumer(STREAM, name) for name in names[first : first + _AT_ONCE])
-        await asyncio.gather(*ending)
+    for start in range(0, len(names), _MAX_CONCURRENT_DELETES):
+        deletions = (conns.js.delete_consumer(STREAM, name) for name in names[start : start + _MAX_CONCURRENT_DELETES])
+        await asyncio.gather(*deletions)
 
 
-def lost(found: Iterable[Consumer], taken: Collection[Taken]) -> list[str]:
+def select_revoked(consumers: Iterable[ListedConsumer], revocations: Collection[RevokedAccess]) -> list[str]:
     """Return the names of the consumers that `revocations` affect."""
-    gone = {
-        (subjects.delivery(user, ""), None if room is None else subjects.room_messages(room)) for user, room in taken
+    revoked_subjects = {
+        (subjects.delivery(user, ""), None if room is None else subjects.room_messages(room))
+        for user, room in revocations
     }
 
-    def is_gone(one: Consumer) -> bool:
-        reader = one.config.deliver_subject.removesuffix(one.name)
-        return (reader, None) in gone or (reader, one.config.filter_subject) in gone
+    def is_revoked(consumer: ListedConsumer) -> bool:
+        reader = consumer.config.deliver_subject.removesuffix(consumer.name)
+        return (reader, None) in revoked_subjects or (reader, consumer.config.filter_subject) in revoked_subjects
 
-    return [one.name for one in found if is_gone(one)]
+    return [consumer.name for consumer in consumers if is_revoked(consumer)]
 
 
-async def deliveries_of(links: SystemConnections, taken: Collection[Taken]) -> list[str]:
+async def list_revoked(conns: SystemConnections, revocations: Collection[RevokedAccess]) -> list[str]:
     """Fetch the names of the consumers that `revocations` affect, on all nodes.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    if not taken:
+    if not revocations:
         return []
-    found, _ = await consumers(links)
-    return lost(found, taken)
+    consumers, _ = await list_consumers(conns)
+    return select_revoked(consumers, revocations)
 
 
-def orphans(found: Iterable[Consumer], alive: Collection[str]) -> list[str]:
+def select_orphans(consumers: Iterable[ListedConsumer], live_servers: Collection[str]) -> list[str]:
     """Return the names of the consumers whose server id is set and not in `live_servers`."""
-    there = {None, *alive}
-    return [one.name for one in found if one.config.metadata.get(SERVER) not in there]
+    valid_servers = {None, *live_servers}
+    return [consumer.name for consumer in consumers if consumer.config.metadata.get(SERVER_ID_KEY) not in valid_servers]
 
 
-async def end_orphans(links: SystemConnections, alive: Collection[str]) -> list[str]:
+async def delete_orphans(conns: SystemConnections, live_servers: Collection[str]) -> list[str]:
     """Delete the consumers created through servers other than `live_servers`, and return their names.
 
     Consumers whose server did not respond are deleted too: they deliver nothing, and their readers request new ones.
@@ -155,10 +156,10 @@ async def end_orphans(links: SystemConnections, alive: Collection[str]) -> list[
     Raises:
         BrokerUnavailableError: Some orphans may remain.
     """
-    found, silent = await consumers(links)
-    gone = orphans(found, alive)
-    await end_deliveries(links, gone)
-    for name in silent:
+    consumers, unresponsive = await list_consumers(conns)
+    orphan_names = select_orphans(consumers, live_servers)
+    await delete_consumers(conns, orphan_names)
+    for name in unresponsive:
         with contextlib.suppress(BrokerUnavailableError):  # only the offline server could confirm it
-            await links.js.with_timeout(1.0).delete_consumer(STREAM, name)
-    return gone + silent
+            await conns.js.with_timeout(1.0).delete_consumer(STREAM, name)
+    return orphan_names + unresponsive

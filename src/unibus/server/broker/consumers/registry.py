@@ -9,18 +9,18 @@ from unibus.errors import InvalidInputError, LimitReachedError
 from unibus.model import subjects
 from unibus.model.names import check_room_id, check_token
 
-MOST_PER_USER = 1000
-HEARTBEAT = 2
+MAX_DELIVERIES_PER_USER = 1000
+HEARTBEAT_INTERVAL = 2
 """Seconds between heartbeats on an idle delivery."""
-ABANDONED_AFTER = 60
+INACTIVE_TIMEOUT = 60
 """Seconds without a subscriber after which JetStream deletes a consumer."""
-SERVER = "unibus-server"
+SERVER_ID_KEY = "unibus-server"
 """Consumer metadata: the id of the server through which it was created."""
-_LONGEST_REQUEST = 512
-_SECOND = 1_000_000_000
+_MAX_REQUEST_BYTES = 512
+_NANOSECONDS_PER_SECOND = 1_000_000_000
 
 
-class _Request(BaseModel):
+class _RequestBody(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True)
 
     room: str
@@ -39,31 +39,31 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class DeliveryRequest:
     """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token."""
 
     delivery: Delivery
     after: int | None
-    instead: str | None
+    replaces: str | None
 
 
-def read_request(user: str, data: bytes) -> Wanted:
+def parse_request(user: str, data: bytes) -> DeliveryRequest:
     """Parse a user's delivery request.
 
     Raises:
         InvalidInputError: The request is too large or malformed.
     """
-    if len(data) > _LONGEST_REQUEST:
-        raise InvalidInputError(f"delivery request exceeds {_LONGEST_REQUEST} bytes")
+    if len(data) > _MAX_REQUEST_BYTES:
+        raise InvalidInputError(f"delivery request exceeds {_MAX_REQUEST_BYTES} bytes")
     try:
-        request = _Request.model_validate(load_json(data))
+        request = _RequestBody.model_validate(load_json(data))
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_token(request.token))
-    return Wanted(delivery, request.after, request.instead)
+    return DeliveryRequest(delivery, request.after, request.instead)
 
 
-def consumer(delivery: Delivery, after: int, server: str | None = None) -> dict[str, object]:
+def build_consumer_request(delivery: Delivery, after: int, server_id: str | None = None) -> dict[str, object]:
     """Build the JetStream request for a consumer of the room's frames after the sequence `after`.
 
     The action "create" never updates an existing consumer, so nobody can take over another user's token. In a cluster,
@@ -81,11 +81,11 @@ def consumer(delivery: Delivery, after: int, server: str | None = None) -> dict[
             "ack_policy": "none",
             "replay_policy": "instant",
             "flow_control": True,
-            "idle_heartbeat": HEARTBEAT * _SECOND,
-            "inactive_threshold": ABANDONED_AFTER * _SECOND,
+            "idle_heartbeat": HEARTBEAT_INTERVAL * _NANOSECONDS_PER_SECOND,
+            "inactive_threshold": INACTIVE_TIMEOUT * _NANOSECONDS_PER_SECOND,
             "mem_storage": True,
             "num_replicas": 1,
-            **({} if server is None else {"metadata": {SERVER: server}}),
+            **({} if server_id is None else {"metadata": {SERVER_ID_KEY: server_id}}),
         },
     }
 
@@ -103,34 +103,34 @@ class ConsumerRegistry:
     def __contains__(self, delivery: Delivery) -> bool:
         return self._by_token.get(delivery.token) is delivery
 
-    def enter(self, delivery: Delivery) -> None:
+    def add(self, delivery: Delivery) -> None:
         """Register a delivery.
 
         Raises:
             InvalidInputError: Its token is in use.
             LimitReachedError: Its user has too many deliveries.
         """
-        own = self._by_user.setdefault(delivery.user, {})
+        user_deliveries = self._by_user.setdefault(delivery.user, {})
         if delivery.token in self._by_token:
             raise InvalidInputError("this token is in use: choose a random one for each delivery")
-        if len(own) >= MOST_PER_USER:
-            raise LimitReachedError(f"limit of {MOST_PER_USER} open deliveries per user reached: close some")
-        own[delivery.token] = self._by_token[delivery.token] = delivery
+        if len(user_deliveries) >= MAX_DELIVERIES_PER_USER:
+            raise LimitReachedError(f"limit of {MAX_DELIVERIES_PER_USER} open deliveries per user reached: close some")
+        user_deliveries[delivery.token] = self._by_token[delivery.token] = delivery
 
-    def strike_of(self, user: str, token: str) -> Delivery | None:
+    def remove_owned(self, user: str, token: str) -> Delivery | None:
         """Remove and return a delivery only if it belongs to `user`."""
-        return self.strike(token) if token in self._by_user.get(user, {}) else None
+        return self.remove(token) if token in self._by_user.get(user, {}) else None
 
-    def strike(self, token: str) -> Delivery | None:
+    def remove(self, token: str) -> Delivery | None:
         """Remove and return the delivery called `token`, if there is one."""
         delivery = self._by_token.pop(token, None)
         if delivery is not None:
-            own = self._by_user[delivery.user]
-            del own[token]
-            if not own:
+            user_deliveries = self._by_user[delivery.user]
+            del user_deliveries[token]
+            if not user_deliveries:
                 del self._by_user[delivery.user]
         return delivery
 
-    def of(self, user: str, room: str | None = None) -> list[Delivery]:
+    def for_user(self, user: str, room: str | None = None) -> list[Delivery]:
         """Return a user's deliveries, or only those of `room`."""
         return [delivery for delivery in self._by_user.get(user, {}).values() if room in (None, delivery.room)]

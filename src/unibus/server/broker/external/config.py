@@ -2,18 +2,18 @@
 
 import json
 
-from unibus.server.broker.keys import BusKeys
 from unibus.server.broker.process import config
 from unibus.server.broker.process.binary import MIN_VERSION
+from unibus.server.broker.settings.keys import BrokerKeys
 
-_HEAD = f"""\
+_HEADER = f"""\
 # nats-server configuration for this unibus bus. It contains public keys only.
 #
 # Save it next to the server's main configuration file, and add to that file:
 #
 #   include "unibus.conf"
 #   jetstream {{ store_dir: "/var/lib/nats", sync_interval: always, max_file_store: 100GB,
-#                max_buffered_msgs: {config.MAX_WAITING}, max_buffered_size: {config.MAX_WAITING_BYTES} }}
+#                max_buffered_msgs: {config.MAX_BUFFERED_MESSAGES}, max_buffered_size: {config.MAX_BUFFERED_BYTES} }}
 #
 # If the daemon or members connect from other hosts, also add:
 #
@@ -28,21 +28,21 @@ _HEAD = f"""\
 """
 
 
-def members(keys: BusKeys, max_payload: int) -> dict[str, object]:
+def build_settings(keys: BrokerKeys, max_payload: int) -> dict[str, object]:
     """Return the settings that `render` serializes."""
     return {
-        **config.access(keys),
+        **config.access_settings(keys),
         "max_payload": max_payload,
         "max_control_line": config.MAX_CONTROL_LINE,
         "max_subscriptions": config.MAX_SUBSCRIPTIONS,
-        "max_subscription_tokens": config.MAX_PARTS,
-        "max_closed_clients": config.MAX_CLOSED,
+        "max_subscription_tokens": config.MAX_SUBJECT_TOKENS,
+        "max_closed_clients": config.MAX_CLOSED_CLIENTS,
         "max_pending": config.MAX_PENDING,
         "write_deadline": config.WRITE_DEADLINE,
     }
 
 
-def render(keys: BusKeys, max_payload: int) -> str:
+def render(keys: BrokerKeys, max_payload: int) -> str:
     """Return an include file that admits the daemon with `keys` and delegates all other logins to it."""
-    said = members(keys, max_payload)
-    return _HEAD + "".join(f"\n{name}: {json.dumps(value, indent=2)}\n" for name, value in said.items())
+    settings = build_settings(keys, max_payload)
+    return _HEADER + "".join(f"\n{name}: {json.dumps(value, indent=2)}\n" for name, value in settings.items())

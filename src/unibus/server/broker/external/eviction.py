@@ -7,37 +7,37 @@ import asyncio
 
 from unibus.model import subjects
 from unibus.server.broker.consumers import listing
-from unibus.server.broker.process.connz import ask_connections
+from unibus.server.broker.process.connz import fetch_connections
 from unibus.server.broker.system_connections import SystemConnections
 
-_PAGE = 512
-_AGAIN = 0.02
-_DELIVERIES = "dlv."
+_PAGE_SIZE = 512
+_RETRY_INTERVAL = 0.02
+_DELIVERY_PREFIX = "dlv."
 
 
-async def send_away(links: SystemConnections, server: str) -> int:
+async def disconnect_all(conns: SystemConnections, server_id: str) -> int:
     """Close all members' connections and return their number.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    gone: set[int] = set()
-    while found := (await ask_connections(links, server, limit=_PAGE)).connections:
-        cids = [connection.cid for connection in found]
-        await links.kick(server, cids)
-        gone.update(cids)
-        await asyncio.sleep(_AGAIN)  # the server closes them after responding
-    return len(gone)
+    closed_cids: set[int] = set()
+    while connections := (await fetch_connections(conns, server_id, limit=_PAGE_SIZE)).connections:
+        cids = [connection.cid for connection in connections]
+        await conns.kick(server_id, cids)
+        closed_cids.update(cids)
+        await asyncio.sleep(_RETRY_INTERVAL)  # the server closes them after responding
+    return len(closed_cids)
 
 
-async def end_deliveries(links: SystemConnections) -> None:
+async def delete_all_consumers(conns: SystemConnections) -> None:
     """Delete the consumers of all deliveries.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    if await links.js.stream_info(subjects.STREAM) is None:
+    if await conns.js.stream_info(subjects.STREAM) is None:
         return
-    found, _ = await listing.consumers(links)
-    fed = [one.name for one in found if one.config.deliver_subject.startswith(_DELIVERIES)]
-    await listing.end_deliveries(links, fed)
+    consumers, _ = await listing.list_consumers(conns)
+    names = [consumer.name for consumer in consumers if consumer.config.deliver_subject.startswith(_DELIVERY_PREFIX)]
+    await listing.delete_consumers(conns, names)

@@ -11,15 +11,15 @@ from collections.abc import Iterable, Mapping
 from nats.aio.client import Client
 from pydantic import BaseModel, ValidationError
 
-from unibus.errors import BrokerUnavailableError, reason_untrusted
+from unibus.errors import BrokerUnavailableError, describe_certificate_error
 from unibus.server.broker.process.binary import MIN_VERSION
-from unibus.server.broker.process.config import AUTH_TIMEOUT, MAX_CONTROL_LINE, MEMBERS, SHARED
+from unibus.server.broker.process.config import AUTH_TIMEOUT, EXPORTED_SUBJECTS, MAX_CONTROL_LINE, MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
-ADVICE = ": include the output of `unibus nats-config` for this data directory in its configuration"
+CONFIG_HINT = ": include the output of `unibus nats-config` for this data directory in its configuration"
 
 
-class Unfit(Exception):
+class PreflightError(Exception):
     """The server is unsuitable. The message continues the sentence "the nats-server at <address> …"."""
 
 
@@ -45,19 +45,19 @@ class _Account(BaseModel):
     mappings: dict[str, object] = {}
 
 
-class _Detail(BaseModel):
+class _Accountz(BaseModel):
     account_detail: _Account
 
 
-class _Accounts(BaseModel):
-    data: _Detail
+class _AccountzResponse(BaseModel):
+    data: _Accountz
 
 
 class _Listener(BaseModel):
     port: int = 0
 
 
-class _Variables(BaseModel):
+class _Varz(BaseModel):
     max_payload: int
     max_control_line: int
     auth_timeout: float
@@ -68,7 +68,7 @@ class _Variables(BaseModel):
     mqtt: _Listener = _Listener()
 
 
-class _Id(BaseModel):
+class _ServerInfo(BaseModel):
     id: str
 
 
@@ -76,30 +76,30 @@ class _User(BaseModel):
     account: str
 
 
-class _Who(BaseModel):
-    server: _Id
+class _UserInfoResponse(BaseModel):
+    server: _ServerInfo
     data: _User
 
 
-def greeting_trouble(told: Mapping[str, object], *, secure: bool) -> str | None:
+def info_problem(info: Mapping[str, object], *, secure: bool) -> str | None:
     """Return the problem that a server's INFO reveals, or None. `secure` is whether the connection uses TLS."""
-    version = str(told["version"])
+    version = str(info["version"])
     numbers = tuple(int(part) for part in version.partition("-")[0].split(".") if part.isdigit())
     if len(numbers) < 3 or numbers < MIN_VERSION:
         return f"is version {version}, but {'.'.join(map(str, MIN_VERSION))} or newer is needed: upgrade it"
-    if told.get("tls_required") and not secure:
+    if info.get("tls_required") and not secure:
         return "requires TLS: use tls:// in --nats-url"
-    if not told.get("auth_required"):
-        return f"does not require authentication{ADVICE}"
-    if not told.get("jetstream"):
+    if not info.get("auth_required"):
+        return f"does not require authentication{CONFIG_HINT}"
+    if not info.get("jetstream"):
         return "has JetStream disabled: add jetstream { store_dir: …, sync_interval: always } to its configuration"
     return None
 
 
-def why_unreached(error: Exception) -> str:
+def describe_connect_error(error: Exception) -> str:
     """Describe a connection failure for the operator."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not trusted: {reason_untrusted(error, '--nats-ca')}"
+        return f"its certificate is not trusted: {describe_certificate_error(error, '--nats-ca')}"
     if isinstance(error, ssl.SSLError):
         return 'the TLS handshake failed: add handshake_first: "500ms" to the tls block of its configuration'
     if isinstance(error, OSError) and error.strerror:
@@ -107,122 +107,129 @@ def why_unreached(error: Exception) -> str:
     return "timed out" if isinstance(error, TimeoutError) else str(error).lower()
 
 
-async def one_server(links: SystemConnections, ingest: Client) -> str:
+async def check_logins(conns: SystemConnections, ingest: Client) -> str:
     """Check that all connections reach the same server and the right accounts, and return the server's id.
 
     Raises:
         PreflightError: They do not.
         BrokerUnavailableError: The request to nats-server failed.
     """
-    found = set()
-    for client, account in ((links.core, "CORE"), (links.auth, "AUTH"), (links.system, "SYS"), (ingest, MEMBERS)):
+    server_ids = set()
+    for client, account in (
+        (conns.core, "CORE"),
+        (conns.auth, "AUTH"),
+        (conns.system, "SYS"),
+        (ingest, MEMBER_ACCOUNT),
+    ):
         try:
-            who = _Who.model_validate(await links.whoami(client))
+            info = _UserInfoResponse.model_validate(await conns.whoami(client))
         except ValidationError as error:
             raise BrokerUnavailableError("invalid USER.INFO response from nats-server") from error
-        if who.data.account != account:
-            raise Unfit(f"has the daemon's login for {account} in the account {who.data.account}{ADVICE}")
-        found.add(who.server.id)
-    if len(found) > 1:
-        raise Unfit("resolves to several servers: set --nats-url to a single one")
-    return found.pop()
+        if info.data.account != account:
+            raise PreflightError(
+                f"has the daemon's login for {account} in the account {info.data.account}{CONFIG_HINT}"
+            )
+        server_ids.add(info.server.id)
+    if len(server_ids) > 1:
+        raise PreflightError("resolves to several servers: set --nats-url to a single one")
+    return server_ids.pop()
 
 
-async def look(links: SystemConnections, server: str, max_payload: int) -> str:
+async def check_config(conns: SystemConnections, server_id: str, max_payload: int) -> str:
     """Check the server's configuration and return its revision.
 
     Raises:
         PreflightError: The configuration is unsuitable.
         BrokerUnavailableError: The request to nats-server failed.
     """
-    core, members, auth = [await _account(links, server, name) for name in ("CORE", MEMBERS, "AUTH")]
-    described = await _variables(links, server)
-    troubles = (
-        *access_troubles(core, members, auth),
-        *listener_troubles(described),
-        *limit_troubles(described, max_payload),
+    core, members, auth = [await _fetch_account(conns, server_id, name) for name in ("CORE", MEMBER_ACCOUNT, "AUTH")]
+    varz = await _fetch_varz(conns, server_id)
+    problems = (
+        *account_problems(core, members, auth),
+        *listener_problems(varz),
+        *limit_problems(varz, max_payload),
     )
-    if troubles:
-        raise Unfit(f"{troubles[0]}{ADVICE}")
-    return _mark(described)
+    if problems:
+        raise PreflightError(f"{problems[0]}{CONFIG_HINT}")
+    return _config_revision(varz)
 
 
-async def settings(links: SystemConnections, server: str) -> str:
+async def fetch_config_revision(conns: SystemConnections, server_id: str) -> str:
     """Return a string that changes whenever the server loads a configuration.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    return _mark(await _variables(links, server))
+    return _config_revision(await _fetch_varz(conns, server_id))
 
 
-def access_troubles(core: _Account, members: _Account, auth: _Account) -> Iterable[str]:
+def account_problems(core: _Account, members: _Account, auth: _Account) -> Iterable[str]:
     """Yield the differences between these accounts and those of an embedded server."""
     if not core.jetstream_enabled:
         yield "has JetStream disabled in the account CORE"
     if members.jetstream_enabled:
         yield "has JetStream enabled in the members' account, which would let members control it"
-    if _exported(core) != {("stream", subject, (MEMBERS,)) for subject in SHARED}:
+    if _exports(core) != {("stream", subject, (MEMBER_ACCOUNT,)) for subject in EXPORTED_SUBJECTS}:
         yield "exports the wrong subjects from the account CORE"
     if auth.exports:
         yield "exports subjects from the account AUTH, which handles logins"
-    shared = {("stream", "CORE", subject, subject) for subject in SHARED}
+    expected_imports = {("stream", "CORE", subject, subject) for subject in EXPORTED_SUBJECTS}
     for account in (core, members, auth):
         name = account.account_name
-        if _imported(account) - _given_to(name) != (shared if account is members else set()):
+        if _imports(account) - _implicit_imports(name) != (expected_imports if account is members else set()):
             yield f"imports the wrong subjects into the account {name}"
         if account.mappings:  # a member's message could arrive on another subject
             yield f"has subject mappings in the account {name}"
 
 
-def listener_troubles(described: _Variables) -> Iterable[str]:
+def listener_problems(varz: _Varz) -> Iterable[str]:
     """Yield a problem for each listener whose clients would bypass the auth callout."""
-    for what, listener in (("leafnodes", described.leaf), ("gateways", described.gateway), ("mqtt", described.mqtt)):
+    for kind, listener in (("leafnodes", varz.leaf), ("gateways", varz.gateway), ("mqtt", varz.mqtt)):
         if listener.port:
-            yield f"listens for {what}, which is not supported"
+            yield f"listens for {kind}, which is not supported"
 
 
-def limit_troubles(described: _Variables, max_payload: int) -> Iterable[str]:
+def limit_problems(varz: _Varz, max_payload: int) -> Iterable[str]:
     """Yield a problem for each unsuitable limit."""
-    if described.max_payload < max_payload:
-        yield f"has max_payload {described.max_payload}, but at least {max_payload} is required"
-    if described.max_control_line < MAX_CONTROL_LINE:
-        yield f"has max_control_line {described.max_control_line}, but at least {MAX_CONTROL_LINE} is required"
-    if described.auth_timeout > AUTH_TIMEOUT:
-        yield f"has an authorization timeout of {described.auth_timeout:g} s, but at most {AUTH_TIMEOUT} s is allowed"
+    if varz.max_payload < max_payload:
+        yield f"has max_payload {varz.max_payload}, but at least {max_payload} is required"
+    if varz.max_control_line < MAX_CONTROL_LINE:
+        yield f"has max_control_line {varz.max_control_line}, but at least {MAX_CONTROL_LINE} is required"
+    if varz.auth_timeout > AUTH_TIMEOUT:
+        yield f"has an authorization timeout of {varz.auth_timeout:g} s, but at most {AUTH_TIMEOUT} s is allowed"
 
 
-def _given_to(name: str) -> set[tuple[str, str, str, str]]:
+def _implicit_imports(name: str) -> set[tuple[str, str, str, str]]:
     """Return what nats-server imports into every account from the system account."""
-    asked = (
+    services = (
         (f"$SYS.REQ.ACCOUNT.{name}.CONNZ", "$SYS.REQ.ACCOUNT.PING.CONNZ"),
         (f"$SYS.REQ.ACCOUNT.{name}.CONNZ", "$SYS.REQ.SERVER.PING.CONNZ"),
         (f"$SYS.REQ.ACCOUNT.{name}.STATZ", "$SYS.REQ.ACCOUNT.PING.STATZ"),
         (f"$SYS.REQ.USER.{name}.INFO", "$SYS.REQ.USER.INFO"),
         ("$JS.API.>", "$JS.API.>"),
     )
-    return {("service", "SYS", subject, local) for subject, local in asked}
+    return {("service", "SYS", subject, local) for subject, local in services}
 
 
-def _exported(account: _Account) -> set[tuple[str, str, tuple[str, ...]]]:
-    return {(one.type, one.subject, tuple(one.approved_accounts)) for one in account.exports}
+def _exports(account: _Account) -> set[tuple[str, str, tuple[str, ...]]]:
+    return {(entry.type, entry.subject, tuple(entry.approved_accounts)) for entry in account.exports}
 
 
-def _imported(account: _Account) -> set[tuple[str, str, str, str]]:
-    return {(one.type, one.account, one.subject, one.local_subject) for one in account.imports}
+def _imports(account: _Account) -> set[tuple[str, str, str, str]]:
+    return {(entry.type, entry.account, entry.subject, entry.local_subject) for entry in account.imports}
 
 
-async def _account(links: SystemConnections, server: str, name: str) -> _Account:
+async def _fetch_account(conns: SystemConnections, server_id: str, name: str) -> _Account:
     try:
-        answer = await links.server(f"{server}.ACCOUNTZ", {"account": name})
-        return _Accounts.model_validate(answer).data.account_detail
+        response = await conns.request_server(f"{server_id}.ACCOUNTZ", {"account": name})
+        return _AccountzResponse.model_validate(response).data.account_detail
     except ValidationError as error:
-        raise Unfit(f"has no account {name}{ADVICE}") from error
+        raise PreflightError(f"has no account {name}{CONFIG_HINT}") from error
 
 
-async def _variables(links: SystemConnections, server: str) -> _Variables:
-    return await links.described(_Variables, f"{server}.VARZ")
+async def _fetch_varz(conns: SystemConnections, server_id: str) -> _Varz:
+    return await conns.query(_Varz, f"{server_id}.VARZ")
 
 
-def _mark(described: _Variables) -> str:
-    return f"{described.config_load_time} {described.config_digest}"
+def _config_revision(varz: _Varz) -> str:
+    return f"{varz.config_load_time} {varz.config_digest}"

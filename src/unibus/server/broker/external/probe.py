@@ -15,20 +15,20 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError
 from unibus.server.broker.auth import callout_protocol
 from unibus.server.broker.auth.callout import CalloutCodec
-from unibus.server.broker.external.preflight import ADVICE, Unfit
-from unibus.server.broker.keys import login_seed
+from unibus.server.broker.external.preflight import CONFIG_HINT, PreflightError
+from unibus.server.broker.settings.keys import login_seed
 from unibus.server.broker.system_connections import SystemConnections
 
-_TRY_WITHIN = 5
+_CONNECT_TIMEOUT = 5
 
 
-class Probe:
+class CalloutProbe:
     """One test of the server whose requests `codec` decodes."""
 
-    def __init__(self, links: SystemConnections, codec: CalloutCodec) -> None:
-        self._links, self._codec = links, codec
-        self._strangers: set[str] = set()
-        self._trouble = ""
+    def __init__(self, conns: SystemConnections, codec: CalloutCodec) -> None:
+        self._conns, self._codec = conns, codec
+        self._rejected_nkeys: set[str] = set()
+        self._decode_problem = ""
 
     async def run(self, address: str, tls: ssl.SSLContext | None) -> None:
         """Try to log in anonymously and with an unknown key.
@@ -36,40 +36,42 @@ class Probe:
         Raises:
             PreflightError: A login succeeded or did not reach this daemon.
         """
-        asked = await self._links.auth.subscribe(callout_protocol.SUBJECT, cb=self._asked)
+        subscription = await self._conns.auth.subscribe(callout_protocol.SUBJECT, cb=self._on_request)
         try:
-            await self._links.auth.flush()
-            stranger = SigningKey.from_seed(self._codec.random(32))
-            if any(await asyncio.gather(_gets_in(address, tls, stranger), _gets_in(address, tls, None))):
-                raise Unfit(f"admits unknown clients without the auth callout{ADVICE}")
-            if stranger.public not in self._strangers:
-                raise Unfit(f"does not send this daemon auth callout requests{self._trouble or ADVICE}")
+            await self._conns.auth.flush()
+            unknown_key = SigningKey.from_seed(self._codec.random(32))
+            if any(await asyncio.gather(_can_connect(address, tls, unknown_key), _can_connect(address, tls, None))):
+                raise PreflightError(f"admits unknown clients without the auth callout{CONFIG_HINT}")
+            if unknown_key.public not in self._rejected_nkeys:
+                raise PreflightError(
+                    f"does not send this daemon auth callout requests{self._decode_problem or CONFIG_HINT}"
+                )
         finally:
             with contextlib.suppress(nats.errors.Error):
-                await asked.unsubscribe()
+                await subscription.unsubscribe()
 
-    async def _asked(self, message: Msg) -> None:
+    async def _on_request(self, message: Msg) -> None:
         try:
             attempt = self._codec.decode(message)
         except InvalidInputError as error:
-            self._trouble = f" that are valid ({error.message}): check the keys and clocks"
+            self._decode_problem = f" that are valid ({error.message}): check the keys and clocks"
             return
-        self._strangers.add(attempt.nkey)
+        self._rejected_nkeys.add(attempt.nkey)
         await message.respond(self._codec.encode_rejection(attempt, "not-yet"))
 
 
-async def _gets_in(address: str, tls: ssl.SSLContext | None, stranger: SigningKey | None) -> bool:
-    client = nats_compat.Client()
+async def _can_connect(address: str, tls: ssl.SSLContext | None, unknown_key: SigningKey | None) -> bool:
+    client = nats_compat.HardenedClient()
 
     async def ignore(_error: Exception) -> None: ...
 
     try:
         await client.connect(
             address,
-            nkeys_seed_str=login_seed(stranger) if stranger else None,
+            nkeys_seed_str=login_seed(unknown_key) if unknown_key else None,
             allow_reconnect=False,
             max_reconnect_attempts=1,
-            connect_timeout=_TRY_WITHIN,
+            connect_timeout=_CONNECT_TIMEOUT,
             error_cb=ignore,
             tls=tls,
             tls_handshake_first=tls is not None,

@@ -13,19 +13,19 @@ from collections.abc import Callable, Mapping
 from structlog.typing import FilteringBoundLogger
 
 from unibus import nats_compat
-from unibus.crypto.trust import trusting
+from unibus.crypto.trust import create_client_context
 from unibus.errors import BrokerUnavailableError, StartupError
 from unibus.server.broker.auth.callout import CalloutCodec
 from unibus.server.broker.external import eviction, preflight
-from unibus.server.broker.external.probe import Probe
-from unibus.server.broker.options import BrokerOptions, External
-from unibus.server.broker.process.interface import Reached
-from unibus.server.broker.system_connections import SystemConnections, dial_ingest
-from unibus.tasks import end_tasks
+from unibus.server.broker.external.probe import CalloutProbe
+from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.settings.options import BrokerOptions, ExternalOptions
+from unibus.server.broker.system_connections import SystemConnections, connect_ingest
+from unibus.tasks import cancel_tasks
 
-ANSWER_WITHIN = 5.0
-LOOK_EVERY = 5.0
-_LONGEST_INFO = 65_536
+CONNECT_TIMEOUT = 5.0
+POLL_INTERVAL = 5.0
+_MAX_INFO_BYTES = 65_536
 
 
 class ExternalServer:
@@ -36,7 +36,7 @@ class ExternalServer:
     def __init__(
         self,
         options: BrokerOptions,
-        external: External,
+        external: ExternalOptions,
         log: FilteringBoundLogger,
         *,
         clock: Callable[[], float],
@@ -45,8 +45,8 @@ class ExternalServer:
         self._options, self._external, self._log = options, external, log
         self._clock, self._random = clock, random
         self._tls: ssl.SSLContext | None = None
-        self._over: Callable[[str], None] = lambda _reason: None
-        self._watch: asyncio.Task[None] | None = None
+        self._on_exit: Callable[[str], None] = lambda _reason: None
+        self._watch_task: asyncio.Task[None] | None = None
         self.lease: int | None = external.lease
         self.port, self.ws_port = external.port, 0
 
@@ -55,52 +55,56 @@ class ExternalServer:
         if not self._external.secure:
             return
         try:
-            self._tls = trusting(self._external.ca)
+            self._tls = create_client_context(self._external.ca)
         except OSError as error:
             raise StartupError(f"cannot load CA certificates from --nats-ca {self._external.ca}: {error}") from error
 
-    async def start(self, over: Callable[[str], None]) -> None:
+    async def start(self, on_exit: Callable[[str], None]) -> None:
         """Register the callback. There is no process to start."""
-        self._over = over
+        self._on_exit = on_exit
 
-    def refused(self) -> str:
+    def route_hint(self) -> str:
         """Return no hint, because the server's log is not accessible."""
         return ""
 
-    async def digest(self) -> None:
+    async def config_digest(self) -> None:
         """Return None, because the daemon did not write the configuration."""
 
-    async def reach(self) -> Reached:
+    async def wait_ready(self) -> ServerEndpoint:
         """Check the server's INFO and return its endpoint."""
-        told = await self._greeting()
-        if trouble := preflight.greeting_trouble(told, secure=self._external.secure):
-            raise BrokerUnavailableError(f"the nats-server at {self._external.address} {trouble}")
-        return Reached(self._external.address, self._tls, str(told["server_name"]), preflight.ADVICE)
+        info = await self._read_info()
+        if problem := preflight.info_problem(info, secure=self._external.secure):
+            raise BrokerUnavailableError(f"the nats-server at {self._external.address} {problem}")
+        return ServerEndpoint(self._external.address, self._tls, str(info["server_name"]), preflight.CONFIG_HINT)
 
-    async def vet(self, links: SystemConnections) -> None:
+    async def attach(self, conns: SystemConnections) -> None:
         """Disconnect all members, then verify the configuration and watch it for changes."""
-        where = f"the nats-server at {self._external.address}"
+        prefix = f"the nats-server at {self._external.address}"
         try:
-            server = await self._check_logins(links)
-            sent_away = await eviction.send_away(links, server)
-            seen = await preflight.look(links, server, self._options.max_payload)
-            probe = Probe(links, CalloutCodec(self._external.keys, server, clock=self._clock, random=self._random))
+            server_id = await self._check_logins(conns)
+            evicted = await eviction.disconnect_all(conns, server_id)
+            revision = await preflight.check_config(conns, server_id, self._options.max_payload)
+            probe = CalloutProbe(
+                conns, CalloutCodec(self._external.keys, server_id, clock=self._clock, random=self._random)
+            )
             await probe.run(self._external.address, self._tls)
-            await eviction.end_deliveries(links)
-        except preflight.Unfit as trouble:
-            raise BrokerUnavailableError(f"{where} {trouble}") from trouble
-        if sent_away:
-            self._log.info("disconnected existing clients for reauthorization", connections=sent_away)
-        self._watch = asyncio.create_task(self._watch_settings(links, server, seen), name="external nats-server")
+            await eviction.delete_all_consumers(conns)
+        except preflight.PreflightError as problem:
+            raise BrokerUnavailableError(f"{prefix} {problem}") from problem
+        if evicted:
+            self._log.info("disconnected existing clients for reauthorization", connections=evicted)
+        self._watch_task = asyncio.create_task(
+            self._watch_config(conns, server_id, revision), name="external nats-server"
+        )
 
-    async def renew(self) -> None:
+    async def reload_certificates(self) -> None:
         """Do nothing: the server's operator renews its certificate."""
 
-    def shortage(self) -> str:
+    def storage_problem(self) -> str:
         """Report no problem, because the server's disk is not accessible."""
         return ""
 
-    def stuck(self) -> bool:
+    def needs_restart(self) -> bool:
         """Return False: restarts are up to the server's operator."""
         return False
 
@@ -108,33 +112,33 @@ class ExternalServer:
         """Return False: the server keeps serving, and no rights change while the daemon is down."""
         return False
 
-    async def subdue(self) -> None:
+    async def kill(self) -> None:
         """Log the failure. The next session disconnects all members."""
         self._log.error("revocation delayed until nats-server responds", address=self._external.address)
 
     async def stop(self, grace: float) -> None:  # noqa: ARG002 - required by the interface
         """Stop watching the configuration."""
-        await end_tasks(self._watch)
-        self._watch = None
+        await cancel_tasks(self._watch_task)
+        self._watch_task = None
 
-    async def _check_logins(self, links: SystemConnections) -> str:
+    async def _check_logins(self, conns: SystemConnections) -> str:
         """Check that each of the daemon's logins is in the right account, and return the server's id."""
         try:
-            ingest = await dial_ingest(self._external.address, self._external.keys, self._log, self._tls)
+            ingest = await connect_ingest(self._external.address, self._external.keys, self._log, self._tls)
         except BrokerUnavailableError as error:
-            raise preflight.Unfit(f"rejects the login of the ingest service{preflight.ADVICE}") from error
+            raise preflight.PreflightError(f"rejects the login of the ingest service{preflight.CONFIG_HINT}") from error
         try:
-            return await preflight.one_server(links, ingest)
+            return await preflight.check_logins(conns, ingest)
         finally:
             await nats_compat.close(ingest)
 
-    async def _greeting(self) -> Mapping[str, object]:
+    async def _read_info(self) -> Mapping[str, object]:
         external = self._external
         try:
-            async with asyncio.timeout(ANSWER_WITHIN):
+            async with asyncio.timeout(CONNECT_TIMEOUT):
                 name = external.host if self._tls else None
                 reader, writer = await asyncio.open_connection(
-                    external.host, external.port, ssl=self._tls, server_hostname=name, limit=_LONGEST_INFO
+                    external.host, external.port, ssl=self._tls, server_hostname=name, limit=_MAX_INFO_BYTES
                 )
                 try:
                     line = await reader.readline()
@@ -142,19 +146,19 @@ class ExternalServer:
                     writer.transport.abort()
         except (OSError, TimeoutError, ValueError) as error:
             raise BrokerUnavailableError(
-                f"the nats-server at {external.address} cannot be reached: {preflight.why_unreached(error)}"
+                f"the nats-server at {external.address} cannot be reached: {preflight.describe_connect_error(error)}"
             ) from error
         with contextlib.suppress(ValueError):
-            told = json.loads(line.removeprefix(b"INFO "))
-            if isinstance(told, dict) and {"server_id", "server_name", "version"} <= set(told):
-                return told
+            info = json.loads(line.removeprefix(b"INFO "))
+            if isinstance(info, dict) and {"server_id", "server_name", "version"} <= set(info):
+                return info
         raise BrokerUnavailableError(f"there is no nats-server at {external.address}")
 
-    async def _watch_settings(self, links: SystemConnections, server: str, seen: str) -> None:
+    async def _watch_config(self, conns: SystemConnections, server_id: str, revision: str) -> None:
         """End the session when the configuration changes, so that the next one verifies it."""
         while True:
-            await asyncio.sleep(LOOK_EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
             with contextlib.suppress(BrokerUnavailableError):  # the session monitor handles an unresponsive server
-                if await preflight.settings(links, server) != seen:
-                    self._over("the nats-server configuration changed and must be verified again")
+                if await preflight.fetch_config_revision(conns, server_id) != revision:
+                    self._on_exit("the nats-server configuration changed and must be verified again")
                     return

@@ -13,7 +13,7 @@ from unibus.errors import (
     RateLimitedError,
     TooLargeError,
 )
-from unibus.model.rates import Rates
+from unibus.model.rate_limit import TokenBuckets
 from unibus.model.subjects import inbox_prefix
 
 FRAME_RATE, FRAME_BURST = 1_500, 10_000
@@ -31,7 +31,7 @@ HEADER_BYTES = 64
 """Reserved for the deduplication header, which counts towards nats-server's `max_payload`."""
 MAX_REPLY_LENGTH = 256
 _FLOOD_UNIT_BYTES = 128 << 10
-_TRACKED_USERS = 10_000
+_MAX_TRACKED_USERS = 10_000
 _TOKEN = re.compile(r"[\w-]{1,64}", re.ASCII)
 _LITERAL_SUBJECT = re.compile(r"[\w-]+(?:\.[\w-]+)+", re.ASCII)
 
@@ -103,18 +103,18 @@ class SenderLimits:
     """Token buckets per user. Sizes are in bytes, and `now` is in seconds of a monotonic clock."""
 
     def __init__(self) -> None:
-        self._frames = Rates(FRAME_RATE, FRAME_BURST, _TRACKED_USERS)
-        self._kibibytes = Rates(BYTE_RATE >> 10, BYTE_BURST >> 10, _TRACKED_USERS)
-        self._unstored = Rates(FLOOD_RATE, FLOOD_BURST, _TRACKED_USERS)
+        self._frames = TokenBuckets(FRAME_RATE, FRAME_BURST, _MAX_TRACKED_USERS)
+        self._kibibytes = TokenBuckets(BYTE_RATE >> 10, BYTE_BURST >> 10, _MAX_TRACKED_USERS)
+        self._unstored = TokenBuckets(FLOOD_RATE, FLOOD_BURST, _MAX_TRACKED_USERS)
 
     def take(self, user: str, size: int, now: float) -> Rejection | None:
         """Take the tokens for one frame, or return the limit that it exceeds."""
-        if self._frames.wait(user, now):
+        if self._frames.acquire_or_delay(user, now):
             return rate_limited(f"{FRAME_RATE} frames per second per user")
-        if self._kibibytes.wait(user, now, size >> 10):
+        if self._kibibytes.acquire_or_delay(user, now, size >> 10):
             return rate_limited(f"{BYTE_RATE >> 20} MiB per second per user")
         return None
 
     def count_unstored(self, user: str, size: int, now: float) -> bool:
         """Count a rejected frame or a control request, and return whether `user` is flooding."""
-        return self._unstored.wait(user, now, 1 + size // _FLOOD_UNIT_BYTES) > 0
+        return self._unstored.acquire_or_delay(user, now, 1 + size // _FLOOD_UNIT_BYTES) > 0

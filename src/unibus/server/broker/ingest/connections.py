@@ -19,10 +19,10 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus import nats_compat
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.process.interface import Reached
-from unibus.server.broker.system_connections import dial_ingest
-from unibus.tasks import end_tasks, look_at
+from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.system_connections import connect_ingest
+from unibus.tasks import cancel_tasks, retrieve_exception
 
 MAX_CONNECTIONS = 64
 """When more users than this are connected, they share connections evenly."""
@@ -40,7 +40,7 @@ class _Assignment:
 class IngestConnections:
     """Opens connections to `server` as users log in, and closes them when their last user is released."""
 
-    def __init__(self, server: Reached, keys: BusKeys, log: FilteringBoundLogger) -> None:
+    def __init__(self, server: ServerEndpoint, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
         self._address = server.address
         self._tls = server.tls
         self._keys = keys
@@ -61,7 +61,7 @@ class IngestConnections:
         Raises:
             BrokerUnavailableError: The server cannot be reached or rejects the login.
         """
-        client = await dial_ingest(self._address, self._keys, self._log, self._tls)
+        client = await connect_ingest(self._address, self._keys, self._log, self._tls)
         self._open.add(client)
         return client
 
@@ -83,7 +83,7 @@ class IngestConnections:
             connection = min(self._user_counts, key=lambda candidate: self._user_counts[candidate])
             self._user_counts[connection] += 1
             subscriptions = asyncio.create_task(_subscribe(connection, handlers), name="ingest subscribe")
-            subscriptions.add_done_callback(look_at)
+            subscriptions.add_done_callback(retrieve_exception)
             self._assignments[user] = _Assignment(connection, subscriptions)
         assignment = self._assignments[user]
         try:
@@ -96,7 +96,7 @@ class IngestConnections:
     def backlog(self, user: str) -> int:
         """Return how many messages of a subscribed user were received and wait for their handler."""
         subscriptions = self._assignments[user].subscriptions
-        return sum(one.pending_msgs for one in subscriptions.result()) if subscriptions.done() else 0
+        return sum(subscription.pending_msgs for subscription in subscriptions.result()) if subscriptions.done() else 0
 
     def release(self, user: str) -> None:
         """Stop receiving the messages of a subscribed user, and discard those that have not been read."""
@@ -112,7 +112,7 @@ class IngestConnections:
     async def close(self) -> None:
         """Close all connections."""
         subscribing = [assignment.subscriptions for assignment in self._assignments.values()]
-        await end_tasks(*self._cleanups, *subscribing, *self._user_counts)
+        await cancel_tasks(*self._cleanups, *subscribing, *self._user_counts)
         await asyncio.gather(*(nats_compat.close(client) for client in self._open))
 
     async def _clean_up(self, assignment: _Assignment, *, close: bool) -> None:

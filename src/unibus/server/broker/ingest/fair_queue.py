@@ -22,7 +22,7 @@ class PendingFrame:
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class QueueLimit:
     """A bound on frames and their total size."""
 
     frames: int
@@ -32,15 +32,15 @@ class Limit:
         return f"{self.frames} frames or {self.bytes >> 20} MiB"
 
 
-USER_PENDING = Limit(1_024, 32 << 20)
-NODE_PENDING = Limit(32_768, 256 << 20)
-USER_IN_FLIGHT = Limit(16, 4 << 20)
-NODE_IN_FLIGHT = Limit(256, 16 << 20)
+USER_PENDING = QueueLimit(1_024, 32 << 20)
+NODE_PENDING = QueueLimit(32_768, 256 << 20)
+USER_IN_FLIGHT = QueueLimit(16, 4 << 20)
+NODE_IN_FLIGHT = QueueLimit(256, 16 << 20)
 
 
 @dataclass(slots=True)
 class _Usage:
-    limit: Limit
+    limit: QueueLimit
     frames: int = 0
     bytes: int = 0
 

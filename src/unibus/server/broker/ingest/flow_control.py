@@ -8,7 +8,7 @@ from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 
 from unibus.model.subjects import FLOW_CONTROL, STREAM
-from unibus.server.broker.cluster_settings import node_local
+from unibus.server.broker.settings.cluster import node_local
 
 WINDOW_SECONDS = 0.5
 WINDOW_MESSAGES = 1_000

@@ -19,18 +19,18 @@ from structlog.typing import FilteringBoundLogger
 from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, UnibusError
 from unibus.model import subjects
-from unibus.server.broker.cluster_settings import node_local
-from unibus.server.broker.connections.members import Members
-from unibus.server.broker.connections.quota import Quota
+from unibus.server.broker.connections.members import MemberConnections
+from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.ingest import admission
 from unibus.server.broker.ingest.admission import Rejection, SenderLimits, unavailable
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.fair_queue import NODE_IN_FLIGHT, FairQueue, PendingFrame
-from unibus.server.broker.options import BrokerOptions, BusAuth
-from unibus.server.broker.stream.loss import Marker
-from unibus.server.broker.workers import Workers
-from unibus.server.services.interfaces import BusPolicy
+from unibus.server.broker.settings.cluster import node_local
+from unibus.server.broker.settings.options import BrokerOptions, BusAuth
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.broker.workers import WorkerPool
+from unibus.server.services.interfaces import AccessPolicy
 
 QUEUE_TIMEOUT = 5.0
 """Seconds after which a frame that has not been sent to JetStream is rejected."""
@@ -62,11 +62,11 @@ class IngestService:
         replies: Client,
         core: Client,
         options: BrokerOptions,
-        policy: BusPolicy,
-        members: Members,
-        deliveries: ConsumerManager,
-        quota: Quota | None,
-        marker: Marker,
+        policy: AccessPolicy,
+        members: MemberConnections,
+        consumers: ConsumerManager,
+        quota: MessageQuota | None,
+        loss_detector: LossDetector,
         log: FilteringBoundLogger,
     ) -> None:
         self._connections = connections
@@ -76,15 +76,15 @@ class IngestService:
         self._options = options
         self._policy = policy
         self._members = members
-        self._deliveries = deliveries
+        self._consumers = consumers
         self._quota = quota
-        self._marker = marker
+        self._loss_detector = loss_detector
         self._log = log
         self._enforced = options.mode is BusAuth.ENFORCE
         self._limits = SenderLimits()
         self._queue = FairQueue()
         self._order_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._workers = Workers("ingest", NODE_IN_FLIGHT.frames, log)
+        self._workers = WorkerPool("ingest", NODE_IN_FLIGHT.frames, log)
         self._closed = False
 
     async def start(self) -> None:
@@ -118,7 +118,7 @@ class IngestService:
     async def _release_idle_users(self) -> None:
         users, registry = self._connections.users, self._members.registry
         while True:
-            self._idle = {user for user in users if not registry.held_by(user)}
+            self._idle = {user for user in users if not registry.count_for(user)}
             await asyncio.sleep(IDLE_TIMEOUT)
             for user in self._idle.intersection(users):
                 self._connections.release(user)
@@ -132,7 +132,7 @@ class IngestService:
             await self._count_unstored(user, message)
             return
         if self._enforced:
-            self._members.pace.exempt(user, len(message.data))
+            self._members.traffic.exempt(user, len(message.data))
         if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
             await self._reply(message.reply, rejection.encode())
             await self._count_unstored(user, message)
@@ -144,7 +144,7 @@ class IngestService:
         if self._ignores(user):
             return
         if self._accepts_reply(user, message.reply):
-            await self._deliveries.request(user, message.data, partial(self._reply, message.reply))
+            await self._consumers.request(user, message.data, partial(self._reply, message.reply))
         await self._count_unstored(user, message)
 
     def _ignores(self, user: str) -> bool:
@@ -170,7 +170,7 @@ class IngestService:
 
     async def _ban(self, user: str) -> None:
         with contextlib.suppress(BrokerUnavailableError):  # the traffic monitor tries again
-            await self._members.keep_out(user)
+            await self._members.ban(user)
 
     def _enqueue(self, frame: PendingFrame) -> Rejection | None:
         if rejection := admission.check_frame(frame.room, len(frame.data), self._options.max_payload):
@@ -218,7 +218,7 @@ class IngestService:
         """Publish the frame to JetStream and return the reply for its sender."""
         subject = subjects.room_messages(frame.room, frame.user)
         headers = {"Nats-Msg-Id": admission.deduplication_id(subject, frame.data)}
-        last_sequence = self._marker.last_sequence
+        last_sequence = self._loss_detector.last_sequence
         try:
             reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
         except (nats.errors.Error, OSError) as error:
@@ -226,7 +226,7 @@ class IngestService:
         ack = json.loads(reply.data)
         if "error" in ack:
             return reply.data
-        number = self._marker.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
+        number = self._loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
         if number is None:
             return unavailable("the message store is recovering from data loss: try again").encode()
         return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})

@@ -11,18 +11,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from unibus.model import subjects
-from unibus.server.broker.cluster_settings import node_local, operators_subject
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.tls import HANDSHAKE_FIRST
+from unibus.server.broker.settings.cluster import node_local, operators_subject
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.settings.tls import HANDSHAKE_FIRST_TIMEOUT
 
-MEMBERS = "BUS"
-OPERATORS = "OPS"
+MEMBER_ACCOUNT = "BUS"
+OPERATOR_ACCOUNT = "OPS"
 """Exists only if operators are configured."""
-LOOK = ("$JS.API.INFO", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST", "$JS.API.STREAM.INFO.*")
-CHANGE = ("$JS.API.STREAM.UPDATE.*", "$JS.API.STREAM.LEADER.STEPDOWN.*")
+OPERATOR_READ_API = ("$JS.API.INFO", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST", "$JS.API.STREAM.INFO.*")
+OPERATOR_WRITE_API = ("$JS.API.STREAM.UPDATE.*", "$JS.API.STREAM.LEADER.STEPDOWN.*")
 """The JetStream API open to operators. These requests go to `auth.operators`, not to JetStream."""
-LOGIN = "member"
+MEMBER_LOGIN = "member"
 """The name under which nats-server knows every member.
 
 The configuration needs a user of this name, because a reload disconnects everybody whose name it does not contain. Its
@@ -31,40 +31,40 @@ password is an incomplete bcrypt hash that no password matches: only the auth ca
 _NO_PASSWORD = "$2a$04$"  # noqa: S105 - matches no password
 AUTH_TIMEOUT = 2
 """Seconds to authorize a client. With 3 or more, nats-py mistakes a pending connection for an accepted one."""
-UPGRADE_WITHIN = "2s"
+WEBSOCKET_HANDSHAKE_TIMEOUT = "2s"
 """Applies to the upgrade request and to the TLS handshake.
 
 Sockets count towards `max_connections` only afterwards, so without it anyone could exhaust the file descriptors.
 """
 MAX_SUBSCRIPTIONS = 5_000
 """Per connection, which is closed if it exceeds this. Covers 1,000 deliveries plus signals and replies."""
-MAX_CLOSED = 1
+MAX_CLOSED_CLIENTS = 1
 """Closed connections that nats-server remembers, with all their subscriptions: up to 80 MB each. By default 10,000."""
 MAX_PENDING = 64 << 20
 """Bytes that may wait for a slow reader before it is disconnected. JetStream's flow control stays at half of that."""
 WRITE_DEADLINE = "10s"
 """A client that blocks one write for this long is disconnected."""
-MAX_WAITING, MAX_WAITING_BYTES = 2_000, 64 << 20
+MAX_BUFFERED_MESSAGES, MAX_BUFFERED_BYTES = 2_000, 64 << 20
 """Limits of JetStream's write queue, which all users share. The excess is rejected with 429."""
 MAX_CONTROL_LINE = 16_384
 """Bytes per protocol line. A CONNECT that lists 500 rooms takes 13,990.
 
 Kept low because an unauthenticated client's line takes up to sixteen times its size in memory during the callout.
 """
-MAX_PARTS = 16
+MAX_SUBJECT_TOKENS = 16
 """Tokens per subscribed subject; ours have at most seven.
 
 Each costs nats-server half a kilobyte and a line fits 8,000, so a few megabytes of input could exhaust its memory.
 """
 
 
-SHARED = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
+EXPORTED_SUBJECTS = (subjects.delivery(">", "").removesuffix("."), subjects.events(">"))
 """The subjects that members receive from CORE. Both are stream imports: nothing flows the other way."""
-INGESTED = (subjects.STORED, subjects.control("*", subjects.DELIVER), subjects.FLOW_CONTROL)
+INGEST_SUBJECTS = (subjects.STORED, subjects.control("*", subjects.DELIVER), subjects.FLOW_CONTROL)
 """The subjects on which members publish to the ingest service."""
 
 
-def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()) -> dict[str, object]:
+def access_settings(keys: BrokerKeys, node: str | None = None, operators: Sequence[str] = ()) -> dict[str, object]:
     """Return the account and authorization settings.
 
     Members are in the account BUS and JetStream is in CORE. nats-server does not check reply subjects against
@@ -76,9 +76,11 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
         node: The server's name in a cluster; None for a single node.
         operators: The operators' public nkeys.
     """
-    exports: list[dict[str, object]] = [{"stream": subject, "accounts": [MEMBERS]} for subject in SHARED]
+    exports: list[dict[str, object]] = [
+        {"stream": subject, "accounts": [MEMBER_ACCOUNT]} for subject in EXPORTED_SUBJECTS
+    ]
     if operators:
-        exports.append({"service": operators_subject(node), "accounts": [OPERATORS]})
+        exports.append({"service": operators_subject(node), "accounts": [OPERATOR_ACCOUNT]})
     return {
         # A slow subscriber misses messages from three quarters of `MAX_PENDING` on, instead of stalling publishers
         # or being disconnected. That also protects the ingest service's connections from a flood.
@@ -92,12 +94,12 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
                 "users": [{"nkey": keys.core.public}],
                 "exports": exports,
             },
-            MEMBERS: {
-                "users": [{"user": LOGIN, "password": _NO_PASSWORD}, {"nkey": keys.ingest.public}],
-                "imports": [{"stream": {"account": "CORE", "subject": subject}} for subject in SHARED],
+            MEMBER_ACCOUNT: {
+                "users": [{"user": MEMBER_LOGIN, "password": _NO_PASSWORD}, {"nkey": keys.ingest.public}],
+                "imports": [{"stream": {"account": "CORE", "subject": subject}} for subject in EXPORTED_SUBJECTS],
                 **({"mappings": _node_mappings(node)} if node else {}),
             },
-            **({OPERATORS: _operators(operators, operators_subject(node))} if operators else {}),
+            **({OPERATOR_ACCOUNT: _operator_account(operators, operators_subject(node))} if operators else {}),
         },
         "authorization": {
             "timeout": AUTH_TIMEOUT,
@@ -112,13 +114,13 @@ def access(keys: BusKeys, node: str | None = None, operators: Sequence[str] = ()
 
 
 def _node_mappings(node: str) -> dict[str, str]:
-    return {subject: node_local(subject.replace("*", "$1", 1).replace("*", "$2"), node) for subject in INGESTED}
+    return {subject: node_local(subject.replace("*", "$1", 1).replace("*", "$2"), node) for subject in INGEST_SUBJECTS}
 
 
-def _operators(users: Sequence[str], subject: str) -> dict[str, object]:
-    allowed = {"publish": [*LOOK, *CHANGE], "subscribe": ["_INBOX.>"]}
+def _operator_account(users: Sequence[str], subject: str) -> dict[str, object]:
+    permissions = {"publish": [*OPERATOR_READ_API, *OPERATOR_WRITE_API], "subscribe": ["_INBOX.>"]}
     return {
-        "users": [{"nkey": user, "permissions": allowed} for user in users],
+        "users": [{"nkey": user, "permissions": permissions} for user in users],
         # "share" makes nats-server identify the requester to the daemon.
         "imports": [{"service": {"account": "CORE", "subject": subject}, "to": "$JS.API.>", "share": True}],
     }
@@ -141,18 +143,18 @@ def dump_config(settings: Mapping[str, object]) -> str:
     return re.sub(r'"(?:[^"\\]|\\.)*"', escape, json.dumps(settings, indent=1, default=path_text))
 
 
-def render(options: BrokerOptions, keys: BusKeys, port: int, ws_port: int, max_store: int) -> str:
+def render(options: BrokerOptions, keys: BrokerKeys, port: int, ws_port: int, max_store: int) -> str:
     """Return the embedded server's configuration. `max_store` is its storage limit in bytes."""
     listeners: dict[str, object] = {}
     if options.cluster is not None:
         # A member can break the route of their account with a malformed signal, so no other account may share it.
-        listeners["cluster"] = {**options.cluster.settings(), "accounts": [MEMBERS]}
+        listeners["cluster"] = {**options.cluster.settings(), "accounts": [MEMBER_ACCOUNT]}
     if options.tls is not None:
-        listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST}
+        listeners["tls"] = {**options.tls.settings(), "handshake_first": HANDSHAKE_FIRST_TIMEOUT}
     if options.ws_host is not None:
-        guard = {"no_tls": True} if options.tls is None else {"tls": options.tls.settings()}
-        place = {"host": options.ws_host, "port": ws_port}
-        listeners["websocket"] = {**place, "handshake_timeout": UPGRADE_WITHIN, **guard}
+        tls = {"no_tls": True} if options.tls is None else {"tls": options.tls.settings()}
+        address = {"host": options.ws_host, "port": ws_port}
+        listeners["websocket"] = {**address, "handshake_timeout": WEBSOCKET_HANDSHAKE_TIMEOUT, **tls}
     return dump_config(
         {
             **listeners,
@@ -164,17 +166,17 @@ def render(options: BrokerOptions, keys: BusKeys, port: int, ws_port: int, max_s
             "max_control_line": MAX_CONTROL_LINE,
             "max_connections": options.connections,
             "max_subscriptions": MAX_SUBSCRIPTIONS,
-            "max_subscription_tokens": MAX_PARTS,
-            "max_closed_clients": MAX_CLOSED,
+            "max_subscription_tokens": MAX_SUBJECT_TOKENS,
+            "max_closed_clients": MAX_CLOSED_CLIENTS,
             "max_pending": MAX_PENDING,
             "write_deadline": WRITE_DEADLINE,
             "jetstream": {
                 "store_dir": options.store_dir,
                 "sync_interval": "always",
                 "max_file_store": max_store,
-                "max_buffered_msgs": MAX_WAITING,
-                "max_buffered_size": MAX_WAITING_BYTES,
+                "max_buffered_msgs": MAX_BUFFERED_MESSAGES,
+                "max_buffered_size": MAX_BUFFERED_BYTES,
             },
-            **access(keys, options.cluster_node, options.operators),
+            **access_settings(keys, options.cluster_node, options.operators),
         },
     )

@@ -4,11 +4,11 @@ from datetime import datetime
 
 from pydantic import BaseModel
 
-from unibus.server.broker.process.config import MEMBERS
+from unibus.server.broker.process.config import MEMBER_ACCOUNT
 from unibus.server.broker.system_connections import SystemConnections
 
 
-class Connection(BaseModel):
+class ConnzEntry(BaseModel):
     """One connection. `subscriptions_list` is filled only with the option `subscriptions`."""
 
     cid: int
@@ -20,18 +20,18 @@ class Connection(BaseModel):
     subscriptions_list: list[str] = []
 
 
-class Page(BaseModel):
+class ConnzPage(BaseModel):
     """One page out of `total` connections. `now` is the server's time."""
 
     now: datetime
     total: int
-    connections: list[Connection] = []
+    connections: list[ConnzEntry] = []
 
 
-async def ask_connections(links: SystemConnections, server: str, **options: object) -> Page:
+async def fetch_connections(conns: SystemConnections, server_id: str, **options: object) -> ConnzPage:
     """Fetch a page of connections, with the CONNZ options `limit`, `offset`, `sort` and `subscriptions`.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    return await links.described(Page, f"{server}.CONNZ", {"acc": MEMBERS, **options})
+    return await conns.query(ConnzPage, f"{server_id}.CONNZ", {"acc": MEMBER_ACCOUNT, **options})

@@ -7,41 +7,41 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError, StartupError, reason_of
+from unibus.errors import BrokerUnavailableError, StartupError, describe_os_error
 from unibus.files import write_new
-from unibus.model.addresses import host_port, reached_at
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions
+from unibus.model.addresses import connect_host, host_port
 from unibus.server.broker.process import binary, config
-from unibus.server.broker.process.interface import Reached
+from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.process.listeners import reserve_port
 from unibus.server.broker.process.nats_process import NatsProcess
 from unibus.server.broker.process.route_log import RouteLog
 from unibus.server.broker.process.write_errors import wait_for_write_error
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.settings.tls import wait_for_certificate
 from unibus.server.broker.stream import disk
-from unibus.server.broker.stream.disk_limit import measured_limit, out_of_reach
+from unibus.server.broker.stream.disk_limit import encode_limit, measure_limit
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.server.broker.tls import comes_to_show
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
 
-class Embedded:
+class EmbeddedServer:
     """Implements `ServerBackend` with a child process."""
 
     kind = "embedded"
     lease: int | None = None  # not needed: the process is killed if a revocation fails
 
-    def __init__(self, options: BrokerOptions, keys: BusKeys, log: FilteringBoundLogger) -> None:
+    def __init__(self, options: BrokerOptions, keys: BrokerKeys, log: FilteringBoundLogger) -> None:
         self._options = options
         self._keys = keys
         self._log = log
         self._binary = Path()
-        self._child: NatsProcess | None = None
-        self._digest: asyncio.Task[str] | None = None
+        self._process: NatsProcess | None = None
+        self._digest_task: asyncio.Task[str] | None = None
         self._reserved_ports = ExitStack()
         self._write_monitor: asyncio.Task[None] | None = None
         self._write_error = ""
-        self._routes = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
+        self._route_log = RouteLog([host for host, _ in options.cluster.peers] if options.cluster else [])
         self.port, self.ws_port = options.port, options.ws_port
 
     async def prepare(self) -> None:
@@ -52,96 +52,98 @@ class Embedded:
                 directory.mkdir(mode=0o700, exist_ok=True)
                 directory.chmod(0o700)
             except OSError as error:
-                raise StartupError(f"cannot create {directory}: {reason_of(error)}") from error
+                raise StartupError(f"cannot create {directory}: {describe_os_error(error)}") from error
 
-    async def start(self, over: Callable[[str], None]) -> None:
+    async def start(self, on_exit: Callable[[str], None]) -> None:
         """Check the executable, which may have been replaced, then write the configuration and start the process."""
-        await binary.check(self._binary)
+        await binary.check_version(self._binary)
         options = self._options
         self._reserve_ports()
         path = options.run_dir / "nats-server.conf"
         try:
-            most = options.max_store
-            if most is None:
-                most = await asyncio.to_thread(measured_limit, options.store_dir)
-            told = out_of_reach(most) if options.records else most
+            max_store = options.max_store
+            if max_store is None:
+                max_store = await asyncio.to_thread(measure_limit, options.store_dir)
+            server_limit = encode_limit(max_store) if options.records else max_store
             path.unlink(missing_ok=True)
-            write_new(path, config.render(options, self._keys, self.port, self.ws_port, told).encode())
+            write_new(path, config.render(options, self._keys, self.port, self.ws_port, server_limit).encode())
         except OSError as error:
-            raise BrokerUnavailableError(f"{path} cannot be written: {reason_of(error)}") from error
+            raise BrokerUnavailableError(f"{path} cannot be written: {describe_os_error(error)}") from error
         # Computed concurrently, so that it does not delay the start.
-        self._digest = asyncio.create_task(binary.digest(self._binary, path, options.descriptors), name="config digest")
-        self._child = await NatsProcess.start(self._binary, path, self._log, options.descriptors, self._routes)
-        self._child.ended.add_done_callback(lambda ended: None if ended.cancelled() else over(ended.result()))
+        self._digest_task = asyncio.create_task(
+            binary.config_digest(self._binary, path, options.descriptors), name="config digest"
+        )
+        self._process = await NatsProcess.start(self._binary, path, self._log, options.descriptors, self._route_log)
+        self._process.exited.add_done_callback(lambda task: None if task.cancelled() else on_exit(task.result()))
 
     def _reserve_ports(self) -> None:
-        options, hold = self._options, self._reserved_ports.enter_context
-        self.port = hold(reserve_port(options.host, self.port, "--nats-bind"))
+        options, enter = self._options, self._reserved_ports.enter_context
+        self.port = enter(reserve_port(options.host, self.port, "--nats-bind"))
         if options.ws_host is not None:
-            self.ws_port = hold(reserve_port(options.ws_host, self.ws_port, "--nats-ws-bind"))
+            self.ws_port = enter(reserve_port(options.ws_host, self.ws_port, "--nats-ws-bind"))
         if options.cluster is not None and options.cluster.port:
-            hold(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
+            enter(reserve_port(options.cluster.host, options.cluster.port, "--cluster-bind"))
 
-    def refused(self) -> str:
+    def route_hint(self) -> str:
         """Return a hint from the server's log about rejected routes, for display only."""
-        return self._routes.trouble(asyncio.get_running_loop().time())
+        return self._route_log.hint(asyncio.get_running_loop().time())
 
-    async def digest(self) -> str | None:
+    async def config_digest(self) -> str | None:
         """Return the digest that nats-server computes for the generated configuration."""
-        return await self._digest if self._digest is not None else None
+        return await self._digest_task if self._digest_task is not None else None
 
-    async def reach(self) -> Reached:
+    async def wait_ready(self) -> ServerEndpoint:
         """Wait until the server listens, and return its endpoint."""
         options = self._options
-        if self._child is None:
+        if self._process is None:
             raise BrokerUnavailableError("nats-server was not started")
-        await self._child.wait_listening(options.host, self.port)  # the WebSocket listener opens before this one
+        await self._process.wait_listening(options.host, self.port)  # the WebSocket listener opens before this one
         tls = options.tls.context() if options.tls else None
-        return Reached(f"nats://{host_port(reached_at(options.host), self.port)}", tls, options.node)
+        return ServerEndpoint(f"nats://{host_port(connect_host(options.host), self.port)}", tls, options.node)
 
-    async def vet(self, links: SystemConnections) -> None:
+    async def attach(self, conns: SystemConnections) -> None:
         """Start monitoring for write errors. The configuration is our own and needs no check."""
-        self._write_monitor = asyncio.create_task(self._monitor_writes(links), name="write error monitor")
+        self._write_monitor = asyncio.create_task(self._monitor_writes(conns), name="write error monitor")
 
-    async def _monitor_writes(self, links: SystemConnections) -> None:
-        self._write_error = await wait_for_write_error(links, self._options)
+    async def _monitor_writes(self, conns: SystemConnections) -> None:
+        self._write_error = await wait_for_write_error(conns, self._options)
 
-    async def renew(self) -> None:
+    async def reload_certificates(self) -> None:
         """Reload. nats-server authorizes all connections again, which they do not notice."""
-        if self._child is not None:
-            self._child.reload()
+        if self._process is not None:
+            self._process.reload()
             if self._options.tls is not None:
-                await comes_to_show(reached_at(self._options.host), self.port, self._options.tls.context())
+                await wait_for_certificate(connect_host(self._options.host), self.port, self._options.tls.context())
 
-    def shortage(self) -> str:
+    def storage_problem(self) -> str:
         """Describe a full disk or a failed write."""
-        if (short := disk.shortage(self._options.store_dir)) or not self._write_error:
-            return short
+        if (problem := disk.space_problem(self._options.store_dir)) or not self._write_error:
+            return problem
         return f"nats-server cannot store messages: {self._write_error}"
 
-    def stuck(self) -> bool:
+    def needs_restart(self) -> bool:
         """Return whether a write has failed and the disk has space again."""
-        return bool(self._write_error) and not disk.shortage(self._options.store_dir)
+        return bool(self._write_error) and not disk.space_problem(self._options.store_dir)
 
     async def drain(self) -> bool:
         """Enter lame duck mode, in which the server also hands over leadership and stops storing messages."""
-        if self._child is not None:
-            self._child.drain()
+        if self._process is not None:
+            self._process.drain()
         return True
 
-    async def subdue(self) -> None:
+    async def kill(self) -> None:
         """Kill the process."""
-        if self._child is not None:
-            await self._child.kill()
+        if self._process is not None:
+            await self._process.kill()
 
     async def stop(self, grace: float) -> None:
         """Stop the process and wait for it. It is killed after `grace` seconds."""
         self._reserved_ports.close()
-        await end_tasks(self._write_monitor)
+        await cancel_tasks(self._write_monitor)
         self._write_error = ""
-        if self._child is not None:
-            await self._child.stop(grace)
-            self._child = None
-        if self._digest is not None:  # await rather than cancel it, so that its subprocess is reaped
-            await asyncio.gather(self._digest, return_exceptions=True)
-            self._digest = None
+        if self._process is not None:
+            await self._process.stop(grace)
+            self._process = None
+        if self._digest_task is not None:  # await rather than cancel it, so that its subprocess is reaped
+            await asyncio.gather(self._digest_task, return_exceptions=True)
+            self._digest_task = None

@@ -9,16 +9,16 @@ from unibus.server.broker.system_connections import SystemConnections
 
 
 @dataclass(frozen=True, slots=True)
-class Reached:
+class ServerEndpoint:
     """How the daemon connects to a server. `hint` is appended to the error if the login fails."""
 
     address: str
     tls: ssl.SSLContext | None
     name: str
-    advice: str = ""
+    hint: str = ""
 
 
-class Server(Protocol):
+class ServerBackend(Protocol):
     """A nats-server across all sessions. Each session runs from `start` to `stop`.
 
     Attributes:
@@ -40,7 +40,7 @@ class Server(Protocol):
             StartupError: A prerequisite is missing.
         """
 
-    async def start(self, over: Callable[[str], None]) -> None:
+    async def start(self, on_exit: Callable[[str], None]) -> None:
         """Start a session.
 
         Args:
@@ -51,43 +51,43 @@ class Server(Protocol):
             StartupError: The operator has to intervene.
         """
 
-    def refused(self) -> str:
+    def route_hint(self) -> str:
         """Return why the other servers reject this one's routes and what to do, or "" if unknown."""
 
-    async def digest(self) -> str | None:
+    async def config_digest(self) -> str | None:
         """Return the digest of the configuration that the daemon wrote, or None if it wrote none."""
 
-    async def reach(self) -> Reached:
+    async def wait_ready(self) -> ServerEndpoint:
         """Wait until the server listens, and return its endpoint.
 
         Raises:
             BrokerUnavailableError: The server exited, is unreachable or is unsuitable.
         """
 
-    async def vet(self, links: SystemConnections) -> None:
+    async def attach(self, conns: SystemConnections) -> None:
         """Ensure that only this daemon admits members, and start monitoring the server.
 
         Raises:
             BrokerUnavailableError: The server is misconfigured or does not respond.
         """
 
-    async def renew(self) -> None:
+    async def reload_certificates(self) -> None:
         """Reload the certificate files and wait until the server presents the new certificate.
 
         Raises:
             BrokerUnavailableError: The reload failed.
         """
 
-    def shortage(self) -> str:
+    def storage_problem(self) -> str:
         """Return why messages cannot be stored now or soon, or "" if they can."""
 
-    def stuck(self) -> bool:
+    def needs_restart(self) -> bool:
         """Return whether the server has stopped storing messages and a restart would fix it."""
 
     async def drain(self) -> bool:
         """Reject new connections and tell clients to reconnect elsewhere. Return False if unsupported."""
 
-    async def subdue(self) -> None:
+    async def kill(self) -> None:
         """Stop the server from serving, if possible, after a failed revocation."""
 
     async def stop(self, grace: float) -> None:

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from unibus.errors import BrokerUnavailableError, reason_of
+from unibus.errors import BrokerUnavailableError, describe_os_error
 from unibus.model.addresses import host_port
 
 
@@ -31,13 +31,13 @@ def reserve_port(host: str, port: int = 0, option: str = "address") -> Iterator[
     """
     with ExitStack() as stack:
         try:
-            reserved = stack.enter_context(_bind(host, port))
+            reserved_port = stack.enter_context(_bind(host, port))
         except OSError as error:
-            advice = "stop the program that listens there, or " if error.errno == errno.EADDRINUSE else ""
+            hint = "stop the program that listens there, or " if error.errno == errno.EADDRINUSE else ""
             raise BrokerUnavailableError(
-                f"cannot listen on {option} {host_port(host, port)}: {reason_of(error)}; {advice}choose another address"
+                f"cannot listen on {option} {host_port(host, port)}: {describe_os_error(error)}; {hint}choose another address"
             ) from error
-        yield reserved
+        yield reserved_port
 
 
 def is_listening(host: str, port: int) -> bool:

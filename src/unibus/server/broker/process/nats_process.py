@@ -14,34 +14,34 @@ from pathlib import Path
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.errors import BrokerUnavailableError, reason_of
-from unibus.model.rates import address_key
+from unibus.errors import BrokerUnavailableError, describe_os_error
+from unibus.model.rate_limit import address_key
 from unibus.server.broker.process import launch
 from unibus.server.broker.process.listeners import is_listening
 from unibus.server.broker.process.route_log import RouteLog
-from unibus.server.services.log_throttle import Refusals
+from unibus.server.services.log_throttle import LogThrottle
 
-_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
-_CLIENT = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
+_LOG_LINE = re.compile(r"\[\d+\] \[(DBG|TRC|INF|WRN|ERR|FTL)\] (.*)")
+_CLIENT_PREFIX = re.compile(r"(?:\S*/)?\[?([^\s/\]]+)\]?:\d+ - [cw]id:\d+ ")
 """The prefix of a line about a client. Captures its address."""
 _POLL_INTERVAL = 0.005
-_LONGEST_LINE = 8192
-_SHOWN, _KIND = 500, 40
+_MAX_LINE_BYTES = 8192
+_MAX_LOGGED_LENGTH, _THROTTLE_PREFIX_LENGTH = 500, 40
 """Lines with the same prefix, ignoring digits, share a rate limit."""
 
 
 class NatsProcess:
     """A nats-server process. `exited` completes with a description of its exit status."""
 
-    def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, routes: RouteLog) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log: FilteringBoundLogger, route_log: RouteLog) -> None:
         self._process = process
         self._log = log
-        self._routes = routes
+        self._route_log = route_log
         self._listening = False
         self._startup_error = ""
         self._draining = False
-        self._of_clients, self._own = Refusals(), Refusals()
-        self.ended: asyncio.Task[str] = asyncio.create_task(self._listen(), name="nats-server output")
+        self._client_throttle, self._server_throttle = LogThrottle(), LogThrottle()
+        self.exited: asyncio.Task[str] = asyncio.create_task(self._relay_log(), name="nats-server output")
 
     @classmethod
     async def start(
@@ -50,7 +50,7 @@ class NatsProcess:
         config: Path,
         log: FilteringBoundLogger,
         descriptors: Collection[int] = (),
-        routes: RouteLog | None = None,
+        route_log: RouteLog | None = None,
     ) -> "NatsProcess":
         """Start `binary`, which inherits `descriptors`. `config` must disable `logtime`.
 
@@ -71,8 +71,8 @@ class NatsProcess:
                 start_new_session=True,  # Ctrl-C must reach only the daemon, which then stops the server
             )
         except OSError as error:
-            raise BrokerUnavailableError(f"nats-server cannot be started: {reason_of(error)}") from error
-        return cls(process, log, routes or RouteLog(()))
+            raise BrokerUnavailableError(f"nats-server cannot be started: {describe_os_error(error)}") from error
+        return cls(process, log, route_log or RouteLog(()))
 
     @property
     def pid(self) -> int:
@@ -81,7 +81,7 @@ class NatsProcess:
 
     def reload(self) -> None:
         """Signal the server to reload its configuration and certificates, without waiting for it."""
-        if not self.ended.done():
+        if not self.exited.done():
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGHUP)
 
@@ -96,71 +96,71 @@ class NatsProcess:
             BrokerUnavailableError: The server exited first.
         """
         while not is_listening(host, port):
-            await asyncio.wait([self.ended], timeout=_POLL_INTERVAL)
-            if self.ended.done():
-                raise BrokerUnavailableError(self.ended.result())
+            await asyncio.wait([self.exited], timeout=_POLL_INTERVAL)
+            if self.exited.done():
+                raise BrokerUnavailableError(self.exited.result())
         self._listening = True
 
     def drain(self) -> None:
         """Enter lame duck mode: reject new connections and tell clients to reconnect elsewhere."""
-        if not self.ended.done():
+        if not self.exited.done():
             self._draining = True
-            self._tell(signal.SIGUSR2)
+            self._send_signal(signal.SIGUSR2)
 
     async def stop(self, grace: float) -> None:
         """Stop the server gracefully, and kill it after `grace` seconds."""
         try:
-            if not self.ended.done():
-                self._tell(signal.SIGINT if self._draining else signal.SIGTERM)  # lame duck mode ignores SIGTERM
-                await asyncio.wait([self.ended], timeout=grace)
+            if not self.exited.done():
+                self._send_signal(signal.SIGINT if self._draining else signal.SIGTERM)  # lame duck mode ignores SIGTERM
+                await asyncio.wait([self.exited], timeout=grace)
         finally:
             await self.kill()
 
     async def kill(self) -> None:
         """Kill the server and wait for it to exit."""
-        if not self.ended.done():
-            self._tell(signal.SIGKILL)
-        await asyncio.wait([self.ended])
+        if not self.exited.done():
+            self._send_signal(signal.SIGKILL)
+        await asyncio.wait([self.exited])
 
-    def _tell(self, number: signal.Signals) -> None:
+    def _send_signal(self, signum: signal.Signals) -> None:
         """Send a signal to the server and everything it started: `binary` may be a wrapper script."""
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.pid, number)
+            os.killpg(self.pid, signum)
 
-    async def _listen(self) -> str:
+    async def _relay_log(self) -> str:
         """Relay the server's log until it exits, and return the exit reason."""
         assert self._process.stderr is not None  # noqa: S101 - narrows the type
         rest = b""
-        while chunk := await self._process.stderr.read(_LONGEST_LINE):
+        while chunk := await self._process.stderr.read(_MAX_LINE_BYTES):
             *lines, rest = (rest + chunk).split(b"\n")
             for line in lines:
-                self._heard(line.decode("utf-8", "replace"))
-            rest = rest[:_LONGEST_LINE]
+                self._on_line(line.decode("utf-8", "replace"))
+            rest = rest[:_MAX_LINE_BYTES]
         status = await self._process.wait()
-        how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-        return f"nats-server {how}" + (f": {self._startup_error}" if self._startup_error else "")
+        outcome = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+        return f"nats-server {outcome}" + (f": {self._startup_error}" if self._startup_error else "")
 
-    def _heard(self, line: str) -> None:
-        known = _LINE.fullmatch(line)
-        level, text = known.groups() if known else ("FTL", line.removeprefix("nats-server: "))
+    def _on_line(self, line: str) -> None:
+        match = _LOG_LINE.fullmatch(line)
+        level, text = match.groups() if match else ("FTL", line.removeprefix("nats-server: "))
         # The exit reason appears in /healthz, so it quotes nothing that was logged after clients could connect.
-        if level == "FTL" and not self._listening and (known or not self._startup_error):
-            self._startup_error = text[:_SHOWN]
+        if level == "FTL" and not self._listening and (match or not self._startup_error):
+            self._startup_error = text[:_MAX_LOGGED_LENGTH]
         if level in {"WRN", "ERR", "FTL"}:
-            self._routes.note(text, asyncio.get_running_loop().time())
-            self._repeat(text)
+            self._route_log.feed(text, asyncio.get_running_loop().time())
+            self._log_throttled(text)
         else:
             self._log.debug("nats-server", line=text)
 
-    def _repeat(self, text: str) -> None:
+    def _log_throttled(self, text: str) -> None:
         """Log a line, rate limited per client address or else per kind of line.
 
         Clients can provoke ERR lines, so nothing is logged above warning level.
         """
         now = asyncio.get_running_loop().time()
-        if client := _CLIENT.match(text):
-            left_out = self._of_clients.note(address_key(client[1]), now)
+        if client := _CLIENT_PREFIX.match(text):
+            suppressed = self._client_throttle.register(address_key(client[1]), now)
         else:
-            left_out = self._own.note(re.sub(r"\d", "", text)[:_KIND], now)
-        if left_out is not None:
-            self._log.warning("nats-server", line=text[:_SHOWN], suppressed=left_out)
+            suppressed = self._server_throttle.register(re.sub(r"\d", "", text)[:_THROTTLE_PREFIX_LENGTH], now)
+        if suppressed is not None:
+            self._log.warning("nats-server", line=text[:_MAX_LOGGED_LENGTH], suppressed=suppressed)

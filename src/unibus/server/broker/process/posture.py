@@ -7,7 +7,7 @@ from pydantic import BaseModel
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.addresses import host_port
-from unibus.server.broker.stream.disk_limit import meant
+from unibus.server.broker.stream.disk_limit import decode_limit
 from unibus.server.broker.system_connections import SystemConnections
 
 
@@ -45,7 +45,7 @@ class _WebSocket(BaseModel):
     no_tls: bool = False
 
 
-class _Variables(BaseModel):
+class _Varz(BaseModel):
     server_id: str
     version: str
     mem: int = 0
@@ -61,7 +61,7 @@ class _Variables(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class Routes:
+class ClusterPosture:
     """The server's view of its cluster.
 
     Attributes:
@@ -74,13 +74,13 @@ class Routes:
 
     cluster: str
     tls: bool
-    tls_until: float | None
+    tls_not_after: float | None
     size: int
     leader: str | None
 
 
 @dataclass(frozen=True, slots=True)
-class Posture:
+class ServerPosture:
     """The effective settings and resource use of a running server.
 
     Attributes:
@@ -94,75 +94,77 @@ class Posture:
         routes: None outside a cluster.
     """
 
-    server: str
+    server_id: str
     version: str
     memory: int
     listen: str
     jetstream: bool
     durable: bool
     sync_interval: str | None
-    stored: int
-    most_stored: int
+    stored_bytes: int
+    max_bytes: int
     tls: bool
-    tls_until: float | None
+    tls_not_after: float | None
     websocket: str | None
     digest: str
-    loaded: str
-    routes: Routes | None
+    loaded_at: str
+    routes: ClusterPosture | None
 
 
-async def read_posture(links: SystemConnections, node: str) -> Posture:
+async def read_posture(conns: SystemConnections, node: str) -> ServerPosture:
     """Fetch the posture of the server called `node`.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    found = await links.described(_Variables, "PING.VARZ", {"server_name": node, "exact_match": True})
-    settings, web = found.jetstream.config, found.websocket
-    return Posture(
-        server=found.server_id,
-        version=found.version,
-        memory=found.mem,
-        listen=host_port(found.host, found.port),
+    varz = await conns.query(_Varz, "PING.VARZ", {"server_name": node, "exact_match": True})
+    settings, websocket = varz.jetstream.config, varz.websocket
+    return ServerPosture(
+        server_id=varz.server_id,
+        version=varz.version,
+        memory=varz.mem,
+        listen=host_port(varz.host, varz.port),
         jetstream=settings is not None,
         durable=settings is not None and settings.sync_always,
-        sync_interval=_sync(settings) if settings is not None else None,
-        stored=found.jetstream.stats.storage,
-        most_stored=meant(settings.max_storage) if settings is not None else 0,
-        tls=found.tls_required,
-        tls_until=_end(found.tls_cert_not_after),
-        websocket=f"{'ws' if web.no_tls else 'wss'}://{host_port(web.host, web.port)}" if web.port else None,
-        digest=found.config_digest,
-        loaded=found.config_load_time,
-        routes=_routes(found.cluster, found.jetstream.meta) if found.cluster.name else None,
+        sync_interval=_sync_interval(settings) if settings is not None else None,
+        stored_bytes=varz.jetstream.stats.storage,
+        max_bytes=decode_limit(settings.max_storage) if settings is not None else 0,
+        tls=varz.tls_required,
+        tls_not_after=_timestamp(varz.tls_cert_not_after),
+        websocket=f"{'ws' if websocket.no_tls else 'wss'}://{host_port(websocket.host, websocket.port)}"
+        if websocket.port
+        else None,
+        digest=varz.config_digest,
+        loaded_at=varz.config_load_time,
+        routes=_cluster_posture(varz.cluster, varz.jetstream.meta) if varz.cluster.name else None,
     )
 
 
-async def leading(links: SystemConnections, node: str) -> str:
+async def fetch_leader(conns: SystemConnections, node: str) -> str:
     """Return the cluster's meta leader, as the server called `node` sees it.
 
     Raises:
         BrokerUnavailableError: There is no leader, or the request failed.
     """
-    routes = (await read_posture(links, node)).routes
+    routes = (await read_posture(conns, node)).routes
     if routes is None or routes.leader is None:
         raise BrokerUnavailableError("the cluster is electing a leader")
     return routes.leader
 
 
-def _routes(cluster: _Cluster, meta: _Meta) -> Routes:
-    return Routes(
+def _cluster_posture(cluster: _Cluster, meta: _Meta) -> ClusterPosture:
+    return ClusterPosture(
         cluster=cluster.name,
         tls=cluster.tls_required and cluster.tls_verify,
-        tls_until=_end(cluster.tls_cert_not_after),
+        tls_not_after=_timestamp(cluster.tls_cert_not_after),
         size=meta.cluster_size,
         leader=meta.leader or None,
     )
 
 
-def _end(moment: datetime | None) -> float | None:
+def _timestamp(moment: datetime | None) -> float | None:
     return moment.timestamp() if moment else None
 
 
-def _sync(settings: _JetStreamConfig) -> str:
+def _sync_interval(settings: _JetStreamConfig) -> str:
     return "always" if settings.sync_always else f"{settings.sync_interval / 1e9:g}s"

@@ -7,9 +7,9 @@ and is shown only by a node that is already not ready.
 import re
 from collections.abc import Collection
 
-RECENT = 15.0
+HINT_TTL = 15.0
 """Seconds for which a hint is shown. Routes are retried every second or two."""
-_ROUTE = re.compile(r"\[?([^\s\]]+)\]?:\d+ - rid:\d+ - (.*)")
+_ROUTE_LINE = re.compile(r"\[?([^\s\]]+)\]?:\d+ - rid:\d+ - (.*)")
 _CAUSES = (
     (
         re.compile(r"Route Error 'Authorization Violation'|authentication error"),
@@ -35,17 +35,17 @@ class RouteLog:
 
     def __init__(self, peers: Collection[str]) -> None:
         self._peers = frozenset(peers)
-        self._cause, self._at = "", 0.0
+        self._cause, self._rejected_at = "", 0.0
 
-    def note(self, line: str, now: float) -> None:
+    def feed(self, line: str, now: float) -> None:
         """Inspect a log line without its prefix. `now` is in seconds of a monotonic clock."""
-        about = _ROUTE.fullmatch(line)
-        if about is None or about[1] not in self._peers:
+        match = _ROUTE_LINE.fullmatch(line)
+        if match is None or match[1] not in self._peers:
             return
-        for words, cause in _CAUSES:
-            if words.match(about[2]):
-                self._cause, self._at = f"nats-server's log suggests that {cause}", now
+        for pattern, cause in _CAUSES:
+            if pattern.match(match[2]):
+                self._cause, self._rejected_at = f"nats-server's log suggests that {cause}", now
 
-    def trouble(self, now: float) -> str:
+    def hint(self, now: float) -> str:
         """Return why routes are rejected and what to do, or "" if none was rejected recently."""
-        return self._cause if now - self._at < RECENT else ""
+        return self._cause if now - self._rejected_at < HINT_TTL else ""

@@ -8,7 +8,7 @@ from nats.aio.msg import Msg
 from pydantic import BaseModel
 
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import disk
 from unibus.server.broker.system_connections import SystemConnections
 
@@ -22,11 +22,11 @@ class _HealthError(BaseModel):
     error: str = ""
 
 
-class _Health(BaseModel):
+class _Healthz(BaseModel):
     errors: list[_HealthError] = []
 
 
-async def wait_for_write_error(links: SystemConnections, options: BrokerOptions) -> str:
+async def wait_for_write_error(conns: SystemConnections, options: BrokerOptions) -> str:
     """Wait until this node's server has a write error that only a restart clears.
 
     Args:
@@ -43,15 +43,15 @@ async def wait_for_write_error(links: SystemConnections, options: BrokerOptions)
             out_of_storage.set()
 
     # After this advisory JetStream is shut down, and HEALTHZ no longer says why.
-    await links.system.subscribe(_OUT_OF_STORAGE, cb=on_advisory)
+    await conns.system.subscribe(_OUT_OF_STORAGE, cb=on_advisory)
     request = {"server_name": options.node, "exact_match": True, "details": True}
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         # In a cluster, HEALTHZ skips streams with one replica, so assume that a full disk has stopped them.
-        if out_of_storage.is_set() or (options.cluster is not None and disk.shortage(options.store_dir)):
+        if out_of_storage.is_set() or (options.cluster is not None and disk.space_problem(options.store_dir)):
             return _DISK_FULL
         with contextlib.suppress(BrokerUnavailableError):  # an unresponsive server is the supervisor's concern
-            health = await links.described(_Health, "PING.HEALTHZ", request)
+            health = await conns.query(_Healthz, "PING.HEALTHZ", request)
             for entry in health.errors:
                 if not entry.consumer and " write error: " in entry.error:  # members choose consumer names
                     return entry.error.rpartition(": ")[2]

@@ -39,7 +39,7 @@ class _Follower(BaseModel):
     offline: bool = False
 
 
-class Group(BaseModel):
+class RaftGroup(BaseModel):
     """The servers that hold a stream. `desired` is set while JetStream is changing them."""
 
     leader: str = ""
@@ -53,11 +53,11 @@ class _Config(BaseModel):
     num_replicas: int
 
 
-class Stream(BaseModel):
+class StreamPlacement(BaseModel):
     """A stream's placement, from STREAM.INFO. nats-py's `StreamInfo` omits membership changes in progress."""
 
     config: _Config
-    cluster: Group = Group()
+    cluster: RaftGroup = RaftGroup()
 
     @property
     def name(self) -> str:
@@ -113,36 +113,36 @@ class Inspection:
     complete: bool
 
 
-async def describe(links: SystemConnections, name: str, local_server: str) -> Stream | None:
+async def describe(conns: SystemConnections, name: str, local_server: str) -> StreamPlacement | None:
     """Return a stream's placement, or None if it does not exist.
 
     Raises:
         BrokerUnavailableError: The stream has no leader.
     """
-    response = await links.js.with_timeout(_INFO_TIMEOUT).request_or_none(f"STREAM.INFO.{name}")
+    response = await conns.js.with_timeout(_INFO_TIMEOUT).request_or_none(f"STREAM.INFO.{name}")
     if response is None:
         return None
     if "name" not in response.get("cluster", {}):  # a standalone server
         response["cluster"] = {"leader": local_server}
-    stream = Stream.model_validate(response)
+    stream = StreamPlacement.model_validate(response)
     if not stream.cluster.leader:
         raise BrokerUnavailableError(f"the stream {name} has no leader")
     return stream
 
 
-async def inspect(links: SystemConnections, stream: Stream, server: str) -> Inspection:
+async def inspect(conns: SystemConnections, stream: StreamPlacement, server: str) -> Inspection:
     """Check every message in the replica of `stream` on `server`.
 
     Raises:
         BrokerUnavailableError: The result would be inconclusive, for example because the replica is catching up.
     """
     offline = {follower.name for follower in stream.cluster.replicas if follower.offline}
-    replica = _Replica(links, stream, server)
+    replica = _Replica(conns, stream, server)
     end = (await replica.counters()).last_seq
     peers = []
     for name in set(stream.members) - offline - {server}:
         with contextlib.suppress(BrokerUnavailableError):
-            peer = _Replica(links, stream, name)
+            peer = _Replica(conns, stream, name)
             last = (await peer.counters()).last_seq
             await replica.catch_up_with(peer)
             peers.append(peer)
@@ -165,8 +165,8 @@ async def inspect(links: SystemConnections, stream: Stream, server: str) -> Insp
 
 @dataclass(frozen=True, slots=True)
 class _Replica:
-    links: SystemConnections
-    stream: Stream
+    conns: SystemConnections
+    stream: StreamPlacement
     server: str
 
     @property
@@ -177,7 +177,7 @@ class _Replica:
         return BrokerUnavailableError(f"{self.stream.name} on {self.server} {problem}")
 
     async def counters(self) -> _Counters:
-        report = await self.links.described(_Jsz, "PING.JSZ", {**self._selector, "streams": True})
+        report = await self.conns.query(_Jsz, "PING.JSZ", {**self._selector, "streams": True})
         for account in report.account_details:
             for detail in account.stream_detail:
                 if detail.name == self.stream.name:
@@ -186,7 +186,7 @@ class _Replica:
 
     async def raft_node(self) -> _RaftNode:
         group = self.stream.cluster.raft_group
-        report = await self.links.described(_Raftz, "PING.RAFTZ", {**self._selector, "group": group})
+        report = await self.conns.query(_Raftz, "PING.RAFTZ", {**self._selector, "group": group})
         node = (report.root or {}).get(_ACCOUNT, {}).get(group)
         if node is None or not node.committed:
             raise self._unavailable("is not replicating")
@@ -228,7 +228,7 @@ class _Replica:
 
     async def _fetch(self, consumer: str) -> list[Msg]:
         # nats.js's fetch reports the end of the stream and a silent server with the same timeout.
-        client, batch = self.links.core, list[Msg]()
+        client, batch = self.conns.core, list[Msg]()
         finished = asyncio.Event()
 
         async def collect(message: Msg) -> None:
@@ -256,7 +256,7 @@ class _Replica:
     @contextlib.asynccontextmanager
     async def _consumer(self) -> AsyncIterator[str]:
         """Create a consumer on this server. JetStream picks a replica at random, so retry until it picks this one."""
-        js, stream = self.links.js, self.stream.name
+        js, stream = self.conns.js, self.stream.name
         config = {
             "ack_policy": "none",
             "headers_only": True,

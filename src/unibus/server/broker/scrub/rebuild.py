@@ -7,21 +7,21 @@ import asyncio
 from collections.abc import Sequence
 
 from unibus.errors import BrokerUnavailableError
-from unibus.server.broker.scrub.inspection import Inspection, Stream, describe, inspect
+from unibus.server.broker.scrub.inspection import Inspection, StreamPlacement, describe, inspect
 from unibus.server.broker.system_connections import SystemConnections
 
 _SETTLE_DELAY = 0.5
 """Seconds for a leader or membership change to show in STREAM.INFO. JetStream responds before it applies one."""
 
 
-async def transfer_leadership(links: SystemConnections, stream: Stream, server: str) -> None:
+async def transfer_leadership(conns: SystemConnections, stream: StreamPlacement, server: str) -> None:
     """Ask the stream's leader to hand over to `server`."""
     if stream.cluster.leader != server:
-        await links.js.request(f"STREAM.LEADER.STEPDOWN.{stream.name}", {"placement": {"preferred": server}})
+        await conns.js.request(f"STREAM.LEADER.STEPDOWN.{stream.name}", {"placement": {"preferred": server}})
         await asyncio.sleep(_SETTLE_DELAY)
 
 
-async def evacuate(links: SystemConnections, streams: Sequence[Stream], server: str) -> None:
+async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement], server: str) -> None:
     """Discard the replicas on `server`, after confirming that an intact replica elsewhere leads each stream.
 
     The caller must ensure that no other server is evacuated at the same time.
@@ -35,34 +35,34 @@ async def evacuate(links: SystemConnections, streams: Sequence[Stream], server: 
     sources = {}
     for stream in streams:
         if server in stream.members:
-            sources[stream.name] = await _find_intact(links, stream, server)
-            await transfer_leadership(links, stream, sources[stream.name])  # new replicas copy the leader
+            sources[stream.name] = await _find_intact(conns, stream, server)
+            await transfer_leadership(conns, stream, sources[stream.name])  # new replicas copy the leader
     for name, source in sources.items():
-        current = await describe(links, name, server)
+        current = await describe(conns, name, server)
         if current is None or current.cluster.leader != source:
             raise BrokerUnavailableError(f"{name} is changing its leader")
-    await links.system_js.request("SERVER.EVACUATE", {"peer": server})
+    await conns.system_js.request("SERVER.EVACUATE", {"peer": server})
     await asyncio.sleep(_SETTLE_DELAY)
 
 
-async def rejoin(links: SystemConnections, stream: Stream, cluster: str) -> None:
+async def rejoin(conns: SystemConnections, stream: StreamPlacement, cluster: str) -> None:
     """Bring an under-replicated stream back to its configured number of replicas.
 
     JetStream keeps an evacuated server out until the stream is placed anew, which setting a placement triggers. The
     placement is cleared first in case an interrupted attempt left it behind.
     """
     for placement in (None, {"cluster": cluster}, None):
-        config = await links.js.stream_config(stream.name)
+        config = await conns.js.stream_config(stream.name)
         if config is not None:
-            await links.js.update_stream({**config, "placement": placement})
+            await conns.js.update_stream({**config, "placement": placement})
 
 
-async def _find_intact(links: SystemConnections, stream: Stream, excluded: str) -> str:
+async def _find_intact(conns: SystemConnections, stream: StreamPlacement, excluded: str) -> str:
     """Find a replica that delivers every message that any other does, including the one about to be discarded."""
     reasons = []
     for candidate in (member for member in stream.members if member != excluded):
         try:
-            result = await inspect(links, stream, candidate)
+            result = await inspect(conns, stream, candidate)
         except BrokerUnavailableError as error:
             reasons.append(error.message)
             continue

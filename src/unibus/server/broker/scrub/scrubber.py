@@ -16,16 +16,16 @@ from pydantic import BaseModel, ValidationError
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
-from unibus.model.replicas import ReplicaState, ReplicaStatus
+from unibus.model.api.replicas import ReplicaState, ReplicaStatus
 from unibus.model.subjects import STREAM
-from unibus.server.broker.cluster.monitor import BLOBS, RECORDS
-from unibus.server.broker.consumers.listing import consumers, end_deliveries
-from unibus.server.broker.options import BrokerOptions
+from unibus.server.broker.cluster.monitor import BLOBS_STREAM, RECORDS_STREAM
+from unibus.server.broker.consumers.listing import delete_consumers, list_consumers
 from unibus.server.broker.scrub import rebuild
-from unibus.server.broker.scrub.inspection import Stream, describe, inspect
+from unibus.server.broker.scrub.inspection import StreamPlacement, describe, inspect
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.system_connections import SystemConnections
 
-CONTENTS = {STREAM: "messages", RECORDS: "records", BLOBS: "blobs"}
+CONTENTS = {STREAM: "messages", RECORDS_STREAM: "records", BLOBS_STREAM: "blobs"}
 _STATUS_SUBJECT = "unibus.scrub.status.{}"
 _SCRUB_SUBJECT = "unibus.scrub.now.{}"
 _STATUS_TIMEOUT = 1.0
@@ -55,19 +55,19 @@ class Scrubber:
 
     def __init__(
         self,
-        links: SystemConnections,
+        conns: SystemConnections,
         options: BrokerOptions,
         server: str,
         peers: Callable[[], Sequence[str]],
         log: FilteringBoundLogger,
     ) -> None:
-        self._links = links
+        self._conns = conns
         self._cluster = options.cluster
         self._interval = options.scrub_interval
         self._server = server
         self._peers = peers
         self._log = log
-        self._own = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
+        self._local_report = _Report(replicas={name: _status(name, server, "unverified") for name in CONTENTS})
         self._peer_reports: dict[str, _Report] = {}
         self._scrub_errors: dict[str, str] = {}
         self._rebuild_error = ""
@@ -77,13 +77,17 @@ class Scrubber:
     @property
     def replicas(self) -> list[ReplicaStatus]:
         """The latest status of the replicas on this node and on every node that responds."""
-        return [status for report in (self._own, *self._peer_reports.values()) for status in report.replicas.values()]
+        return [
+            status
+            for report in (self._local_report, *self._peer_reports.values())
+            for status in report.replicas.values()
+        ]
 
     @property
     def problems(self) -> list[str]:
         """Reasons for `/healthz` to report this node as degraded."""
         problems = [str(status) for status in self.replicas if status.damaged]
-        messages = self._own.replicas.get(STREAM)
+        messages = self._local_report.replicas.get(STREAM)
         if self._cluster is not None and messages is not None and messages.state == "unverified":
             problems.append(str(messages))
         if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
@@ -94,8 +98,8 @@ class Scrubber:
         """Scrub and exchange status reports until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             if self._cluster is not None:
-                await self._links.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
-                await self._links.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
+                await self._conns.core.subscribe(_STATUS_SUBJECT.format(self._server), cb=self._on_status_request)
+                await self._conns.core.subscribe(_SCRUB_SUBJECT.format(self._server), cb=self._on_scrub_request)
                 tasks.create_task(self._poll_peers(), name="replica status")
                 tasks.create_task(self._watch_membership(), name="replica membership")
             tasks.create_task(self._scrub_periodically(), name="scrub")
@@ -108,11 +112,11 @@ class Scrubber:
         """
         if self._cluster is None:
             return
-        report = await self._report_of(server)
+        report = await self._fetch_report(server)
         status = _status(STREAM, server, "unverified") if report is None else report.replicas.get(STREAM)
         # A replica without a status was copied from the leader after the last scrub.
         if status is not None and status.state != "intact":
-            stream = await describe(self._links, STREAM, self._server)
+            stream = await describe(self._conns, STREAM, self._server)
             if stream is not None and self._alternatives(stream, server):
                 raise BrokerUnavailableError(f"{status}; retry to read from another replica")
 
@@ -149,9 +153,9 @@ class Scrubber:
         if any(leaders.get(stream.name) != stream.cluster.leader for stream in streams):
             raise BrokerUnavailableError("a stream changed its leader during the backup: try again")
 
-    async def _verify(self, stream: Stream, server: str) -> ReplicaStatus:
+    async def _verify(self, stream: StreamPlacement, server: str) -> ReplicaStatus:
         try:
-            lost = (await inspect(self._links, stream, server)).lost
+            lost = (await inspect(self._conns, stream, server)).lost
         except BrokerUnavailableError as error:
             return _status(stream.name, server, "unverified", error.message)
         if not lost:
@@ -160,7 +164,7 @@ class Scrubber:
             self._wake.set()
         else:
             with contextlib.suppress(nats.errors.Error):
-                await self._links.core.publish(_SCRUB_SUBJECT.format(server))
+                await self._conns.core.publish(_SCRUB_SUBJECT.format(server))
         return _status(stream.name, server, "damaged", _describe_loss(lost))
 
     async def _scrub_periodically(self) -> None:
@@ -186,54 +190,54 @@ class Scrubber:
         """Update the status of one local replica. Return False if it needs another attempt soon."""
         self._scrub_errors.pop(name, None)
         try:
-            stream = await describe(self._links, name, self._server)
+            stream = await describe(self._conns, name, self._server)
             if stream is not None and self._server in stream.members:
                 return await self._scrub_replica(stream)
             if stream is not None and self._cluster is not None and stream.under_replicated:
-                self._set(name, "rebuilding")
+                self._set_state(name, "rebuilding")
                 if stream.cluster.desired is None:
-                    await rebuild.rejoin(self._links, stream, self._cluster.name)
+                    await rebuild.rejoin(self._conns, stream, self._cluster.name)
                 return False
         except BrokerUnavailableError as error:
             self._scrub_errors[name] = error.message
             if self._state(name) == "unverified":
-                self._set(name, "unverified", error.message)
+                self._set_state(name, "unverified", error.message)
             return False
         if stream is None and name == STREAM:
             return False  # it is about to be created or loaded, and must not be read before it is verified
-        self._own.replicas.pop(name, None)
+        self._local_report.replicas.pop(name, None)
         return True
 
-    async def _scrub_replica(self, stream: Stream) -> bool:
+    async def _scrub_replica(self, stream: StreamPlacement) -> bool:
         name, previous = stream.name, self._state(stream.name)
         if previous == "rebuilding" and stream.cluster.desired is not None:
             return False
-        result = await inspect(self._links, stream, self._server)
+        result = await inspect(self._conns, stream, self._server)
         if result.lost and previous != "damaged":
             # Stop reads at once, but raise the alarm only if a second reading agrees.
-            self._set(name, "unverified")
-            result = await inspect(self._links, stream, self._server)
+            self._set_state(name, "unverified")
+            result = await inspect(self._conns, stream, self._server)
         if result.lost:
-            self._set(name, "damaged", _describe_loss(result.lost))
+            self._set_state(name, "damaged", _describe_loss(result.lost))
             await self._isolate(stream)
             return not stream.cluster.replicas
         if result.complete or previous != "damaged":  # the unreachable peer may be the one that proved the damage
-            self._set(name, "intact")
+            self._set_state(name, "intact")
         return result.complete and stream.cluster.desired is None
 
-    async def _isolate(self, stream: Stream) -> None:
+    async def _isolate(self, stream: StreamPlacement) -> None:
         """Move leadership and open consumers away from the local replica."""
         alternatives = self._alternatives(stream, self._server)
         if self._cluster is None or not alternatives:
             return
         reachable = [server for server in alternatives if server in self._peer_reports]
         if stream.cluster.leader == self._server and reachable:
-            await rebuild.transfer_leadership(self._links, stream, reachable[0])
+            await rebuild.transfer_leadership(self._conns, stream, reachable[0])
         if stream.name == STREAM:
-            listed, _ = await consumers(self._links)
-            readers = [consumer for consumer in listed if consumer.config.deliver_subject]
+            all_consumers, _ = await list_consumers(self._conns)
+            readers = [consumer for consumer in all_consumers if consumer.config.deliver_subject]
             local = [reader.name for reader in readers if reader.cluster.get("leader") == self._server]
-            await end_deliveries(self._links, local)
+            await delete_consumers(self._conns, local)
 
     async def _rebuild_if_damaged(self) -> bool:
         if all(self._state(name) != "damaged" for name in CONTENTS):
@@ -243,11 +247,11 @@ class Scrubber:
             self._rebuild_error = "a single node cannot repair damage: restore a backup"
             return False
         # Raise the flag before reading the others' flags: two nodes may both back off, but never both proceed.
-        self._own.evacuating = True
+        self._local_report.evacuating = True
         try:
             await self._check_can_rebuild()
             streams = await self._streams()
-            await rebuild.evacuate(self._links, streams, self._server)
+            await rebuild.evacuate(self._conns, streams, self._server)
         except BrokerUnavailableError as error:
             self._rebuild_error = f"the replicas on {self._server} cannot be rebuilt yet: {error.message}"
             self._log.warning("replica rebuild postponed", reason=error.message)
@@ -255,10 +259,10 @@ class Scrubber:
         else:
             self._rebuild_error = ""
             for stream in streams:
-                self._set(stream.name, "rebuilding")
+                self._set_state(stream.name, "rebuilding")
             return True
         finally:
-            self._own.evacuating = False
+            self._local_report.evacuating = False
 
     async def _check_can_rebuild(self) -> None:
         streams = await self._streams()
@@ -266,27 +270,27 @@ class Scrubber:
             if not self._alternatives(stream, self._server):
                 raise BrokerUnavailableError(f"no other replica of {stream.name} is intact")
         for server in {member for stream in streams for member in stream.members} - {self._server}:
-            report = await self._report_of(server)
+            report = await self._fetch_report(server)
             if report is None:
                 raise BrokerUnavailableError(f"{server} does not respond")
             if report.evacuating or any(status.state == "rebuilding" for status in report.replicas.values()):
                 raise BrokerUnavailableError(f"waiting for {server} to rebuild first")
 
-    def _alternatives(self, stream: Stream, server: str) -> list[str]:
+    def _alternatives(self, stream: StreamPlacement, server: str) -> list[str]:
         """List the other servers whose replica of `stream` is not known to be damaged."""
         content = CONTENTS[stream.name]
         damaged = {status.node for status in self.replicas if status.damaged and status.content == content}
         return [member for member in stream.members if member != server and member not in damaged]
 
-    async def _streams(self) -> list[Stream]:
-        return [stream for name in CONTENTS if (stream := await describe(self._links, name, self._server))]
+    async def _streams(self) -> list[StreamPlacement]:
+        return [stream for name in CONTENTS if (stream := await describe(self._conns, name, self._server))]
 
     def _state(self, name: str) -> ReplicaState | None:
-        return self._own.replicas[name].state if name in self._own.replicas else None
+        return self._local_report.replicas[name].state if name in self._local_report.replicas else None
 
-    def _set(self, name: str, state: ReplicaState, detail: str = "") -> None:
+    def _set_state(self, name: str, state: ReplicaState, detail: str = "") -> None:
         previous, status = self._state(name), _status(name, self._server, state, detail)
-        self._own.replicas[name] = status
+        self._local_report.replicas[name] = status
         if state != previous and (status.damaged or previous in {"damaged", "rebuilding"}):
             log = self._log.error if state == "damaged" else self._log.info
             log(f"replica {state}", content=status.content, detail=detail or None)
@@ -305,24 +309,24 @@ class Scrubber:
 
     async def _poll_peers(self) -> None:
         while True:
-            reports = {peer: report for peer in self._peers() if (report := await self._report_of(peer))}
+            reports = {peer: report for peer in self._peers() if (report := await self._fetch_report(peer))}
             if self._unfinished_since is not None and reports.keys() - self._peer_reports.keys():
                 self._unfinished_since = None  # the returning peer may be what was missing
                 self._wake.set()
             self._peer_reports = reports
             await asyncio.sleep(_POLL_INTERVAL)
 
-    async def _report_of(self, server: str) -> _Report | None:
+    async def _fetch_report(self, server: str) -> _Report | None:
         if server == self._server:
-            return self._own
+            return self._local_report
         try:
-            response = await self._links.core.request(_STATUS_SUBJECT.format(server), timeout=_STATUS_TIMEOUT)
+            response = await self._conns.core.request(_STATUS_SUBJECT.format(server), timeout=_STATUS_TIMEOUT)
             return _Report.model_validate_json(response.data)
         except (OSError, nats.errors.Error, ValidationError):
             return None
 
     async def _on_status_request(self, request: Msg) -> None:
-        await request.respond(self._own.model_dump_json().encode())
+        await request.respond(self._local_report.model_dump_json().encode())
 
     async def _on_scrub_request(self, _request: Msg) -> None:
         self._wake.set()

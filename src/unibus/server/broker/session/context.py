@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import UnibusError
-from unibus.server.broker.cluster.peers import Peers
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.process.interface import Server
-from unibus.server.broker.stream.loss import Marker
-from unibus.server.services.interfaces import BusPolicy, Decided, Scaled, Undelivered
+from unibus.server.broker.cluster.peers import PeerConfirmations
+from unibus.server.broker.process.interface import ServerBackend
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.loss import LossDetector
+from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, LoginHook, ScaleHook
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,17 +19,17 @@ class SessionContext:
     """Settings and collaborators that outlive a session. `Broker` documents the clocks and callbacks."""
 
     options: BrokerOptions
-    server: Server
-    keys: BusKeys
-    marker: Marker
-    policy: BusPolicy
+    server: ServerBackend
+    keys: BrokerKeys
+    loss_detector: LossDetector
+    policy: AccessPolicy
     clock: Callable[[], float]
     random: Callable[[int], bytes]
     log: FilteringBoundLogger
-    decided: Decided
-    undelivered: Undelivered
-    scaled: Scaled
+    on_login: LoginHook
+    on_delivery_rejected: DeliveryRejectedHook
+    on_scale: ScaleHook
     monotonic: Callable[[], float]
-    current: Callable[[], str | None]
-    cut_off: Callable[[str, UnibusError], None]
-    peers: Peers | None
+    stale_reason: Callable[[], str | None]
+    on_limit_exceeded: Callable[[str, UnibusError], None]
+    peers: PeerConfirmations | None

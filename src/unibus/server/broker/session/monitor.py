@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.cluster import monitor
-from unibus.server.broker.cluster.monitor import ClusterWatch
-from unibus.server.broker.process.posture import Posture, read_posture
+from unibus.server.broker.cluster.monitor import ClusterMonitor
+from unibus.server.broker.process.posture import ServerPosture, read_posture
 from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.system_connections import SystemConnections
 
-CHECK_EVERY = 5.0
-SILENT_FOR = 60.0
+POLL_INTERVAL = 5.0
+UNRESPONSIVE_TIMEOUT = 60.0
 """Seconds for which VARZ may time out, for example during a login storm. A hung server is detected much sooner,
 because its connections to the daemon break.
 """
@@ -29,15 +29,15 @@ class ServerMonitor:
     """
 
     context: SessionContext
-    links: SystemConnections
+    conns: SystemConnections
     name: str
-    posture: Posture
+    posture: ServerPosture
     expected_digest: str | None
-    cluster: ClusterWatch | None
+    cluster: ClusterMonitor | None
     paused: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
-    def configured(self) -> bool:
+    def config_matches(self) -> bool:
         """Whether the server runs with the configuration that the daemon wrote."""
         return self.expected_digest in {None, self.posture.digest}
 
@@ -54,22 +54,22 @@ class ServerMonitor:
         """Return the server's memory use; 0 for an external server, which may have other work."""
         return self.posture.memory if self.context.options.external is None else 0
 
-    async def refresh(self) -> Posture:
+    async def refresh(self) -> ServerPosture:
         """Fetch the posture again.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        self.posture = await read_posture(self.links, self.name)
+        self.posture = await read_posture(self.conns, self.name)
         return self.posture
 
-    async def wait_reloaded(self, before: Posture) -> None:
+    async def wait_reloaded(self, before: ServerPosture) -> None:
         """Wait until the server has reloaded its configuration since `before`.
 
         Raises:
             BrokerUnavailableError: The request to nats-server failed.
         """
-        while (await self.refresh()).loaded == before.loaded:  # noqa: ASYNC110 - there is no reload event
+        while (await self.refresh()).loaded_at == before.loaded_at:  # noqa: ASYNC110 - there is no reload event
             await asyncio.sleep(_RELOAD_POLL_INTERVAL)
 
     async def run(self, on_consumer_deleted: Callable[[str], None]) -> None:
@@ -78,29 +78,29 @@ class ServerMonitor:
         Raises:
             BrokerUnavailableError: The server needs a restart.
         """
-        silent: float | None = None
+        failing_since: float | None = None
         while True:
             if self.cluster is None:
-                await asyncio.sleep(CHECK_EVERY)
+                await asyncio.sleep(POLL_INTERVAL)
             try:
                 async with self.paused:
                     await self._poll(on_consumer_deleted)
             except BrokerUnavailableError as error:
                 now = self.context.monotonic()
                 # Count from the first failure, not from the last success: an import may have paused polling.
-                silent = now if silent is None else silent
-                if not isinstance(error.__cause__, TimeoutError) or now - silent > SILENT_FOR:
+                failing_since = now if failing_since is None else failing_since
+                if not isinstance(error.__cause__, TimeoutError) or now - failing_since > UNRESPONSIVE_TIMEOUT:
                     raise
             else:
-                silent = None
-            if self.context.server.stuck():
+                failing_since = None
+            if self.context.server.needs_restart():
                 raise BrokerUnavailableError("a restart is needed to recover from a failed write")
             if self.cluster is not None:
-                await asyncio.sleep(monitor.EVERY)
+                await asyncio.sleep(monitor.POLL_INTERVAL)
 
     async def _poll(self, on_consumer_deleted: Callable[[str], None]) -> None:
         await self.refresh()
         if self.cluster is None:
-            await self.context.marker.note(self.links)
+            await self.context.loss_detector.update(self.conns)
         else:
-            await self.cluster.look(self.posture, on_consumer_deleted)
+            await self.cluster.poll(self.posture, on_consumer_deleted)

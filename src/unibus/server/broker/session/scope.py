@@ -11,12 +11,12 @@ from typing import TypeVar
 import nats.errors
 
 from unibus.errors import BrokerUnavailableError, StartupError
-from unibus.server.broker.process.interface import Server
+from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.system_connections import SystemConnections
-from unibus.tasks import end_tasks, settle
+from unibus.tasks import cancel_tasks, resolve_future
 
-READY_WITHIN = 120.0
-STOP_GRACE = 5.0
+START_TIMEOUT = 120.0
+STOP_TIMEOUT = 5.0
 _EXIT_STATUS_DELAY = 0.2
 
 T = TypeVar("T")
@@ -30,7 +30,7 @@ class SessionScope:
         fatal: Set if a restart would not help.
     """
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ServerBackend) -> None:
         self._server = server
         self._cleanup = contextlib.AsyncExitStack()
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -53,12 +53,12 @@ class SessionScope:
         """Run `work` until the scope closes. If it raises, the run fails."""
         task = asyncio.create_task(work, name=name)
         task.add_done_callback(self._on_task_done)
-        self._cleanup.push_async_callback(end_tasks, task)
+        self._cleanup.push_async_callback(cancel_tasks, task)
 
-    def adopt(self, links: SystemConnections) -> None:
+    def adopt(self, conns: SystemConnections) -> None:
         """Close `conns` with the scope, and fail the run if one of them breaks."""
-        self.on_close(links.close)
-        links.lost.add_done_callback(self._on_connection_lost)
+        self.on_close(conns.close)
+        conns.lost.add_done_callback(self._on_connection_lost)
 
     async def guard(self, work: Coroutine[object, object, T]) -> T:
         """Await `work` for at most `START_TIMEOUT` seconds.
@@ -68,22 +68,22 @@ class SessionScope:
         """
         task = asyncio.create_task(work, name="nats-server start")
         try:
-            racing: list[asyncio.Future[T] | asyncio.Future[str]] = [task, self.failed]
-            await asyncio.wait(racing, timeout=READY_WITHIN, return_when=asyncio.FIRST_COMPLETED)
+            futures: list[asyncio.Future[T] | asyncio.Future[str]] = [task, self.failed]
+            await asyncio.wait(futures, timeout=START_TIMEOUT, return_when=asyncio.FIRST_COMPLETED)
             if self.failed.done():
                 raise BrokerUnavailableError(self.failed.result())
             if not task.done():
-                raise BrokerUnavailableError(f"nats-server was not ready within {READY_WITHIN:.0f} s")
+                raise BrokerUnavailableError(f"nats-server was not ready within {START_TIMEOUT:.0f} s")
             return task.result()
         except (nats.errors.Error, OSError) as error:  # a connection broke; `failed` is set a moment later
             raise BrokerUnavailableError(f"lost the connection to nats-server during startup: {error}") from error
         finally:
-            await end_tasks(task)
+            await cancel_tasks(task)
 
     async def kill_server(self, error: BrokerUnavailableError) -> None:
         """Fail the run and stop a server that did not carry out a revocation."""
         self._fail(f"a revocation failed: {error.message}")
-        await self._server.subdue()
+        await self._server.kill()
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
@@ -97,7 +97,7 @@ class SessionScope:
             asyncio.get_running_loop().call_later(_EXIT_STATUS_DELAY, self._fail, lost.result())
 
     async def _stop_server(self) -> None:
-        await self._server.stop(0.0 if self.failed.done() else STOP_GRACE)
+        await self._server.stop(0.0 if self.failed.done() else STOP_TIMEOUT)
 
     def _fail(self, reason: str) -> None:
-        settle(self.failed, reason)
+        resolve_future(self.failed, reason)

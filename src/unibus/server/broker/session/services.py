@@ -6,35 +6,35 @@ from dataclasses import dataclass
 
 from unibus.errors import BrokerUnavailableError
 from unibus.server.broker.auth.authorizer import LoginAuthorizer
-from unibus.server.broker.auth.callout import Callout, CalloutCodec
+from unibus.server.broker.auth.callout import CalloutCodec, CalloutService
 from unibus.server.broker.auth.login_log import LoginLog
-from unibus.server.broker.auth.operators import OperatorTools
+from unibus.server.broker.auth.operators import OperatorProxy
 from unibus.server.broker.auth.warn_mode import watch_subscriptions
-from unibus.server.broker.cluster.monitor import ClusterWatch
+from unibus.server.broker.cluster.monitor import ClusterMonitor
 from unibus.server.broker.cluster.unique_name import ensure_unique_name
-from unibus.server.broker.cluster_settings import Seat
-from unibus.server.broker.connections.members import Members
-from unibus.server.broker.connections.quota import Quota
+from unibus.server.broker.connections.members import MemberConnections
+from unibus.server.broker.connections.quota import MessageQuota
 from unibus.server.broker.connections.staleness import watch_staleness
-from unibus.server.broker.connections.traffic import watch_pace
+from unibus.server.broker.connections.traffic import watch_traffic
 from unibus.server.broker.consumers.manager import ConsumerManager
 from unibus.server.broker.ingest.connections import IngestConnections
 from unibus.server.broker.ingest.flow_control import forward_flow_control
 from unibus.server.broker.ingest.service import IngestService
-from unibus.server.broker.options import BusAuth
-from unibus.server.broker.process.interface import Reached
+from unibus.server.broker.process.interface import ServerEndpoint
 from unibus.server.broker.process.posture import read_posture
 from unibus.server.broker.scrub.scrubber import Scrubber
 from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.monitor import ServerMonitor
 from unibus.server.broker.session.scope import SessionScope
+from unibus.server.broker.settings.cluster import NodeIdentity
+from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
-from unibus.server.broker.stream.reserve import Reserve
-from unibus.server.broker.stream.retention import Retention
+from unibus.server.broker.stream.reserve import RecordReserve
+from unibus.server.broker.stream.retention import RetentionEnforcer
 from unibus.server.broker.system_connections import SystemConnections
 
-DRAIN_WITHIN = 2.0
-_FINAL_MARK_TIMEOUT = 1.0
+DRAIN_TIMEOUT = 2.0
+_FINAL_CHECKPOINT_TIMEOUT = 1.0
 
 
 @dataclass
@@ -46,39 +46,39 @@ class ServerSession:
 
     context: SessionContext
     scope: SessionScope
-    endpoint: Reached
-    links: SystemConnections
+    endpoint: ServerEndpoint
+    conns: SystemConnections
     monitor: ServerMonitor
-    members: Members
-    deliveries: ConsumerManager
+    members: MemberConnections
+    consumers: ConsumerManager
     ingest: IngestService
     ingest_connections: IngestConnections
-    retention: Retention
+    retention: RetentionEnforcer
     scrubber: Scrubber
-    reserve: Reserve | None
-    quota: Quota | None
+    reserve: RecordReserve | None
+    quota: MessageQuota | None
 
     async def accept_logins(self) -> None:
         """Start the auth callout. Revocations must be able to reach this session before this is called."""
         context, members = self.context, self.members
         options, monotonic = context.options, context.monotonic
-        logins = LoginLog(context.log, context.decided, monotonic)
+        logins = LoginLog(context.log, context.on_login, monotonic)
         authorizer = LoginAuthorizer(
             options,
             context.policy,
             members.registry,
-            members.pace,
+            members.traffic,
             logins,
-            self.deliveries.lingers,
+            self.consumers.has_pending_revocation,
             self.ingest.prepare,
             monotonic,
         )
         codec = CalloutCodec(
-            context.keys, self.monitor.posture.server, context.server.lease, context.clock, context.random
+            context.keys, self.monitor.posture.server_id, context.server.lease, context.clock, context.random
         )
-        callout = Callout(codec, authorizer, logins, monotonic)
+        callout = CalloutService(codec, authorizer, logins, monotonic)
         self.scope.on_close(callout.close)
-        await callout.start(self.links.auth, self.links.curve if options.cluster else None)
+        await callout.start(self.conns.auth, self.conns.server_xkey if options.cluster else None)
 
     async def drain(self) -> None:
         """Prepare a planned shutdown: record the stream's position, and let members move to another node."""
@@ -86,10 +86,10 @@ class ServerSession:
             return
         if not self.monitor.unavailable_reason:
             with contextlib.suppress(BrokerUnavailableError, TimeoutError):
-                async with asyncio.timeout(_FINAL_MARK_TIMEOUT):
-                    await self.context.marker.note(self.links)
+                async with asyncio.timeout(_FINAL_CHECKPOINT_TIMEOUT):
+                    await self.context.loss_detector.update(self.conns)
         if len(self.members.registry) and await self.context.server.drain():
-            await self.members.wait_gone(DRAIN_WITHIN)
+            await self.members.wait_disconnected(DRAIN_TIMEOUT)
 
     async def renew_certificate(self) -> None:
         """Make the server reload its certificates, and wait until it has.
@@ -100,9 +100,9 @@ class ServerSession:
         server = self.context.server
         async with self.monitor.paused:  # JetStream does not respond during a reload
             before = await self.monitor.refresh()
-            await self.scope.guard(server.renew())
-            self.endpoint = await server.reach()
-            self.links.expect(self.endpoint.tls)
+            await self.scope.guard(server.reload_certificates())
+            self.endpoint = await server.wait_ready()
+            self.conns.set_tls(self.endpoint.tls)
             self.ingest_connections.set_tls(self.endpoint.tls)
             if self.monitor.cluster is not None:  # only a peer could confirm a route certificate by handshake
                 await self.scope.guard(self.monitor.wait_reloaded(before))
@@ -116,104 +116,117 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
         BrokerUnavailableError: The server cannot be reached or is unsuitable.
     """
     options, log = context.options, context.log
-    endpoint = await context.server.reach()
+    endpoint = await context.server.wait_ready()
     monitor = await _connect(context, scope, endpoint)
-    links, posture = monitor.links, monitor.posture
-    connections = IngestConnections(endpoint, context.keys, log)
-    scope.on_close(connections.close)
+    conns, posture = monitor.conns, monitor.posture
+    ingest_connections = IngestConnections(endpoint, context.keys, log)
+    scope.on_close(ingest_connections.close)
 
-    scrubber = Scrubber(links, options, endpoint.name, monitor.peers, log)
+    scrubber = Scrubber(conns, options, endpoint.name, monitor.peers, log)
     scope.spawn(scrubber.run(), "scrubber")
-    seat = Seat(options.node, posture.server) if options.cluster is not None else None
-    deliveries = ConsumerManager(
-        links, context.policy, options.mode, log, seat, context.undelivered, scrubber.check_readable
+    identity = NodeIdentity(options.node, posture.server_id) if options.cluster is not None else None
+    consumers = ConsumerManager(
+        conns, context.policy, options.mode, log, identity, context.on_delivery_rejected, scrubber.check_readable
     )
-    scope.on_close(deliveries.close)
-    await deliveries.start()
+    scope.on_close(consumers.close)
+    await consumers.start()
 
-    members = Members(links, posture.server, deliveries, context.monotonic, scope.kill_server, context.cut_off, log)
+    members = MemberConnections(
+        conns, posture.server_id, consumers, context.monotonic, scope.kill_server, context.on_limit_exceeded, log
+    )
     await members.watch(context.keys.ingest.public)
     reserve = _start_reserve(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
     if options.operators:
-        await OperatorTools(links, options.cluster_node, context.scaled, log).open()
+        await OperatorProxy(conns, options.cluster_node, context.on_scale, log).start()
 
-    connection = await connections.connect()
+    connection = await ingest_connections.connect()
     ingest = IngestService(
-        connections, connection, links.core, options, context.policy, members, deliveries, quota, context.marker, log
+        ingest_connections,
+        connection,
+        conns.core,
+        options,
+        context.policy,
+        members,
+        consumers,
+        quota,
+        context.loss_detector,
+        log,
     )
     scope.on_close(ingest.close)
-    scope.spawn(forward_flow_control(connection, links.core, options.cluster_node), "flow control")
+    scope.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")
     await ingest.start()
 
     if context.peers is not None:
-        scope.on_close(await context.peers.listen(links))
-    scope.spawn(monitor.run(deliveries.gone), "nats-server check")
+        scope.on_close(await context.peers.listen(conns))
+    scope.spawn(monitor.run(consumers.on_deleted), "nats-server check")
     return ServerSession(
         context=context,
         scope=scope,
         endpoint=endpoint,
-        links=links,
+        conns=conns,
         monitor=monitor,
         members=members,
-        deliveries=deliveries,
+        consumers=consumers,
         ingest=ingest,
-        ingest_connections=connections,
-        retention=Retention(links, context.marker.dropping),
+        ingest_connections=ingest_connections,
+        retention=RetentionEnforcer(conns, context.loss_detector.purging),
         scrubber=scrubber,
         reserve=reserve,
         quota=quota,
     )
 
 
-async def _connect(context: SessionContext, scope: SessionScope, endpoint: Reached) -> ServerMonitor:
+async def _connect(context: SessionContext, scope: SessionScope, endpoint: ServerEndpoint) -> ServerMonitor:
     """Open the system connections, check that the server is suitable, and set up the message stream."""
     options, log = context.options, context.log
-    links = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.advice)
-    scope.adopt(links)
-    posture = await read_posture(links, endpoint.name)
-    await context.server.vet(links)
-    digest = await context.server.digest()
+    conns = await SystemConnections.connect(endpoint.address, context.keys, log, endpoint.tls, endpoint.hint)
+    scope.adopt(conns)
+    posture = await read_posture(conns, endpoint.name)
+    await context.server.attach(conns)
+    digest = await context.server.config_digest()
 
     cluster = None
     if options.cluster is None:
-        await _prepare_stream(context, scope, links)
+        await _prepare_stream(context, scope, conns)
     else:  # the cluster monitor prepares the stream once there is a quorum
-        cluster = ClusterWatch(links, options, options.cluster, context.marker, log)
+        cluster = ClusterMonitor(conns, options, options.cluster, context.loss_detector, log)
         scope.on_close(cluster.close)
-        scope.spawn(ensure_unique_name(links, posture.server, options.node), "node name check")
-    return ServerMonitor(context, links, endpoint.name, posture, digest, cluster)
+        scope.spawn(ensure_unique_name(conns, posture.server_id, options.node), "node name check")
+    return ServerMonitor(context, conns, endpoint.name, posture, digest, cluster)
 
 
-async def _prepare_stream(context: SessionContext, scope: SessionScope, links: SystemConnections) -> None:
+async def _prepare_stream(context: SessionContext, scope: SessionScope, conns: SystemConnections) -> None:
     options = context.options
-    await rooms_stream.ensure(links, options.max_payload, bounded=options.records or options.external is not None)
-    await context.marker.begin(links)
-    scope.spawn(context.marker.follow(links), "high-water mark")
+    await rooms_stream.ensure(conns, options.max_payload, bounded=options.records or options.external is not None)
+    await context.loss_detector.check_at_start(conns)
+    scope.spawn(context.loss_detector.follow(conns), "high-water mark")
 
 
-def _start_reserve(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> Reserve | None:
+def _start_reserve(context: SessionContext, scope: SessionScope, monitor: ServerMonitor) -> RecordReserve | None:
     if not context.options.records:
         return None
-    reserve = Reserve(monitor.links, monitor.name, monitor.peers, context.log)
+    reserve = RecordReserve(monitor.conns, monitor.name, monitor.peers, context.log)
     scope.spawn(reserve.run(), "record space reserve")
     return reserve
 
 
 def _start_enforcement(
-    context: SessionContext, scope: SessionScope, monitor: ServerMonitor, members: Members
-) -> Quota | None:
+    context: SessionContext, scope: SessionScope, monitor: ServerMonitor, members: MemberConnections
+) -> MessageQuota | None:
     """Start the watchers of the auth mode, and return the storage quota if the mode has one."""
-    links, server_id, log = monitor.links, monitor.posture.server, context.log
+    conns, server_id, log = monitor.conns, monitor.posture.server_id, context.log
     if context.options.mode is BusAuth.WARN:
-        scope.spawn(watch_subscriptions(links, server_id, members.registry, context.policy, log), "subscriptions watch")
+        scope.spawn(watch_subscriptions(conns, server_id, members.registry, context.policy, log), "subscriptions watch")
     if context.options.mode is not BusAuth.ENFORCE:
         return None
-    rate_watch = watch_pace(
-        links, server_id, members.registry, members.pace, members.keep_out, context.monotonic, monitor.memory_bytes
+    rate_watch = watch_traffic(
+        conns, server_id, members.registry, members.traffic, members.ban, context.monotonic, monitor.memory_bytes
     )
     scope.spawn(rate_watch, "rate limit watch")
-    scope.spawn(watch_staleness(members, context.current, context.monotonic, log), "staleness watch")
-    quota = Quota(links, monitor.posture.most_stored, context.policy, members, context.cut_off, context.clock, log)
+    scope.spawn(watch_staleness(members, context.stale_reason, context.monotonic, log), "staleness watch")
+    quota = MessageQuota(
+        conns, monitor.posture.max_bytes, context.policy, members, context.on_limit_exceeded, context.clock, log
+    )
     scope.spawn(quota.run(), "quota")
     return quota

@@ -5,13 +5,13 @@ import random
 import time
 
 from unibus.errors import BrokerUnavailableError, StartupError
-from unibus.server.broker.process.backoff import Backoff
+from unibus.server.broker.process.backoff import RestartBackoff
 from unibus.server.broker.session.context import SessionContext
 from unibus.server.broker.session.scope import SessionScope
 from unibus.server.broker.session.services import ServerSession, open_session
-from unibus.tasks import end_tasks
+from unibus.tasks import cancel_tasks
 
-GIVE_UP_AFTER = 5
+MAX_START_FAILURES = 5
 """Attempts with an unsuitable executable before the daemon exits. An upgrade in progress is finished by then."""
 _SESSION_CLOSE_TIMEOUT = 60.0
 
@@ -53,7 +53,7 @@ class ServerSupervisor:
 
     async def stop(self) -> None:
         """Shut down gracefully. An embedded server has exited when this returns."""
-        await end_tasks(self._task, again=_SESSION_CLOSE_TIMEOUT)
+        await cancel_tasks(self._task, retry_interval=_SESSION_CLOSE_TIMEOUT)
         if (session := self.session) is not None:
             try:
                 await session.drain()
@@ -100,20 +100,20 @@ class ServerSupervisor:
         return session
 
     async def _supervise(self) -> None:
-        backoff = Backoff()
-        started = time.monotonic()
+        backoff = RestartBackoff()
+        started_at = time.monotonic()
         while True:
             if self.session is not None:
                 await self._close_on_failure(self.session.scope)
-            backoff = backoff.after(time.monotonic() - started)
-            await asyncio.sleep(backoff.wait(random.random()))  # noqa: S311 - jitter, not a secret
-            started = time.monotonic()
+            backoff = backoff.after(time.monotonic() - started_at)
+            await asyncio.sleep(backoff.delay(random.random()))  # noqa: S311 - jitter, not a secret
+            started_at = time.monotonic()
             self.restarts += 1
             try:
                 await self._start_session()
                 self._log.info("nats-server restarted", restarts=self.restarts)
             except (BrokerUnavailableError, StartupError) as error:
-                if isinstance(error, StartupError) and backoff.failures >= GIVE_UP_AFTER:
+                if isinstance(error, StartupError) and backoff.failures >= MAX_START_FAILURES:
                     raise
                 self.down_reason = error.message
                 self._log.error("nats-server restart failed", reason=error.message)

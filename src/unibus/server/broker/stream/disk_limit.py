@@ -11,40 +11,40 @@ import os
 import shutil
 from pathlib import Path
 
-KEPT_FREE = 10
+FREE_SPACE_DIVISOR = 10
 """A tenth of the disk stays free."""
-LEAST = 64 << 20
-_BEYOND = 1 << 60
+MIN_STORE_BYTES = 64 << 20
+_UNREACHABLE_OFFSET = 1 << 60
 
 
 def store_limit(total: int, free: int, used: int) -> int:
     """Return the limit for a disk with `total` and `free` bytes, on which messages take `used` bytes."""
-    return max(LEAST, used + free - total // KEPT_FREE)
+    return max(MIN_STORE_BYTES, used + free - total // FREE_SPACE_DIVISOR)
 
 
-def measured_limit(directory: Path) -> int:
+def measure_limit(directory: Path) -> int:
     """Return the limit for the message store in `directory`.
 
     Raises:
         OSError: The directory cannot be read.
     """
     disk = shutil.disk_usage(directory)
-    return store_limit(disk.total, disk.free, _used(directory))
+    return store_limit(disk.total, disk.free, _disk_usage(directory))
 
 
-def out_of_reach(most: int) -> int:
+def encode_limit(limit: int) -> int:
     """Encode the real limit as one that nats-server never reaches."""
-    return _BEYOND + most
+    return _UNREACHABLE_OFFSET + limit
 
 
-def meant(told: int) -> int:
+def decode_limit(server_limit: int) -> int:
     """Return the real limit, given the one that nats-server reports."""
-    return told - _BEYOND if told >= _BEYOND else told
+    return server_limit - _UNREACHABLE_OFFSET if server_limit >= _UNREACHABLE_OFFSET else server_limit
 
 
-def _used(directory: Path) -> int:
+def _disk_usage(directory: Path) -> int:
     used = 0
-    for where, _, names in os.walk(directory):
+    for parent, _, names in os.walk(directory):
         for name in names:
-            used += Path(where, name).lstat().st_blocks * 512
+            used += Path(parent, name).lstat().st_blocks * 512
     return used

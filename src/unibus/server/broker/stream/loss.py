@@ -21,7 +21,7 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-MARK = "messages-mark"
+CHECKPOINT_FILE = "messages-mark"
 """The file's name in the data directory."""
 _LOST = "acknowledged messages are lost"
 _TRUNCATED = "the message store was truncated while in use"
@@ -31,7 +31,7 @@ MIN_SAVE_INTERVAL = 0.25
 """Seconds between updates of the file while frames are being stored."""
 
 
-class Mark(BaseModel):
+class StreamCheckpoint(BaseModel):
     """The last known state. `messages` is None while some were being deleted on purpose; `lost` describes a loss."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -41,17 +41,21 @@ class Mark(BaseModel):
     lost: str | None = None
 
 
-def after(mark: Mark, held: StreamState) -> Mark:
+def next_checkpoint(checkpoint: StreamCheckpoint, state: StreamState) -> StreamCheckpoint:
     """Return the checkpoint for the stream's current state, recording any loss since the previous one."""
-    return Mark(last=held.last, messages=held.messages, lost=_describe_loss(mark, held) or mark.lost)
+    return StreamCheckpoint(
+        last=state.last, messages=state.messages, lost=_describe_loss(checkpoint, state) or checkpoint.lost
+    )
 
 
-def _describe_loss(mark: Mark, held: StreamState) -> str | None:
-    if held.last < mark.last:
-        return f"{_LOST}: the store ends at sequence {held.last}, expected at least {mark.last}"
-    added = held.last - mark.last if mark.last else 0  # an unused stream may be replaced by an imported one
-    if mark.messages is not None and held.messages < mark.messages + added:
-        return f"{_LOST}: the store has {held.messages} frames, expected {mark.messages + added}"
+def _describe_loss(checkpoint: StreamCheckpoint, state: StreamState) -> str | None:
+    if state.last < checkpoint.last:
+        return f"{_LOST}: the store ends at sequence {state.last}, expected at least {checkpoint.last}"
+    added = (
+        state.last - checkpoint.last if checkpoint.last else 0
+    )  # an unused stream may be replaced by an imported one
+    if checkpoint.messages is not None and state.messages < checkpoint.messages + added:
+        return f"{_LOST}: the store has {state.messages} frames, expected {checkpoint.messages + added}"
     return None
 
 
@@ -69,18 +73,18 @@ def describe_unreadable(before: StreamState, current: StreamState, restored: Str
     return f"{expected - restored.messages} of {expected} stored frames cannot be read"
 
 
-class Marker:
+class LossDetector:
     """Maintains the checkpoint of one data directory across server restarts."""
 
     def __init__(
-        self, data_dir: Path, log: FilteringBoundLogger, *, shared: bool = False, superseded: bool = False
+        self, data_dir: Path, log: FilteringBoundLogger, *, clustered: bool = False, superseded: bool = False
     ) -> None:
         self._superseded = superseded  # an external server replaces messages in the data directory, as after a restore
-        self._shared = shared  # other nodes of a cluster purge messages without notice
-        self._path = data_dir / MARK
+        self._clustered = clustered  # other nodes of a cluster purge messages without notice
+        self._path = data_dir / CHECKPOINT_FILE
         self._log = log
-        self._mark = Mark()
-        self._looking = asyncio.Lock()
+        self._checkpoint = StreamCheckpoint()
+        self._lock = asyncio.Lock()
         self._numbering = NO_JUMPS
         self._uncounted_until = 0.0
         self._outdated = asyncio.Event()
@@ -90,7 +94,7 @@ class Marker:
     @property
     def last_sequence(self) -> int:
         """A sequence that is known to have been used."""
-        return self._mark.last
+        return self._checkpoint.last
 
     def acknowledge(self, sequence: int, must_exceed: int) -> int | None:
         """Record that JetStream has stored a frame.
@@ -107,10 +111,10 @@ class Marker:
         return self._numbering.number(sequence) if self._truncated_at is None else None
 
     def _check_truncation(self, last: int, expected: int) -> None:
-        if last < expected and not self._shared and self._truncated_at is None:
+        if last < expected and not self._clustered and self._truncated_at is None:
             self._truncated_at = last
 
-    async def follow(self, links: SystemConnections) -> None:
+    async def follow(self, conns: SystemConnections) -> None:
         """Update the file soon after each acknowledgement, until cancelled.
 
         Raises:
@@ -121,85 +125,87 @@ class Marker:
             await self._outdated.wait()
             self._outdated.clear()
             with contextlib.suppress(BrokerUnavailableError):  # the regular health check handles this
-                await self.note(links)
+                await self.update(conns)
             await asyncio.sleep(MIN_SAVE_INTERVAL)
         raise BrokerUnavailableError(_TRUNCATED)
 
     @property
     def loss(self) -> str | None:
         """A description of the loss and its remedy, or None if no loss is known."""
-        if self._mark.lost is None:
+        if self._checkpoint.lost is None:
             return None
-        return f"{self._mark.lost}: restore a backup, or remove {self._path} to continue without them"
+        return f"{self._checkpoint.lost}: restore a backup, or remove {self._path} to continue without them"
 
-    async def begin(self, links: SystemConnections) -> None:
+    async def check_at_start(self, conns: SystemConnections) -> None:
         """Compare the stream with the checkpoint. Call this once after each server start.
 
         Raises:
             BrokerUnavailableError: The stream or the file cannot be read.
         """
-        async with self._looking:
-            self._mark = await asyncio.to_thread(_read, self._path)
-            before = self._mark.model_copy(update={"messages": None}) if self._shared else self._mark
-            held = await rooms_stream.state(links)
-            self._numbering, mark = held.numbering, after(before, held)
-            survived, new_loss = held.last, _describe_loss(before, held)
+        async with self._lock:
+            self._checkpoint = await asyncio.to_thread(_read, self._path)
+            before = self._checkpoint.model_copy(update={"messages": None}) if self._clustered else self._checkpoint
+            state = await rooms_stream.fetch_state(conns)
+            self._numbering, checkpoint = state.numbering, next_checkpoint(before, state)
+            last_intact, new_loss = state.last, _describe_loss(before, state)
             if self._truncated_at is not None:
-                survived, new_loss = min(survived, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
-                mark = mark.model_copy(update={"lost": new_loss})
-            starts_over = self._superseded and held.numbering.end(held.last) == 0
-            if (new_loss or starts_over) and not self._shared:  # in a cluster, other replicas may have the frames
-                self._numbering = held.numbering.with_jump(survived, time.time(), before.last)
-                await rooms_stream.set_numbering(links, self._numbering)
+                last_intact, new_loss = min(last_intact, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
+                checkpoint = checkpoint.model_copy(update={"lost": new_loss})
+            starts_over = self._superseded and state.numbering.end(state.last) == 0
+            if (new_loss or starts_over) and not self._clustered:  # in a cluster, other replicas may have the frames
+                self._numbering = state.numbering.with_jump(last_intact, time.time(), before.last)
+                await rooms_stream.set_numbering(conns, self._numbering)
             self._truncated_at = None
-            await self._keep(mark)
+            await self._save(checkpoint)
         if self.loss is not None:
             self._log.error("messages are lost", reason=self.loss)
 
-    async def note(self, links: SystemConnections) -> None:
+    async def update(self, conns: SystemConnections) -> None:
         """Checkpoint the stream's current state. A known loss is cleared if the file was removed.
 
         Raises:
             BrokerUnavailableError: The stream cannot be read or was truncated.
         """
-        async with self._looking:
-            held = await rooms_stream.state(links)
-            self._numbering = held.numbering
-            self._check_truncation(held.last, self._mark.last)
+        async with self._lock:
+            state = await rooms_stream.fetch_state(conns)
+            self._numbering = state.numbering
+            self._check_truncation(state.last, self._checkpoint.last)
             if self._truncated_at is not None:
                 raise BrokerUnavailableError(_TRUNCATED)
-            lost = self._mark.lost if self._path.exists() else None
-            before = Mark(lost=lost) if self._shared else self._mark.model_copy(update={"lost": lost})
-            await self._keep(after(before, held))
+            lost = self._checkpoint.lost if self._path.exists() else None
+            before = (
+                StreamCheckpoint(lost=lost) if self._clustered else self._checkpoint.model_copy(update={"lost": lost})
+            )
+            await self._save(next_checkpoint(before, state))
 
     @contextlib.asynccontextmanager
-    async def dropping(self) -> AsyncIterator[None]:
+    async def purging(self) -> AsyncIterator[None]:
         """Wrap an intentional deletion, so that it does not count as a loss."""
-        async with self._looking:
-            await self._keep(self._mark.model_copy(update={"messages": None}))
+        async with self._lock:
+            await self._save(self._checkpoint.model_copy(update={"messages": None}))
             try:
                 yield
             except BaseException:
                 self._uncounted_until = time.monotonic() + LATE_PURGE_SECONDS
                 raise
 
-    async def _keep(self, mark: Mark) -> None:
+    async def _save(self, checkpoint: StreamCheckpoint) -> None:
         if time.monotonic() < self._uncounted_until:
-            mark = mark.model_copy(update={"messages": None})
-        if mark == self._mark and self._path.exists():
+            checkpoint = checkpoint.model_copy(update={"messages": None})
+        if checkpoint == self._checkpoint and self._path.exists():
             return
-        self._mark = mark
+        self._checkpoint = checkpoint
         try:
-            await asyncio.to_thread(replace, self._path, mark.model_dump_json().encode())
+            await asyncio.to_thread(replace, self._path, checkpoint.model_dump_json().encode())
         except OSError as error:
             self._log.warning("cannot save the message checkpoint", reason=error.strerror)
 
 
-def _read(path: Path) -> Mark:
+def _read(path: Path) -> StreamCheckpoint:
     try:
-        return Mark.model_validate_json(path.read_bytes())
+        return StreamCheckpoint.model_validate_json(path.read_bytes())
     except FileNotFoundError:
-        return Mark()
+        return StreamCheckpoint()
     except (OSError, ValidationError) as error:
         raise BrokerUnavailableError(
             f"{path} cannot be read: remove it, and check that no messages are missing"

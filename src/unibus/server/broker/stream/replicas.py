@@ -6,7 +6,7 @@ from nats.js.api import ClusterInfo, StreamInfo
 
 
 @dataclass(frozen=True, slots=True)
-class Copies:
+class ReplicationState:
     """The state of a stream's replication.
 
     Attributes:
@@ -27,14 +27,14 @@ class Copies:
         return self.leader is not None
 
 
-def read_copies(info: StreamInfo) -> Copies:
+def replication_state(info: StreamInfo) -> ReplicationState:
     """Summarise a stream's replicas."""
     group = info.cluster or ClusterInfo()
-    others = group.replicas or []
-    behind = [other for other in others if not group.leader or not other.current or other.offline]
-    return Copies(
+    followers = group.replicas or []
+    behind = [follower for follower in followers if not group.leader or not follower.current or follower.offline]
+    return ReplicationState(
         replicas=info.config.num_replicas or 1,
         leader=group.leader or None,
-        behind=tuple(sorted(other.name or "" for other in behind)),
-        lag=max((other.lag or 0 for other in others), default=0),
+        behind=tuple(sorted(follower.name or "" for follower in behind)),
+        lag=max((follower.lag or 0 for follower in followers), default=0),
     )

@@ -17,145 +17,147 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM
-from unibus.server.broker.stream.disk_limit import meant
+from unibus.server.broker.stream.disk_limit import decode_limit
 from unibus.server.broker.system_connections import SystemConnections
 
-TAKEN = (
+STORAGE_FULL = (
     "storage for messages and blobs is full (the rest is reserved for records): shorten retention or raise the limit"
 )
-KEPT = 10
+RESERVE_DIVISOR = 10
 """A tenth of a server's capacity is reserved for records."""
-LEAST = 64 << 20
-STEP = 1 << 20
+MIN_RESERVE_BYTES = 64 << 20
+MIN_LIMIT_CHANGE = 1 << 20
 """Bytes by which the limit must change before the stream is updated."""
-LAST = 2 << 20
+FULL_THRESHOLD = 2 << 20
 """The stream is full below this many free bytes: one large message with its overhead."""
-AGAIN = 8 << 20
+RESUME_THRESHOLD = 8 << 20
 """Free bytes at which the stream stops being full. The gap prevents flapping."""
-EVERY = 1.0
+POLL_INTERVAL = 1.0
 _ACCOUNT = "CORE"
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class ServerUsage:
     """The bytes that a server stores apart from messages, and its total capacity."""
 
-    others: int
-    most: int
+    other_bytes: int
+    capacity: int
 
     @property
-    def kept(self) -> int:
+    def reserved_bytes(self) -> int:
         """Bytes that are reserved for records."""
-        return min(max(self.most // KEPT, LEAST), self.most // 2)
+        return min(max(self.capacity // RESERVE_DIVISOR, MIN_RESERVE_BYTES), self.capacity // 2)
 
 
-def share(servers: Sequence[Stored], replicas: int) -> int:
+def message_budget(servers: Sequence[ServerUsage], replicas: int) -> int:
     """Return the bytes available to messages; negative if records and blobs already use the reserve.
 
     The result fits on a majority of `servers`, so that one full disk blocks nobody. With one replica, it fits on the
     first.
     """
-    each = [one.most - one.kept - one.others for one in servers]
-    return each[0] if replicas == 1 else sorted(each)[(len(each) - 1) // 2]
+    budgets = [usage.capacity - usage.reserved_bytes - usage.other_bytes for usage in servers]
+    return budgets[0] if replicas == 1 else sorted(budgets)[(len(budgets) - 1) // 2]
 
 
-def is_sure(answered: int, asked: int, replicas: int) -> bool:
+def may_raise_limit(responses: int, requests: int, replicas: int) -> bool:
     """Return whether enough servers reported their usage to raise the limit.
 
     After a full restart the leader knows only some servers, which may exclude the one with the least space.
     """
-    return answered == asked and answered > replicas // 2
+    return responses == requests and responses > replicas // 2
 
 
-def most_bytes(room: int, most: int, *, sure: bool) -> int:
+def next_limit(budget: int, limit: int, *, may_raise: bool) -> int:
     """Return the stream's new `max_bytes`, given its current `limit` (-1 for none).
 
     The result is at least 1, because 0 means unlimited.
     """
-    room = max(room, 1)
-    if most <= 0:
-        return room
-    return room if (sure or room < most) and abs(room - most) >= STEP else most
+    budget = max(budget, 1)
+    if limit <= 0:
+        return budget
+    return budget if (may_raise or budget < limit) and abs(budget - limit) >= MIN_LIMIT_CHANGE else limit
 
 
-def is_taken(left: int, *, before: bool) -> bool:
+def is_full(free: int, *, was_full: bool) -> bool:
     """Return whether the stream counts as full with `free` bytes left."""
-    return left < (AGAIN if before else LAST)
+    return free < (RESUME_THRESHOLD if was_full else FULL_THRESHOLD)
 
 
-class Reserve:
+class RecordReserve:
     """Keeps the stream's limit up to date. `full` is whether the limit is reached.
 
     `name` is this node's server, and `peers` returns the names of the other servers that are up.
     """
 
     def __init__(
-        self, links: SystemConnections, name: str, peers: Callable[[], Iterable[str]], log: FilteringBoundLogger
+        self, conns: SystemConnections, name: str, peers: Callable[[], Iterable[str]], log: FilteringBoundLogger
     ) -> None:
-        self._links = links
+        self._conns = conns
         self._name = name
         self._peers = peers
         self._log = log
-        self.closed = False
+        self.full = False
 
     async def run(self) -> None:
         """Poll until cancelled."""
         while True:
             try:
-                await self._look()
+                await self._poll()
             except BrokerUnavailableError as error:
                 self._log.debug("cannot update the record reserve", reason=error.message)
-            await asyncio.sleep(EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
 
-    async def _look(self) -> None:
-        info = await self._links.js.stream_info(STREAM)
+    async def _poll(self) -> None:
+        info = await self._conns.js.stream_info(STREAM)
         if info is None:
             return
-        most = info.config.max_bytes or -1
+        limit = info.config.max_bytes or -1
         try:
             if info.cluster is None or info.cluster.leader == self._name:  # only the stream leader sets the limit
-                most = await self._give(info.config, most)
+                limit = await self._update_limit(info.config, limit)
         finally:  # track usage even if the update fails
-            self._note(most, info.state.bytes)
+            self._update_full(limit, info.state.bytes)
 
-    def _note(self, most: int, held: int) -> None:
-        before, self.closed = self.closed, most > 0 and is_taken(most - held, before=self.closed)
-        if self.closed != before:
+    def _update_full(self, limit: int, used: int) -> None:
+        was_full, self.full = self.full, limit > 0 and is_full(limit - used, was_full=self.full)
+        if self.full != was_full:
             self._log.warning(
-                "message storage full" if self.closed else "message storage available", free_bytes=most - held
+                "message storage full" if self.full else "message storage available", free_bytes=limit - used
             )
 
-    async def _give(self, config: StreamConfig, most: int) -> int:
-        servers, asked = await self._stored()
+    async def _update_limit(self, config: StreamConfig, limit: int) -> int:
+        servers, requests = await self._fetch_all_usage()
         replicas = config.num_replicas or 1
-        wanted = most_bytes(share(servers, replicas), most, sure=is_sure(len(servers), asked, replicas))
-        if wanted != most:
-            await self._set(wanted)
-        return wanted
+        new_limit = next_limit(
+            message_budget(servers, replicas), limit, may_raise=may_raise_limit(len(servers), requests, replicas)
+        )
+        if new_limit != limit:
+            await self._set_limit(new_limit)
+        return new_limit
 
-    async def _set(self, most: int) -> None:
+    async def _set_limit(self, limit: int) -> None:
         """Set `max_bytes`. An update replaces all settings, so read them immediately before."""
-        config = await self._links.js.stream_config(STREAM)
+        config = await self._conns.js.stream_config(STREAM)
         if config is None:
             raise BrokerUnavailableError(f"stream {STREAM} does not exist")
-        await self._links.js.update_stream({**config, "max_bytes": most})
+        await self._conns.js.update_stream({**config, "max_bytes": limit})
 
-    async def _stored(self) -> tuple[list[Stored], int]:
+    async def _fetch_all_usage(self) -> tuple[list[ServerUsage], int]:
         """Return the usage of each responding server, ours first, and the number of servers queried."""
-        found = await asyncio.gather(self._ask(self._name), *map(self._try, self._peers()))
-        return [one for one in found if one is not None], len(found)
+        results = await asyncio.gather(self._fetch_usage(self._name), *map(self._try_fetch_usage, self._peers()))
+        return [usage for usage in results if usage is not None], len(results)
 
-    async def _try(self, name: str) -> Stored | None:
+    async def _try_fetch_usage(self, name: str) -> ServerUsage | None:
         with contextlib.suppress(BrokerUnavailableError):
-            return await self._ask(name)
+            return await self._fetch_usage(name)
         return None
 
-    async def _ask(self, name: str) -> Stored:
+    async def _fetch_usage(self, name: str) -> ServerUsage:
         request = {"server_name": name, "exact_match": True, "account": _ACCOUNT, "streams": True}
-        found = await self._links.described(_JetStream, "PING.JSZ", request)
-        streams = [stream for account in found.account_details for stream in account.stream_detail]
-        others = sum(stream.state.bytes for stream in streams if stream.name != STREAM)
-        return Stored(others, meant(found.config.max_storage))
+        jsz = await self._conns.query(_Jsz, "PING.JSZ", request)
+        streams = [stream for account in jsz.account_details for stream in account.stream_detail]
+        other_bytes = sum(stream.state.bytes for stream in streams if stream.name != STREAM)
+        return ServerUsage(other_bytes, decode_limit(jsz.config.max_storage))
 
 
 class _Config(BaseModel):
@@ -175,6 +177,6 @@ class _Account(BaseModel):
     stream_detail: list[_Stream] = []
 
 
-class _JetStream(BaseModel):
+class _Jsz(BaseModel):
     config: _Config
     account_details: list[_Account] = []

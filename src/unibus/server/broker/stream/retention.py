@@ -14,26 +14,26 @@ import nats.errors
 
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
-from unibus.server.broker.stream.frame_sizes import Seen, frames_after, last_before
+from unibus.server.broker.stream.frame_sizes import FrameSize, frames_after, last_before
 from unibus.server.broker.system_connections import SystemConnections
 
 
 @dataclass(frozen=True, slots=True)
-class Tally:
+class RoomUsage:
     """The size in bytes of a room's frames with the sequences `first` to `last`; both are 0 if there are none."""
 
     first: int = 0
     last: int = 0
     size: int = 0
 
-    def add(self, frames: Sequence[Seen]) -> "Tally":
+    def add(self, frames: Sequence[FrameSize]) -> "RoomUsage":
         """Return the usage with newer frames added."""
         if not frames:
             return self
         size = self.size + sum(frame.size for frame in frames)
-        return Tally(self.first or frames[0].sequence, frames[-1].sequence, size)
+        return RoomUsage(self.first or frames[0].sequence, frames[-1].sequence, size)
 
-    def drop(self, oldest: Sequence[Seen], most: int, end: int) -> "Tally | None":
+    def drop(self, oldest: Sequence[FrameSize], max_bytes: int, end: int) -> "RoomUsage | None":
         """Return the usage without the frames up to `end` and the oldest ones beyond `max_bytes`.
 
         Only frames in `oldest` can be dropped, and the newest frame always stays. The result is None if `oldest` does
@@ -43,22 +43,22 @@ class Tally:
             return None
         size = self.size
         for frame in oldest:
-            if (frame.sequence > end and size <= most) or frame.sequence in {self.last, oldest[-1].sequence}:
-                return Tally(frame.sequence, self.last, size)
+            if (frame.sequence > end and size <= max_bytes) or frame.sequence in {self.last, oldest[-1].sequence}:
+                return RoomUsage(frame.sequence, self.last, size)
             size -= frame.size
         return None
 
 
-class Retention:
+class RetentionEnforcer:
     """Applies retention and caches room sizes for one session. Each purge runs inside `purging`."""
 
-    def __init__(self, links: SystemConnections, dropping: Callable[[], AbstractAsyncContextManager[None]]) -> None:
-        self._links = links
-        self._dropping = dropping
-        self._tallies: dict[str, Tally] = {}
+    def __init__(self, conns: SystemConnections, purging: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+        self._conns = conns
+        self._purging = purging
+        self._usage: dict[str, RoomUsage] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def retain(self, room: str, seconds: int | None, most: int | None, now: float) -> None:
+    async def apply(self, room: str, max_age: int | None, max_bytes: int | None, now: float) -> None:
         """Purge the frames older than `max_age` seconds at Unix time `now`, and the oldest beyond `max_bytes`.
 
         If the room has many uncounted frames, the size limit takes several calls to apply.
@@ -68,34 +68,34 @@ class Retention:
         """
         async with self._locks.setdefault(room, asyncio.Lock()):
             try:
-                end = await last_before(self._links, room, now - seconds) if seconds is not None else 0
-                if most is not None:
-                    end = max(end, await self._above(room, most, end))
+                end = await last_before(self._conns, room, now - max_age) if max_age is not None else 0
+                if max_bytes is not None:
+                    end = max(end, await self._size_cutoff(room, max_bytes, end))
             except (nats.errors.Error, TimeoutError, OSError) as error:
                 raise BrokerUnavailableError(f"cannot scan room {room} for retention: {error}") from error
             if end:
-                async with self._dropping():
-                    await self._links.js.purge(STREAM, room_messages(room), before=end + 1)
+                async with self._purging():
+                    await self._conns.js.purge(STREAM, room_messages(room), before=end + 1)
 
-    async def _above(self, room: str, most: int, end: int) -> int:
+    async def _size_cutoff(self, room: str, max_bytes: int, end: int) -> int:
         """Return the last sequence to purge to fit `max_bytes`, given that frames up to `end` are purged anyway."""
-        tally = self._tallies.get(room, Tally())
-        if tally.last <= end:
-            tally = Tally(last=end)
-        tally = tally.add(await frames_after(self._links, room, tally.last))
-        goes = 0
-        if tally.first and (tally.first <= end or tally.size > most):
+        usage = self._usage.get(room, RoomUsage())
+        if usage.last <= end:
+            usage = RoomUsage(last=end)
+        usage = usage.add(await frames_after(self._conns, room, usage.last))
+        cutoff = 0
+        if usage.first and (usage.first <= end or usage.size > max_bytes):
             # None means that frames were purged elsewhere, so counting starts over.
-            tally = tally.drop(await frames_after(self._links, room, 0), most, end) or Tally()
-            goes = max(0, tally.first - 1)
-        self._tallies[room] = tally
-        return goes
+            usage = usage.drop(await frames_after(self._conns, room, 0), max_bytes, end) or RoomUsage()
+            cutoff = max(0, usage.first - 1)
+        self._usage[room] = usage
+        return cutoff
 
 
-async def drop(links: SystemConnections, room: str) -> int:
+async def purge_room(conns: SystemConnections, room: str) -> int:
     """Delete all frames of a room and return their number.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    return await links.js.purge(STREAM, room_messages(room))
+    return await conns.js.purge(STREAM, room_messages(room))

@@ -12,15 +12,15 @@ from unibus.model.subjects import STORED, STREAM
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-IDS_KEPT = 600
+DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
 _JUMPS_KEY = "unibus-jumps"
-_SECOND = 1_000_000_000
-_MOST_CONSUMERS = 1_000_000
+_NANOSECONDS_PER_SECOND = 1_000_000_000
+_MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""
 
 
-def wanted(max_payload: int, replicas: int = 1) -> dict[str, object]:
+def build_config(max_payload: int, replicas: int = 1) -> dict[str, object]:
     """Return the stream's configuration. `max_payload` is the largest frame, in bytes.
 
     Members read only through the daemon's consumers, so direct reads are off. So is every feature that lets a header
@@ -39,8 +39,8 @@ def wanted(max_payload: int, replicas: int = 1) -> dict[str, object]:
         "max_age": 0,
         "max_msg_size": max_payload,
         "max_msgs_per_subject": -1,
-        "max_consumers": _MOST_CONSUMERS,
-        "duplicate_window": IDS_KEPT * _SECOND,
+        "max_consumers": _MAX_CONSUMERS,
+        "duplicate_window": DUPLICATE_WINDOW * _NANOSECONDS_PER_SECOND,
         "allow_direct": False,
         "mirror_direct": False,
         "allow_rollup_hdrs": False,
@@ -54,12 +54,12 @@ def wanted(max_payload: int, replicas: int = 1) -> dict[str, object]:
     }
 
 
-def differs(found: Mapping[str, object], settings: Mapping[str, object]) -> bool:
+def differs(config: Mapping[str, object], settings: Mapping[str, object]) -> bool:
     """Return whether `config` differs from `settings`. JetStream omits false values."""
-    return any(found.get(name, False) != value for name, value in settings.items())
+    return any(config.get(name, False) != value for name, value in settings.items())
 
 
-async def ensure(links: SystemConnections, max_payload: int, replicas: int = 1, *, bounded: bool) -> None:
+async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, *, bounded: bool) -> None:
     """Create the stream, or update its settings.
 
     Args:
@@ -71,15 +71,15 @@ async def ensure(links: SystemConnections, max_payload: int, replicas: int = 1, 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    found = await links.js.stream_config(STREAM)
-    if found is None:
-        await links.js.add_stream(wanted(max_payload, replicas))
+    config = await conns.js.stream_config(STREAM)
+    if config is None:
+        await conns.js.add_stream(build_config(max_payload, replicas))
         return
-    settings = wanted(max_payload, found.get("num_replicas", 1))
+    settings = build_config(max_payload, config.get("num_replicas", 1))
     if bounded:
-        settings["max_bytes"] = found.get("max_bytes", -1)
-    if differs(found, settings):
-        await links.js.update_stream({**settings, "metadata": found.get("metadata")})
+        settings["max_bytes"] = config.get("max_bytes", -1)
+    if differs(config, settings):
+        await conns.js.update_stream({**settings, "metadata": config.get("metadata")})
 
 
 def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str, object]:
@@ -88,14 +88,14 @@ def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str,
     return {**config, "metadata": {**config.get("metadata", {}), **jumps}}
 
 
-async def set_numbering(links: SystemConnections, numbering: Numbering) -> None:
+async def set_numbering(conns: SystemConnections, numbering: Numbering) -> None:
     """Store `numbering` in the stream's configuration.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    info = await links.js.request(f"STREAM.INFO.{STREAM}")
-    await links.js.update_stream(with_numbering(info["config"], numbering))
+    info = await conns.js.request(f"STREAM.INFO.{STREAM}")
+    await conns.js.update_stream(with_numbering(info["config"], numbering))
 
 
 def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
@@ -107,13 +107,13 @@ def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
         ) from error
 
 
-async def state(links: SystemConnections) -> StreamState:
+async def fetch_state(conns: SystemConnections) -> StreamState:
     """Fetch the stream's state from its leader. A follower's may be older than what readers have seen.
 
     Raises:
         BrokerUnavailableError: The stream is missing or has no leader, or the request failed.
     """
-    info = await links.js.stream_info(STREAM)
+    info = await conns.js.stream_info(STREAM)
     if info is None:
         raise BrokerUnavailableError("the message stream is missing: restore a backup")
     if info.cluster is None or not info.cluster.leader:
@@ -123,23 +123,23 @@ async def state(links: SystemConnections) -> StreamState:
 
 def state_of(info: StreamInfo) -> StreamState:
     """Extract the stream's size and sequence range. An empty stream's first sequence, 0 or 1, becomes 1."""
-    held = info.state
+    counters = info.state
     return StreamState(
-        messages=held.messages,
-        bytes=held.bytes,
-        first=max(1, held.first_seq),
-        last=held.last_seq,
+        messages=counters.messages,
+        bytes=counters.bytes,
+        first=max(1, counters.first_seq),
+        last=counters.last_seq,
         numbering=_read_numbering(info.config.metadata),
     )
 
 
-def read_state(answer: Mapping[str, object] | None) -> StreamState:
+def parse_snapshot_state(response: Mapping[str, object] | None) -> StreamState:
     """Extract the stream's state from a STREAM.SNAPSHOT response.
 
     Raises:
         BrokerUnavailableError: The response is malformed.
     """
-    match answer:
+    match response:
         case {
             "state": {"messages": int(count), "bytes": int(size), "first_seq": int(first), "last_seq": int(last)},
             "config": dict(config),

@@ -7,96 +7,98 @@ against a user.
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from unibus.server.broker.stream.frame_sizes import Seen, frames_after, last_before
+from unibus.server.broker.stream.frame_sizes import FrameSize, frames_after, last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-RECENT = 7 * 86_400
+USAGE_WINDOW = 7 * 86_400
 """Seconds for which a frame counts."""
-_DAY = 86_400
-_TURN = 0.25
+_RESCAN_INTERVAL = 86_400
+_BACKFILL_SECONDS = 0.25
 """Seconds per call spent reading old frames, which keeps the disk busy."""
-_BESIDE = 128
+_STORAGE_OVERHEAD = 128
 """Bytes that nats-server stores with each frame."""
 
 
-class _Count:
+class _UsageScan:
     """One pass that sums each user's frames after the sequence `after`.
 
     `backfill` reads the frames that existed in `state`; the caller passes later ones to `add`.
     """
 
-    def __init__(self, after: int, state: StreamState, began: float) -> None:
-        self.stored: Counter[str] = Counter()
-        self.began = began
-        self._read, self._end = after, state.last
-        self._held = state.bytes
+    def __init__(self, after: int, state: StreamState, started_at: float) -> None:
+        self.bytes_by_user: Counter[str] = Counter()
+        self.started_at = started_at
+        self._position, self._end = after, state.last
+        self._expected_bytes = state.bytes
 
     @property
-    def whole(self) -> bool:
+    def complete(self) -> bool:
         """Whether the backfill has finished."""
-        return self._read >= self._end
+        return self._position >= self._end
 
-    def add(self, frames: Iterable[Seen]) -> None:
+    def add(self, frames: Iterable[FrameSize]) -> None:
         """Count new frames."""
-        self._held += self._add(frames)
+        self._expected_bytes += self._add(frames)
 
-    async def read_on(self, links: SystemConnections) -> None:
+    async def backfill(self, conns: SystemConnections) -> None:
         """Read some of the old frames."""
-        if not self.whole:
-            seen = await frames_after(links, "*", self._read, _TURN)
-            self._add(one for one in seen if one.sequence <= self._end)
-            self._read = seen[-1].sequence if seen else self._end
+        if not self.complete:
+            frames = await frames_after(conns, "*", self._position, _BACKFILL_SECONDS)
+            self._add(frame for frame in frames if frame.sequence <= self._end)
+            self._position = frames[-1].sequence if frames else self._end
 
-    def deleted(self, held: int) -> int:
+    def deleted_bytes(self, stream_bytes: int) -> int:
         """Return the bytes deleted since the scan started, given the stream's current size."""
-        return max(0, self._held - held)
+        return max(0, self._expected_bytes - stream_bytes)
 
-    def _add(self, frames: Iterable[Seen]) -> int:
+    def _add(self, frames: Iterable[FrameSize]) -> int:
         sizes = Counter[str]()
-        for one in frames:
-            sizes[one.sender] += one.size + _BESIDE
-        self.stored += sizes
+        for frame in frames:
+            sizes[frame.sender] += frame.size + _STORAGE_OVERHEAD
+        self.bytes_by_user += sizes
         return sizes.total()
 
 
-class Senders:
+class SenderUsage:
     """Each user's usage within `USAGE_WINDOW`. `clock` returns Unix seconds."""
 
-    def __init__(self, links: SystemConnections, clock: Callable[[], float]) -> None:
-        self._links = links
+    def __init__(self, conns: SystemConnections, clock: Callable[[], float]) -> None:
+        self._conns = conns
         self._clock = clock
-        self._counts: list[_Count] = []  # the current scan, and its replacement while that is incomplete
+        self._scans: list[_UsageScan] = []  # the current scan, and its replacement while that is incomplete
         self._last = 0  # the newest sequence passed to them
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Discard the counts."""
-        self._counts = []
+        self._scans = []
 
-    async def stored(self, state: StreamState, much: int) -> Mapping[str, int]:
+    async def measure(self, state: StreamState, rescan_bytes: int) -> Mapping[str, int]:
         """Advance the scan and return a lower bound on each user's stored bytes.
 
         Counting starts over daily, and when more than `rescan_bytes` were deleted. Errors are those of `frames_after`.
         """
-        if not self._counts:
-            await self._begin(state)
+        if not self._scans:
+            await self._start_scan(state)
             self._last = state.last
         if self._last < state.last:
-            new = [one for one in await frames_after(self._links, "*", self._last) if one.sequence <= state.last]
-            for count in self._counts:
-                count.add(new)
-            self._last = new[-1].sequence if new else state.last
-        await self._counts[-1].read_on(self._links)
-        if self._counts[-1].whole:
-            del self._counts[:-1]
-        count = self._counts[0]
-        deleted = count.deleted(state.bytes)
-        settled = count.whole and len(self._counts) == 1 and self._last == state.last
-        if settled and (deleted > much or self._clock() - count.began > _DAY):
-            await self._begin(state)
+            new_frames = [
+                frame for frame in await frames_after(self._conns, "*", self._last) if frame.sequence <= state.last
+            ]
+            for scan in self._scans:
+                scan.add(new_frames)
+            self._last = new_frames[-1].sequence if new_frames else state.last
+        await self._scans[-1].backfill(self._conns)
+        if self._scans[-1].complete:
+            del self._scans[:-1]
+        scan = self._scans[0]
+        deleted_bytes = scan.deleted_bytes(state.bytes)
+        caught_up = scan.complete and len(self._scans) == 1 and self._last == state.last
+        if caught_up and (deleted_bytes > rescan_bytes or self._clock() - scan.started_at > _RESCAN_INTERVAL):
+            await self._start_scan(state)
         # The senders of deleted frames are unknown until the next scan, so credit every user.
-        return {user: size - deleted for user, size in count.stored.items()}
+        return {user: size - deleted_bytes for user, size in scan.bytes_by_user.items()}
 
-    async def _begin(self, state: StreamState) -> None:
+    async def _start_scan(self, state: StreamState) -> None:
         now = self._clock()
-        self._counts.append(_Count(await last_before(self._links, "*", now - RECENT), state, now))
+        self._scans.append(_UsageScan(await last_before(self._conns, "*", now - USAGE_WINDOW), state, now))

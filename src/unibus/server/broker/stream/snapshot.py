@@ -18,46 +18,46 @@ from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-CHUNK = 128 * 1024
-STALLED = 60.0
+CHUNK_BYTES = 128 * 1024
+CHUNK_TIMEOUT = 60.0
 """Seconds to wait for a chunk, or for its acknowledgement."""
-DIGESTED = 3600.0
+RESTORE_TIMEOUT = 3600.0
 """Seconds that the server has to build the stream from the uploaded snapshot."""
-SETTLED = 5.0
+SETTLE_TIMEOUT = 5.0
 """Seconds until a new stream reports its full contents."""
-_LOOK = 0.1
-_TOO_LARGE = 10047
+_POLL_INTERVAL = 0.1
+_ERR_INSUFFICIENT_STORAGE = 10047
 """JetStream's error code when the snapshot exceeds its storage limit."""
-_FULL = re.compile("no space left|quota exceeded|file too large")
+_DISK_FULL = re.compile("no space left|quota exceeded|file too large")
 """Operating system errors, for which JetStream has no code."""
-_WHOLE = (None, "204")
+_SUCCESS_STATUSES = (None, "204")
 """The status of the empty message that ends a complete snapshot. Any other is an error."""
 
 
-async def save(links: SystemConnections, path: Path) -> StreamState:
+async def save(conns: SystemConnections, path: Path) -> StreamState:
     """Export the stream, without its consumers, to the new file `path` and return its state.
 
     Raises:
         BrokerUnavailableError: The export was interrupted.
         OSError: The file cannot be written.
     """
-    inbox = links.core.new_inbox()
+    inbox = conns.core.new_inbox()
     try:
-        chunks = await links.core.subscribe(inbox)
+        chunks = await conns.core.subscribe(inbox)
         try:
-            asked = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK}
-            state = rooms_stream.read_state(await links.js.request(f"STREAM.SNAPSHOT.{STREAM}", asked))
+            request = {"deliver_subject": inbox, "no_consumers": True, "chunk_size": CHUNK_BYTES}
+            state = rooms_stream.parse_snapshot_state(await conns.js.request(f"STREAM.SNAPSHOT.{STREAM}", request))
             with path.open("xb") as file:
-                while (chunk := await chunks.next_msg(timeout=STALLED)).data:
+                while (chunk := await chunks.next_msg(timeout=CHUNK_TIMEOUT)).data:
                     await asyncio.to_thread(file.write, chunk.data)
                     if chunk.reply:  # only some chunks need an acknowledgement
-                        await links.core.publish(chunk.reply)
+                        await conns.core.publish(chunk.reply)
         finally:
             await chunks.unsubscribe()
     except (nats.errors.Error, TimeoutError) as error:
         raise BrokerUnavailableError("the message export from nats-server was interrupted: try again") from error
     status = (chunk.headers or {}).get("Status")
-    if status not in _WHOLE:
+    if status not in _SUCCESS_STATUSES:
         raise BrokerUnavailableError(
             f"the message export from nats-server was interrupted (status {status}): try again"
         )
@@ -65,7 +65,7 @@ async def save(links: SystemConnections, path: Path) -> StreamState:
 
 
 async def load(
-    links: SystemConnections, path: Path, state: StreamState, max_payload: int, replicas: int = 1
+    conns: SystemConnections, path: Path, state: StreamState, max_payload: int, replicas: int = 1
 ) -> StreamState:
     """Create the stream from a snapshot and return its state. The settings in the snapshot are ignored.
 
@@ -77,62 +77,64 @@ async def load(
         BrokerUnavailableError: The import was interrupted.
     """
     request = {
-        "config": rooms_stream.with_numbering(rooms_stream.wanted(max_payload, replicas), state.numbering),
+        "config": rooms_stream.with_numbering(rooms_stream.build_config(max_payload, replicas), state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
     }
-    begun = await links.js.request(f"STREAM.RESTORE.{STREAM}", request)
-    match begun:
+    response = await conns.js.request(f"STREAM.RESTORE.{STREAM}", request)
+    match response:
         case {"deliver_subject": str(target)}:
             pass
         case _:
             raise BrokerUnavailableError("invalid STREAM.RESTORE response from nats-server")
     with path.open("rb") as file:
-        made = await _send(links, target, file)
-    match made:
-        case {"error": {"err_code": code, "description": str(why)}} if code == _TOO_LARGE or _FULL.search(why):
+        result = await _upload(conns, target, file)
+    match result:
+        case {"error": {"err_code": code, "description": str(reason)}} if (
+            code == _ERR_INSUFFICIENT_STORAGE or _DISK_FULL.search(reason)
+        ):
             raise StorageUnavailableError("not enough disk space for the messages: free up space and try again")
         case {"error": _}:
             raise BackupInvalidError("nats-server cannot read the message snapshot")
-    found = await _settled(links, state)
-    if found is None or found.last != state.last or found.messages > state.messages or found.first < state.first:
+    actual = await _wait_for_state(conns, state)
+    if actual is None or actual.last != state.last or actual.messages > state.messages or actual.first < state.first:
         raise BackupInvalidError("the message snapshot does not match the manifest")
-    return found
+    return actual
 
 
-async def held(links: SystemConnections) -> StreamState | None:
+async def current_state(conns: SystemConnections) -> StreamState | None:
     """Return the stream's state, or None if it does not exist.
 
     Raises:
         BrokerUnavailableError: The request to nats-server failed.
     """
-    info = await links.js.stream_info(STREAM)
+    info = await conns.js.stream_info(STREAM)
     return None if info is None else rooms_stream.state_of(info)
 
 
-async def _settled(links: SystemConnections, state: StreamState) -> StreamState | None:
+async def _wait_for_state(conns: SystemConnections, state: StreamState) -> StreamState | None:
     """Poll until the stream reports `state` or the timeout expires. In a cluster it needs a leader first."""
-    found = await held(links)
+    actual = await current_state(conns)
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(SETTLED):
-            while found != state:
-                await asyncio.sleep(_LOOK)
+        async with asyncio.timeout(SETTLE_TIMEOUT):
+            while actual != state:
+                await asyncio.sleep(_POLL_INTERVAL)
                 with contextlib.suppress(BrokerUnavailableError):
-                    found = await held(links)
-    return found
+                    actual = await current_state(conns)
+    return actual
 
 
-async def _send(links: SystemConnections, target: str, file: BinaryIO) -> dict[str, object]:
+async def _upload(conns: SystemConnections, target: str, file: BinaryIO) -> dict[str, object]:
     try:
-        while chunk := await asyncio.to_thread(file.read, CHUNK):
-            if await hand_over(links, target, chunk, STALLED):
+        while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):
+            if await send_chunk(conns, target, chunk, CHUNK_TIMEOUT):
                 raise BackupInvalidError("nats-server cannot read the message snapshot")
-        made = json.loads(await hand_over(links, target, b"", DIGESTED))
+        result = json.loads(await send_chunk(conns, target, b"", RESTORE_TIMEOUT))
     except (nats.errors.Error, TimeoutError, ValueError) as error:
         raise BrokerUnavailableError("the message import into nats-server was interrupted") from error
-    return made if isinstance(made, dict) else {}
+    return result if isinstance(result, dict) else {}
 
 
-async def hand_over(links: SystemConnections, target: str, chunk: bytes, within: float) -> bytes:
+async def send_chunk(conns: SystemConnections, target: str, chunk: bytes, timeout: float) -> bytes:
     """Send a chunk to the subject `target` and return the reply.
 
     "No responders" is retried, because another node may announce the subject before its subscription has propagated.
@@ -142,11 +144,11 @@ async def hand_over(links: SystemConnections, target: str, chunk: bytes, within:
         TimeoutError: The connection broke, or no reply arrived in time.
     """
     now = asyncio.get_running_loop().time
-    until = now() + SETTLED
+    deadline = now() + SETTLE_TIMEOUT
     while True:
         try:
-            return (await links.unless_lost(links.core.request(target, chunk, timeout=within))).data
+            return (await conns.unless_lost(conns.core.request(target, chunk, timeout=timeout))).data
         except nats.errors.NoRespondersError:
-            if now() > until:
+            if now() > deadline:
                 raise
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_INTERVAL)

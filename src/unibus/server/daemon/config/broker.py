@@ -14,8 +14,8 @@ from unibus.model.addresses import is_loopback
 from unibus.model.sizes import parse_size
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, EmbeddedNatsFlags, Flags, changed_flags
 
-LEAST_STORE = 64 << 20
-_PORT = 4222
+MIN_STORE_BYTES = 64 << 20
+_DEFAULT_PORT = 4222
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class NatsUrl:
     ca: Path | None
 
     @property
-    def local(self) -> bool:
+    def is_local(self) -> bool:
         """Whether the host is a loopback address."""
         return is_loopback(self.host)
 
@@ -56,12 +56,12 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
         raise StartupError("--nats-url must be tls://HOST:PORT, or nats://HOST:PORT on loopback")
     if url.username is not None or url.password is not None:
         raise StartupError("--nats-url must not contain credentials: the daemon uses keys, see `unibus nats-config`")
-    place = NatsUrl(url.hostname, port or _PORT, url.scheme == "tls", ca)
-    if not place.secure and not place.local:
-        raise StartupError(f"a remote --nats-url requires TLS: use tls://{place.host}:{place.port}")
-    if ca is not None and not place.secure:
+    address = NatsUrl(url.hostname, port or _DEFAULT_PORT, url.scheme == "tls", ca)
+    if not address.secure and not address.is_local:
+        raise StartupError(f"a remote --nats-url requires TLS: use tls://{address.host}:{address.port}")
+    if ca is not None and not address.secure:
         raise StartupError("--nats-ca requires tls:// in --nats-url")
-    return place
+    return address
 
 
 def external_server(flags: Flags) -> NatsUrl | None:
@@ -79,7 +79,7 @@ def external_server(flags: Flags) -> NatsUrl | None:
     return parse_url(flags.nats_url, flags.nats_ca)
 
 
-def nats_limits(connections: int, store: str | None) -> NatsLimits:
+def parse_limits(connections: int, store: str | None) -> NatsLimits:
     """Parse the embedded server's limits.
 
     Raises:
@@ -91,12 +91,12 @@ def nats_limits(connections: int, store: str | None) -> NatsLimits:
         size = parse_size(store)
     except InvalidInputError as error:
         raise StartupError(f"--nats-max-store: {error.message}") from error
-    if size < LEAST_STORE:
-        raise StartupError(f"--nats-max-store must be at least {LEAST_STORE >> 20}M")
+    if size < MIN_STORE_BYTES:
+        raise StartupError(f"--nats-max-store must be at least {MIN_STORE_BYTES >> 20}M")
     return NatsLimits(connections, size)
 
 
-def operators(keys: Sequence[str]) -> tuple[str, ...]:
+def parse_operators(keys: Sequence[str]) -> tuple[str, ...]:
     """Validate and deduplicate the `--nats-operator` keys.
 
     Raises:

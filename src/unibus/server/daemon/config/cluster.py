@@ -15,7 +15,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 from unibus.errors import StartupError
 from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
-from unibus.server.broker.cluster_settings import REPLICAS
+from unibus.server.broker.settings.cluster import REPLICA_COUNTS
 from unibus.server.daemon.config.flags import (
     DEFAULT_NODE_NAME,
     DEFAULT_ROUTE_PORT,
@@ -25,11 +25,11 @@ from unibus.server.daemon.config.flags import (
 )
 from unibus.server.daemon.tls.files import RouteTlsFiles, read_file
 
-_LEAST_BITS = 128
-_LEAST_LENGTH = 22
-_LEAST_DISTINCT = 10
-_SECRET = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server treats a leading dollar sign as a hash
-_MAKE_ONE = "generate one with: openssl rand -hex 32"
+_MIN_SECRET_BITS = 128
+_MIN_SECRET_LENGTH = 22
+_MIN_DISTINCT_CHARACTERS = 10
+_SECRET_PATTERN = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server treats a leading dollar sign as a hash
+_SECRET_HINT = "generate one with: openssl rand -hex 32"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,9 @@ class ClusterOptions:
     warnings: tuple[str, ...] = ()
 
 
-def read(flags: RouteFlags, *, node: str, bus_auth: str, store: str, external: bool) -> ClusterOptions | None:
+def resolve_cluster(
+    flags: RouteFlags, *, node: str, bus_auth: str, store: str, external: bool
+) -> ClusterOptions | None:
     """Validate the cluster flags and read the secret. Return None for a standalone node.
 
     Raises:
@@ -59,38 +61,38 @@ def read(flags: RouteFlags, *, node: str, bus_auth: str, store: str, external: b
         raise StartupError(
             f"--cluster-name must be 1 to 63 characters (a-z, 0-9, -) starting with a letter: {flags.cluster_name!r}"
         )
-    _refuse_weak(node=node, bus_auth=bus_auth, store=store, external=external)
+    _check_prerequisites(node=node, bus_auth=bus_auth, store=store, external=external)
     if flags.routes is None:
         raise StartupError(f"a cluster node requires --routes to its peers, such as {ROUTES_EXAMPLE}")
-    host, port = parse_place(flags.cluster_bind or f"0.0.0.0:{DEFAULT_ROUTE_PORT}", "--cluster-bind")
-    urls = [_url(text.strip()) for text in flags.routes.split(",") if text.strip()]
+    host, port = parse_address(flags.cluster_bind or f"0.0.0.0:{DEFAULT_ROUTE_PORT}", "--cluster-bind")
+    urls = [_parse_route(text.strip()) for text in flags.routes.split(",") if text.strip()]
     peers = tuple(dict.fromkeys((str(url.hostname), url.port or DEFAULT_ROUTE_PORT) for url in urls))
-    others = tuple(peer for peer in peers if not is_own(peer, (host, port)))
+    others = tuple(peer for peer in peers if not is_own_address(peer, (host, port)))
     if not others:
         raise StartupError("--routes points only to this node: add the other nodes")
     tls = _route_tls(flags, [host, *(peer for peer, _ in others)])
-    secret, warnings = _secret(flags, urls)
+    secret, warnings = _resolve_secret(flags, urls)
     return ClusterOptions(flags.cluster_name, (host, port), others, secret, tls, warnings)
 
 
-def replicas(asked: int | None, *, store: str, clustered: bool) -> int:
+def resolve_replicas(requested: int | None, *, store: str, clustered: bool) -> int:
     """Return the replica count for records and messages.
 
     Raises:
         StartupError: `--kv-replicas` is invalid for this store or topology.
     """
-    if asked is None:
+    if requested is None:
         return 3 if clustered else 1
     if store != "kv":
         raise StartupError("--kv-replicas requires --store kv")
-    if asked not in REPLICAS:
-        raise StartupError(f"--kv-replicas must be 1, 3 or 5, not {asked}: an even count adds no fault tolerance")
-    if asked > 1 and not clustered:
-        raise StartupError(f"--kv-replicas {asked} needs {asked} nodes: join a cluster with --cluster-name")
-    return asked
+    if requested not in REPLICA_COUNTS:
+        raise StartupError(f"--kv-replicas must be 1, 3 or 5, not {requested}: an even count adds no fault tolerance")
+    if requested > 1 and not clustered:
+        raise StartupError(f"--kv-replicas {requested} needs {requested} nodes: join a cluster with --cluster-name")
+    return requested
 
 
-def public_url(text: str | None, *, clustered: bool) -> str | None:
+def parse_public_url(text: str | None, *, clustered: bool) -> str | None:
     """Validate `--public-url` and strip trailing slashes.
 
     Raises:
@@ -105,21 +107,21 @@ def public_url(text: str | None, *, clustered: bool) -> str | None:
         port = url.port
     except ValueError:
         raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}") from None
-    named = url.scheme in {"http", "https"} and url.hostname and url.username is None and port != 0
-    if not named or url.path.strip("/") or url.query or url.fragment:
+    is_valid = url.scheme in {"http", "https"} and url.hostname and url.username is None and port != 0
+    if not is_valid or url.path.strip("/") or url.query or url.fragment:
         raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}")
     return text.rstrip("/")
 
 
-def is_strong(secret: str) -> bool:
+def is_strong_secret(secret: str) -> bool:
     """Return whether `secret` has 128 bits of entropy, assuming that its characters are random."""
-    kinds = (string.digits, "0123456789abcdef", "0123456789ABCDEF", string.ascii_lowercase + string.digits)
-    alphabet = next((len(kind) for kind in kinds if set(secret) <= set(kind)), 64)
-    long_enough = len(secret) >= _LEAST_LENGTH and len(secret) * math.log2(alphabet) >= _LEAST_BITS
-    return long_enough and len(set(secret)) >= min(_LEAST_DISTINCT, alphabet - 1)
+    alphabets = (string.digits, "0123456789abcdef", "0123456789ABCDEF", string.ascii_lowercase + string.digits)
+    alphabet_size = next((len(characters) for characters in alphabets if set(secret) <= set(characters)), 64)
+    long_enough = len(secret) >= _MIN_SECRET_LENGTH and len(secret) * math.log2(alphabet_size) >= _MIN_SECRET_BITS
+    return long_enough and len(set(secret)) >= min(_MIN_DISTINCT_CHARACTERS, alphabet_size - 1)
 
 
-def parse_place(text: str, flag: str) -> tuple[str, int]:
+def parse_address(text: str, flag: str) -> tuple[str, int]:
     """Parse `HOST:PORT`, with an IPv6 host in brackets.
 
     Raises:
@@ -134,24 +136,26 @@ def parse_place(text: str, flag: str) -> tuple[str, int]:
     raise StartupError(f"{flag} must be HOST:PORT, such as 10.0.0.1:{DEFAULT_ROUTE_PORT}")
 
 
-def is_own(place: tuple[str, int], bind: tuple[str, int]) -> bool:
+def is_own_address(address: tuple[str, int], bind: tuple[str, int]) -> bool:
     """Return whether `address` reaches a listener on `bind`, without resolving names.
 
     Loopback addresses are distinct from each other, unless `bind` is a wildcard.
     """
-    (host, port), (own, own_port) = place, bind
-    any_address = own in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
-    return port == own_port and (_literal(host) == _literal(own) or (any_address and is_loopback(host)))
+    (host, port), (own_host, own_port) = address, bind
+    any_address = own_host in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
+    return port == own_port and (
+        _normalize_host(host) == _normalize_host(own_host) or (any_address and is_loopback(host))
+    )
 
 
-def _literal(host: str) -> str:
+def _normalize_host(host: str) -> str:
     try:
         return str(ip_address(host))
     except ValueError:
         return "127.0.0.1" if host == "localhost" else host
 
 
-def _refuse_weak(*, node: str, bus_auth: str, store: str, external: bool) -> None:
+def _check_prerequisites(*, node: str, bus_auth: str, store: str, external: bool) -> None:
     if external:
         raise StartupError("a cluster requires the embedded nats-server: remove --nats-url or --cluster-name")
     if bus_auth != "enforce":
@@ -162,11 +166,11 @@ def _refuse_weak(*, node: str, bus_auth: str, store: str, external: bool) -> Non
         raise StartupError("a cluster node requires a unique --node-name")
 
 
-def _url(text: str) -> SplitResult:
+def _parse_route(text: str) -> SplitResult:
     try:
         url = urlsplit(text)
-        known = url.scheme in {"nats", "nats-route", "tls"} and url.hostname and url.port != 0
-        if known and not (url.path.strip("/") or url.query or url.fragment):
+        is_valid = url.scheme in {"nats", "nats-route", "tls"} and url.hostname and url.port != 0
+        if is_valid and not (url.path.strip("/") or url.query or url.fragment):
             return url
     except ValueError:
         pass
@@ -181,36 +185,36 @@ def _route_tls(flags: RouteFlags, hosts: Sequence[str]) -> RouteTlsFiles | None:
             pass
         case _:
             raise StartupError("--route-tls-cert, --route-tls-key and --route-tls-ca must be set together")
-    if abroad := next((host for host in hosts if not is_loopback(host)), None):
+    if remote_host := next((host for host in hosts if not is_loopback(host)), None):
         raise StartupError(
-            f"routes over {abroad} require mutual TLS: "
+            f"routes over {remote_host} require mutual TLS: "
             "set --route-tls-cert, --route-tls-key and --route-tls-ca, or use only loopback addresses"
         )
     return None
 
 
-def _secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, ...]]:
+def _resolve_secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str, tuple[str, ...]]:
     """Return the secret, on which all sources must agree, and warnings about unsafe sources."""
-    found: list[str] = []
+    candidates: list[str] = []
     warnings = []
     if flags.cluster_pass_file is not None:
         try:
-            found.append(
+            candidates.append(
                 read_file(flags.cluster_pass_file, "--cluster-pass-file", private=True).decode("ascii").strip()
             )
         except UnicodeDecodeError:
-            raise StartupError(f"--cluster-pass-file {flags.cluster_pass_file} is not text: {_MAKE_ONE}") from None
+            raise StartupError(f"--cluster-pass-file {flags.cluster_pass_file} is not text: {_SECRET_HINT}") from None
     if flags.cluster_pass is not None:
-        found.append(flags.cluster_pass.text)
+        candidates.append(flags.cluster_pass.text)
         if flags.cluster_pass.on_command_line:
             warnings.append("--cluster-pass exposes the cluster secret to all users of this machine")
-    if inside := [unquote(url.password or url.username or "") for url in urls if url.username is not None]:
-        found += inside
+    if url_secrets := [unquote(url.password or url.username or "") for url in urls if url.username is not None]:
+        candidates += url_secrets
         warnings.append("--routes contains the cluster secret, which exposes it in process lists and copied commands")
-    if not found:
-        raise StartupError(f"a cluster requires a secret in --cluster-pass-file; {_MAKE_ONE}")
-    if len(set(found)) > 1:
+    if not candidates:
+        raise StartupError(f"a cluster requires a secret in --cluster-pass-file; {_SECRET_HINT}")
+    if len(set(candidates)) > 1:
         raise StartupError("conflicting cluster secrets were given: use only --cluster-pass-file")
-    if not _SECRET.fullmatch(found[0]) or not is_strong(found[0]):
-        raise StartupError(f"the cluster secret is too weak or has unsupported characters; {_MAKE_ONE}")
-    return found[0], tuple(f"{warning}: use --cluster-pass-file, and change the secret" for warning in warnings)
+    if not _SECRET_PATTERN.fullmatch(candidates[0]) or not is_strong_secret(candidates[0]):
+        raise StartupError(f"the cluster secret is too weak or has unsupported characters; {_SECRET_HINT}")
+    return candidates[0], tuple(f"{warning}: use --cluster-pass-file, and change the secret" for warning in warnings)

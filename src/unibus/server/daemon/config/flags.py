@@ -17,9 +17,9 @@ from pydantic.fields import FieldInfo
 
 from unibus.errors import InvalidInputError
 from unibus.model.sizes import parse_size
-from unibus.server.broker.options import SCRUB_INTERVAL
-from unibus.server.http.limits import Limits
-from unibus.server.services.abandoned import GRACE
+from unibus.server.broker.settings.options import SCRUB_INTERVAL
+from unibus.server.http.limits import HttpLimits
+from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 
 DEFAULT_NODE_NAME = "unibus"
 DEFAULT_NATS_CONNECTIONS = 10_000
@@ -27,7 +27,7 @@ DEFAULT_ROUTE_PORT = 6250
 ROUTES_EXAMPLE = "nats://host:6250,nats://host:6250"
 SECONDS_PER_DAY = 86_400
 
-_LIMITS = Limits()
+_LIMITS = HttpLimits()
 _MAX_BODY_BYTES = 1 << 30
 _MAX_LINE_BYTES = 1 << 20
 _MAX_TIMEOUT_SECONDS = 3600.0
@@ -115,7 +115,7 @@ class NodeFlags(_Section):
     blob_quota_total: Annotated[str, Flag("Blob storage for all users together.", metavar="SIZE")] = "100G"
     abandoned_days: Annotated[
         int, Flag("Days to keep a room's messages and blobs once none of its members is a user.", _NON_NEGATIVE)
-    ] = int(GRACE // SECONDS_PER_DAY)
+    ] = int(GRACE_PERIOD // SECONDS_PER_DAY)
     scrub_interval: Annotated[
         int, Flag("Seconds between checks of the data that nats-server stores.", click.IntRange(min=1))
     ] = SCRUB_INTERVAL
@@ -276,7 +276,7 @@ class SectionedCommand(click.Command):
                 formatter.write_dl(rows)
 
 
-def service_manager() -> dict[str, str]:
+def notify_environment() -> dict[str, str]:
     """Return the sd_notify(3) variables that a service manager has set for this process."""
     names = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
     return {name: os.environ[name] for name in names if name in os.environ}

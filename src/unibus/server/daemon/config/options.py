@@ -9,14 +9,14 @@ from pathlib import Path
 from unibus.errors import InvalidInputError, StartupError
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
-from unibus.server.broker.options import SCRUB_INTERVAL
+from unibus.server.broker.settings.options import SCRUB_INTERVAL
 from unibus.server.daemon.config import broker, cluster
 from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.server.daemon.config.cluster import ClusterOptions
 from unibus.server.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
 from unibus.server.daemon.tls.files import TlsFiles
-from unibus.server.http.limits import Limits
-from unibus.server.services.abandoned import GRACE
+from unibus.server.http.limits import HttpLimits
+from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 from unibus.server.services.blob_quota import BlobLimits
 
 
@@ -33,7 +33,7 @@ class Options:
     nats_server: Path | None
     node_name: str
     blobs: BlobLimits = field(default_factory=BlobLimits)
-    limits: Limits = field(default_factory=Limits)
+    limits: HttpLimits = field(default_factory=HttpLimits)
     tls: TlsFiles | None = None
     ws_bind: tuple[str, int] | None = None
     nats_url: NatsUrl | None = None
@@ -42,12 +42,12 @@ class Options:
     replicas: int = 1
     cluster: ClusterOptions | None = None
     public_url: str | None = None
-    abandoned_seconds: float = GRACE
+    abandoned_seconds: float = GRACE_PERIOD
     scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
 
 
-def _size(text: str, flag: str) -> int:
+def _parse_size_flag(text: str, flag: str) -> int:
     try:
         return parse_size(text)
     except InvalidInputError as error:
@@ -87,7 +87,7 @@ def resolve(flags: Flags) -> Options:
     http_host, http_port = parse_bind(flags.http_bind, "--http-bind")
     external = broker.external_server(flags)
     nats_host, nats_port = (external.host, external.port) if external else parse_bind(flags.nats_bind, "--nats-bind")
-    cluster_options = cluster.read(
+    cluster_options = cluster.resolve_cluster(
         flags, node=flags.node_name, bus_auth=flags.bus_auth, store=flags.store, external=external is not None
     )
     clustered = cluster_options is not None
@@ -101,29 +101,29 @@ def resolve(flags: Flags) -> Options:
         nats_server=flags.nats_server,
         node_name=check_node_name(flags.node_name),
         blobs=BlobLimits(
-            blob=_size(flags.blob_max, "--blob-max"),
-            user=_size(flags.blob_quota_user, "--blob-quota-user"),
-            total=_size(flags.blob_quota_total, "--blob-quota-total"),
+            blob=_parse_size_flag(flags.blob_max, "--blob-max"),
+            user=_parse_size_flag(flags.blob_quota_user, "--blob-quota-user"),
+            total=_parse_size_flag(flags.blob_quota_total, "--blob-quota-total"),
         ),
         limits=_limits(flags),
         tls=_tls(flags.tls_cert, flags.tls_key, flags.tls_ca),
         ws_bind=parse_bind(flags.nats_ws_bind, "--nats-ws-bind") if flags.nats_ws_bind else None,
         nats_url=external,
-        nats_limits=broker.nats_limits(flags.max_nats_connections, flags.nats_max_store),
+        nats_limits=broker.parse_limits(flags.max_nats_connections, flags.nats_max_store),
         store=flags.store,
-        replicas=cluster.replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
+        replicas=cluster.resolve_replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
         cluster=cluster_options,
-        public_url=cluster.public_url(flags.public_url, clustered=clustered),
+        public_url=cluster.parse_public_url(flags.public_url, clustered=clustered),
         abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
         scrub_interval=flags.scrub_interval,
-        nats_operators=broker.operators(flags.nats_operator),
+        nats_operators=broker.parse_operators(flags.nats_operator),
     )
 
 
-def _limits(flags: LimitFlags) -> Limits:
+def _limits(flags: LimitFlags) -> HttpLimits:
     if flags.max_held_bodies < flags.max_sealed_body:
         raise StartupError(f"--max-held-bodies must be at least --max-sealed-body ({flags.max_sealed_body} bytes)")
-    return Limits(
+    return HttpLimits(
         rate_per_user=flags.rate_per_user,
         appends_per_user=flags.appends_per_user,
         rate_per_address=flags.rate_per_address,
@@ -140,11 +140,11 @@ def _limits(flags: LimitFlags) -> Limits:
     )
 
 
-def _tls(chain: Path | None, key: Path | None, authorities: Path | None) -> TlsFiles | None:
+def _tls(chain: Path | None, key: Path | None, ca: Path | None) -> TlsFiles | None:
     if chain is not None and key is not None:
-        return TlsFiles(chain, key, authorities)
+        return TlsFiles(chain, key, ca)
     if chain is not None or key is not None:
         raise StartupError("--tls-cert and --tls-key must be set together")
-    if authorities is not None:
+    if ca is not None:
         raise StartupError("--tls-ca requires --tls-cert and --tls-key")
     return None

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.model.health import TlsStatus
+from unibus.model.api.health import TlsStatus
 from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles
-from unibus.server.daemon.tls.listeners import Certificates
+from unibus.server.daemon.tls.listeners import ListenerCertificates
 from unibus.server.daemon.tls.routes import RouteCertificates
 
 
@@ -24,36 +24,38 @@ class NodeCertificates:
         self, listeners: TlsFiles | None, routes: RouteTlsFiles | None, stack: AsyncExitStack, log: FilteringBoundLogger
     ) -> None:
         self._log = log
-        self.served: Certificates | None = None
+        self.listeners: ListenerCertificates | None = None
         self.routes: RouteCertificates | None = None
         if listeners is not None:
-            self.served = stack.enter_context(Certificates(listeners, log, clock=time.time, random=os.urandom))
+            self.listeners = stack.enter_context(
+                ListenerCertificates(listeners, log, clock=time.time, random=os.urandom)
+            )
         if routes is not None:
             self.routes = stack.enter_context(RouteCertificates(routes, listeners, log, clock=time.time))
 
     @property
-    def route_trouble(self) -> str:
+    def route_error(self) -> str:
         """Why the last route certificate reload failed, or an empty string."""
-        return self.routes.trouble if self.routes is not None else ""
+        return self.routes.reload_error if self.routes is not None else ""
 
-    async def look(self, host: str, port: int) -> None:
+    async def probe(self, host: str, port: int) -> None:
         """Record which certificate the HTTP listener actually serves.
 
         Raises:
             StartupError: The handshake failed.
         """
-        if self.served is not None:
-            await self.served.look(host, port)
+        if self.listeners is not None:
+            await self.listeners.probe(host, port)
 
     def status(self) -> TlsStatus | None:
         """Return the listener certificate's status, or None without TLS."""
-        return self.served.status() if self.served is not None else None
+        return self.listeners.status() if self.listeners is not None else None
 
-    async def renew(self, host: str, port: int, renew_bus: Callable[[], Awaitable[None]]) -> None:
+    async def renew(self, host: str, port: int, reload_broker: Callable[[], Awaitable[None]]) -> None:
         """Reload the certificate files without dropping connections or routes. Failures are logged."""
-        if self.served is None and self.routes is None:
+        if self.listeners is None and self.routes is None:
             self._log.info("nothing to renew: there is no certificate")
-        if self.served is not None:
-            await self.served.renew(host, port, renew_bus)
+        if self.listeners is not None:
+            await self.listeners.renew(host, port, reload_broker)
         if self.routes is not None:
-            await self.routes.renew(renew_bus)
+            await self.routes.renew(reload_broker)

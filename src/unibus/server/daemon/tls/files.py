@@ -8,11 +8,11 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from unibus.errors import StartupError, reason_of
+from unibus.errors import StartupError, describe_os_error
 from unibus.files import shell_quote
 
-OTHERS = 0o077
-LARGEST = 1 << 20
+GROUP_OTHER_MASK = 0o077
+MAX_FILE_BYTES = 1 << 20
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)
 
 
@@ -22,7 +22,7 @@ class TlsFiles:
 
     chain: Path
     key: Path
-    authorities: Path | None
+    ca: Path | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,24 +31,24 @@ class RouteTlsFiles:
 
     chain: Path
     key: Path
-    authorities: Path
+    ca: Path
 
 
-def memory_file(name: str) -> int:
+def create_memory_file(name: str) -> int:
     """Create an empty in-memory file and return its descriptor.
 
     Raises:
         OSError: The system call failed.
     """
     # os.memfd_create is missing from Python builds for older systems, such as conda's and uv's.
-    system = ctypes.CDLL(None, use_errno=True)
-    descriptor: int = system.memfd_create(name.encode(), _CLOSE_ON_EXEC)
+    libc = ctypes.CDLL(None, use_errno=True)
+    descriptor: int = libc.memfd_create(name.encode(), _CLOSE_ON_EXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), f"cannot create memory file {name}")
     return descriptor
 
 
-def path_of(descriptor: int) -> Path:
+def descriptor_path(descriptor: int) -> Path:
     """Return a path to an open file that is also valid in a child that inherits the descriptor."""
     return Path(f"/proc/self/fd/{descriptor}")
 
@@ -61,17 +61,17 @@ def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
     """
     try:
         with path.open("rb") as file:
-            found = os.fstat(file.fileno())
-            if private and found.st_mode & OTHERS:
+            stat = os.fstat(file.fileno())
+            if private and stat.st_mode & GROUP_OTHER_MASK:
                 raise StartupError(f"{flag} {path} can be read by others: chmod 600 {shell_quote(path)}")
-            if private and found.st_uid not in {0, os.geteuid()}:
+            if private and stat.st_uid not in {0, os.geteuid()}:
                 raise StartupError(f"{flag} {path} belongs to another user, who can change it: chown it")
-            return file.read(LARGEST)
+            return file.read(MAX_FILE_BYTES)
     except OSError as error:
-        raise StartupError(f"cannot read {flag} {path}: {reason_of(error)}") from error
+        raise StartupError(f"cannot read {flag} {path}: {describe_os_error(error)}") from error
 
 
-def fill(descriptor: int, content: bytes) -> None:
+def overwrite(descriptor: int, content: bytes) -> None:
     """Replace a memory file's contents."""
     os.pwrite(descriptor, content, 0)
     os.ftruncate(descriptor, len(content))

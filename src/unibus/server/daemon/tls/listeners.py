@@ -14,17 +14,17 @@ from typing import Self
 from cryptography import x509
 from structlog.typing import FilteringBoundLogger
 
-from unibus.crypto.certificates import own_pair, read_authorities, read_pair
+from unibus.crypto.certificates import create_self_signed, load_ca_bundle, load_certified_key
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StartupError
-from unibus.model.addresses import reached_at
-from unibus.model.health import TlsStatus
-from unibus.server.broker.tls import BusTls
-from unibus.server.daemon.tls.files import TlsFiles, fill, memory_file, path_of, read_file
+from unibus.model.addresses import connect_host
+from unibus.model.api.health import TlsStatus
+from unibus.server.broker.settings.tls import BrokerTls
+from unibus.server.daemon.tls.files import TlsFiles, create_memory_file, descriptor_path, overwrite, read_file
 
-LOOK_WITHIN = 10.0
+PROBE_TIMEOUT = 10.0
 
 
-class Certificates:
+class ListenerCertificates:
     """A context manager that owns the memory files. `http` and `broker` are the TLS settings of each listener.
 
     `clock` returns Unix seconds.
@@ -42,9 +42,9 @@ class Certificates:
         random: Callable[[int], bytes],
     ) -> None:
         self._files, self._log, self._clock, self._random = files, log, clock, random
-        self._pair = self._authorities = self._own = -1
-        self._shown: tuple[str, int] | None = None
-        self._trouble = ""
+        self._pair_fd = self._ca_fd = self._client_pair_fd = -1
+        self._probe_result: tuple[str, int] | None = None
+        self._reload_error = ""
 
     def __enter__(self) -> Self:
         try:
@@ -57,109 +57,109 @@ class Certificates:
     def __exit__(self, *_: object) -> None:
         self._close()
 
-    async def look(self, host: str, port: int) -> None:
+    async def probe(self, host: str, port: int) -> None:
         """Connect to the HTTP listener and record the certificate that it actually serves.
 
         Raises:
             StartupError: The handshake failed.
         """
         try:
-            async with asyncio.timeout(LOOK_WITHIN):
+            async with asyncio.timeout(PROBE_TIMEOUT):
                 _, writer = await asyncio.open_connection(
-                    reached_at(host), port, ssl=self.bus.context(), server_hostname=""
+                    connect_host(host), port, ssl=self.broker.context(), server_hostname=""
                 )
         except (OSError, TimeoutError) as error:
             raise StartupError(f"TLS self-check of the HTTP listener failed: {error}") from error
-        shown: ssl.SSLObject = writer.get_extra_info("ssl_object")
-        certificate = x509.load_der_x509_certificate(shown.getpeercert(binary_form=True) or b"")
-        self._shown = (shown.version() or "", int(certificate.not_valid_after_utc.timestamp()))
+        ssl_object: ssl.SSLObject = writer.get_extra_info("ssl_object")
+        certificate = x509.load_der_x509_certificate(ssl_object.getpeercert(binary_form=True) or b"")
+        self._probe_result = (ssl_object.version() or "", int(certificate.not_valid_after_utc.timestamp()))
         writer.transport.abort()
 
-    async def renew(self, host: str, port: int, renew_bus: Callable[[], Awaitable[None]]) -> None:
+    async def renew(self, host: str, port: int, reload_broker: Callable[[], Awaitable[None]]) -> None:
         """Reload the files for both listeners without dropping connections. Failures are logged."""
         try:
-            self._fill()
-            self._serve_from(self._context())
-            await self.look(host, port)
-            await renew_bus()
+            self._load_pair()
+            self._switch_context(self._create_context())
+            await self.probe(host, port)
+            await reload_broker()
         except (StartupError, BrokerUnavailableError) as error:
-            self._trouble = f"the certificate was not renewed: {error.message}"
+            self._reload_error = f"the certificate was not renewed: {error.message}"
             self._log.error("certificate not renewed", reason=error.message)
         else:
-            self._trouble = ""
-            self._log.info("certificate renewed", expires=self._shown and self._shown[1])
+            self._reload_error = ""
+            self._log.info("certificate renewed", expires=self._probe_result and self._probe_result[1])
 
     def status(self) -> TlsStatus:
         """Return the negotiated TLS version, the expiry time and any reload error."""
-        version, expires = self._shown or (None, None)
-        return TlsStatus(version=version, not_after=expires, reasons=[self._trouble] if self._trouble else [])
+        version, expires = self._probe_result or (None, None)
+        return TlsStatus(version=version, not_after=expires, reasons=[self._reload_error] if self._reload_error else [])
 
     def _open(self) -> None:
-        self._pair = memory_file("unibus-pair")
-        self._fill()
-        wanted = self._files.authorities is not None
-        if self._files.authorities is not None:
-            self._ask_for_certificates(self._files.authorities)
-        self.http = self._context()
-        self.bus = BusTls(
-            pair=path_of(self._pair),
-            authorities=path_of(self._authorities) if wanted else None,
-            own=path_of(self._own) if wanted else None,
-            descriptors=(self._pair, self._authorities) if wanted else (self._pair,),
+        self._pair_fd = create_memory_file("unibus-pair")
+        self._load_pair()
+        mutual_tls = self._files.ca is not None
+        if self._files.ca is not None:
+            self._require_client_certificates(self._files.ca)
+        self.http = self._create_context()
+        self.broker = BrokerTls(
+            cert_and_key=descriptor_path(self._pair_fd),
+            client_ca=descriptor_path(self._ca_fd) if mutual_tls else None,
+            client_cert=descriptor_path(self._client_pair_fd) if mutual_tls else None,
+            descriptors=(self._pair_fd, self._ca_fd) if mutual_tls else (self._pair_fd,),
         )
 
-    def _ask_for_certificates(self, path: Path) -> None:
+    def _require_client_certificates(self, path: Path) -> None:
         """Load the client CAs, plus a self-signed certificate for the daemon's connections to itself."""
-        own = own_pair("unibus", self._random(32), self._clock())
+        client_pair = create_self_signed("unibus", self._random(32), self._clock())
         try:
-            authorities = read_authorities(read_file(path, "--tls-ca"))
+            ca_pem = load_ca_bundle(read_file(path, "--tls-ca"))
         except InvalidInputError as error:
             raise StartupError(f"--tls-ca {path}: {error.message}") from error
-        self._own, self._authorities = memory_file("unibus-own"), memory_file("unibus-authorities")
-        fill(self._own, own.pem)
-        fill(self._authorities, authorities + own.leaf)
+        self._client_pair_fd, self._ca_fd = create_memory_file("unibus-own"), create_memory_file("unibus-authorities")
+        overwrite(self._client_pair_fd, client_pair.pem)
+        overwrite(self._ca_fd, ca_pem + client_pair.leaf)
 
-    def _context(self) -> ssl.SSLContext:
+    def _create_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(["http/1.1"])
-        context.load_cert_chain(path_of(self._pair))
-        if self._files.authorities is not None:
+        context.load_cert_chain(descriptor_path(self._pair_fd))
+        if self._files.ca is not None:
             context.verify_mode = ssl.CERT_REQUIRED
-            context.load_verify_locations(path_of(self._authorities))
+            context.load_verify_locations(descriptor_path(self._ca_fd))
         return context
 
-    def _serve_from(self, context: ssl.SSLContext) -> None:
+    def _switch_context(self, context: ssl.SSLContext) -> None:
         """Serve new HTTP connections with `context`.
 
         Loading the new pair into `http` is not enough: if the key type changed (RSA, ECDSA), OpenSSL keeps both pairs
         and may go on serving the old one.
         """
 
-        def hand_on(connection: ssl.SSLObject, _host: str | None, _context: ssl.SSLContext) -> None:
+        def select_context(connection: ssl.SSLObject, _host: str | None, _context: ssl.SSLContext) -> None:
             connection.context = context
 
-        self.http.sni_callback = hand_on  # also called for clients that send no SNI
+        self.http.sni_callback = select_context  # also called for clients that send no SNI
 
-    def _fill(self) -> None:
+    def _load_pair(self) -> None:
         files = self._files
         key = read_file(files.key, "--tls-key", private=True)
         try:
-            pair = read_pair(read_file(files.chain, "--tls-cert"), key, self._clock())
+            pair = load_certified_key(read_file(files.chain, "--tls-cert"), key, self._clock())
         except InvalidInputError as error:
             raise StartupError(f"--tls-cert {files.chain} with --tls-key {files.key}: {error.message}") from error
-        trial = memory_file("unibus-trial")
+        scratch_fd = create_memory_file("unibus-trial")
         try:
-            fill(trial, pair.pem)
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(path_of(trial))
+            overwrite(scratch_fd, pair.pem)
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(descriptor_path(scratch_fd))
         except ssl.SSLError as error:
             raise StartupError(f"--tls-cert {files.chain} cannot be used: {error.reason or error}") from error
         finally:
-            os.close(trial)
-        fill(self._pair, pair.pem)
+            os.close(scratch_fd)
+        overwrite(self._pair_fd, pair.pem)
 
     def _close(self) -> None:
-        for descriptor in (self._pair, self._authorities, self._own):
+        for descriptor in (self._pair_fd, self._ca_fd, self._client_pair_fd):
             if descriptor != -1:
                 os.close(descriptor)
-        self._pair = self._authorities = self._own = -1
+        self._pair_fd = self._ca_fd = self._client_pair_fd = -1

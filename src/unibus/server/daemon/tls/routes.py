@@ -10,10 +10,17 @@ from typing import Self
 
 from structlog.typing import FilteringBoundLogger
 
-from unibus.crypto.certificates import check_route, read_authorities, read_pair, share_trust
+from unibus.crypto.certificates import check_route_certificate, load_ca_bundle, load_certified_key, share_trust
 from unibus.errors import BrokerUnavailableError, InvalidInputError, StartupError
-from unibus.server.broker.tls import BusTls
-from unibus.server.daemon.tls.files import RouteTlsFiles, TlsFiles, fill, memory_file, path_of, read_file
+from unibus.server.broker.settings.tls import BrokerTls
+from unibus.server.daemon.tls.files import (
+    RouteTlsFiles,
+    TlsFiles,
+    create_memory_file,
+    descriptor_path,
+    overwrite,
+    read_file,
+)
 
 
 class RouteCertificates:
@@ -26,42 +33,47 @@ class RouteCertificates:
     """
 
     def __init__(
-        self, files: RouteTlsFiles, others: TlsFiles | None, log: FilteringBoundLogger, *, clock: Callable[[], float]
+        self,
+        files: RouteTlsFiles,
+        listener_files: TlsFiles | None,
+        log: FilteringBoundLogger,
+        *,
+        clock: Callable[[], float],
     ) -> None:
-        self._files, self._others, self._log, self._clock = files, others, log, clock
-        self._pair = self._authorities = -1
-        self.trouble = ""
+        self._files, self._listener_files, self._log, self._clock = files, listener_files, log, clock
+        self._pair_fd = self._ca_fd = -1
+        self.reload_error = ""
         """Why the last reload failed, or an empty string."""
 
     def __enter__(self) -> Self:
-        pair, authorities = self._read()
-        self._pair, self._authorities = memory_file("unibus-route"), memory_file("unibus-route-authorities")
-        fill(self._pair, pair)
-        fill(self._authorities, authorities)
-        self.bus = BusTls(
-            pair=path_of(self._pair),
-            authorities=path_of(self._authorities),
-            own=None,
-            descriptors=(self._pair, self._authorities),
+        pair, ca_pem = self._read()
+        self._pair_fd, self._ca_fd = create_memory_file("unibus-route"), create_memory_file("unibus-route-authorities")
+        overwrite(self._pair_fd, pair)
+        overwrite(self._ca_fd, ca_pem)
+        self.broker = BrokerTls(
+            cert_and_key=descriptor_path(self._pair_fd),
+            client_ca=descriptor_path(self._ca_fd),
+            client_cert=None,
+            descriptors=(self._pair_fd, self._ca_fd),
         )
         return self
 
     def __exit__(self, *_: object) -> None:
-        os.close(self._pair)
-        os.close(self._authorities)
+        os.close(self._pair_fd)
+        os.close(self._ca_fd)
 
-    async def renew(self, renew_bus: Callable[[], Awaitable[None]]) -> None:
+    async def renew(self, reload_broker: Callable[[], Awaitable[None]]) -> None:
         """Reload the files without dropping routes. Failures are logged."""
         try:
-            pair, authorities = self._read()
-            fill(self._pair, pair)
-            fill(self._authorities, authorities)
-            await renew_bus()
+            pair, ca_pem = self._read()
+            overwrite(self._pair_fd, pair)
+            overwrite(self._ca_fd, ca_pem)
+            await reload_broker()
         except (StartupError, BrokerUnavailableError) as error:
-            self.trouble = f"the route certificate was not renewed: {error.message}"
+            self.reload_error = f"the route certificate was not renewed: {error.message}"
             self._log.error("route certificate not renewed", reason=error.message)
         else:
-            self.trouble = ""
+            self.reload_error = ""
             self._log.info("route certificate renewed")
 
     def _read(self) -> tuple[bytes, bytes]:
@@ -69,31 +81,31 @@ class RouteCertificates:
         files = self._files
         key = read_file(files.key, "--route-tls-key", private=True)
         chain = read_file(files.chain, "--route-tls-cert")
-        found = read_file(files.authorities, "--route-tls-ca")
+        ca_file = read_file(files.ca, "--route-tls-ca")
         try:
-            authorities = read_authorities(found)
+            ca_pem = load_ca_bundle(ca_file)
         except InvalidInputError as error:
-            raise StartupError(f"--route-tls-ca {files.authorities}: {error.message}") from error
+            raise StartupError(f"--route-tls-ca {files.ca}: {error.message}") from error
         try:
-            pair = read_pair(chain, key, self._clock())
-            check_route(chain, authorities)
+            pair = load_certified_key(chain, key, self._clock())
+            check_route_certificate(chain, ca_pem)
         except InvalidInputError as error:
             raise StartupError(f"--route-tls-cert {files.chain}: {error.message}") from error
-        self._refuse_shared(authorities)
-        return pair.pem, authorities
+        self._check_dedicated_ca(ca_pem)
+        return pair.pem, ca_pem
 
-    def _refuse_shared(self, authorities: bytes) -> None:
-        if self._others is None:
+    def _check_dedicated_ca(self, ca_pem: bytes) -> None:
+        if self._listener_files is None:
             return
-        for flag, path in (("--tls-ca", self._others.authorities), ("--tls-cert", self._others.chain)):
+        for flag, path in (("--tls-ca", self._listener_files.ca), ("--tls-cert", self._listener_files.chain)):
             if path is None:
                 continue
             try:
-                shared = share_trust(authorities, read_file(path, flag))
+                shared = share_trust(ca_pem, read_file(path, flag))
             except InvalidInputError as error:
                 raise StartupError(f"{flag} {path}: {error.message}") from error
             if shared:
                 raise StartupError(
-                    f"--route-tls-ca {self._files.authorities} shares a CA key with {flag} {path}, so other "
+                    f"--route-tls-ca {self._files.ca} shares a CA key with {flag} {path}, so other "
                     "certificates could open routes: create a dedicated CA for routes"
                 )

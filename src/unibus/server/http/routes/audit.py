@@ -3,41 +3,41 @@
 from aiohttp import web
 
 from unibus.errors import ForbiddenError, NonceUnknownError, UnibusError
-from unibus.model.wire import AuditPage
+from unibus.model.api.schemas import AuditPage
 from unibus.server.http.auth import Authenticator
-from unibus.server.http.body import answer
-from unibus.server.http.operations import Answer, Asker, Operation
-from unibus.server.http.parameters import AFTER_ENTRY, LIMIT, LONGEST_WAIT, MAX_ENTRY, WAIT, number, page_size
-from unibus.server.services.audit import ACTOR, ORIGIN, Audit
+from unibus.server.http.body import json_response
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.parameters import AFTER_ENTRY, LIMIT, MAX_ENTRY, MAX_WAIT_SECONDS, WAIT, page_size, query_int
+from unibus.server.services.audit import ACTOR, ORIGIN, AuditLog
 from unibus.server.services.authorizer import Authorizer
 
 
-class Auditor:
+class RequestAuditor:
     """Sets each request's audit context and records rejections."""
 
-    def __init__(self, audit: Audit) -> None:
+    def __init__(self, audit: AuditLog) -> None:
         self._audit = audit
 
-    def begins(self, request: web.Request) -> None:
+    def on_start(self, request: web.Request) -> None:
         """Set the origin and clear the actor."""
         ORIGIN.set(request.remote or "-")
         ACTOR.set("-")
 
-    def ends(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - protocol signature
+    def on_finish(self, request: web.Request, status: int, error: UnibusError | None, seconds: float) -> None:  # noqa: ARG002 - protocol signature
         """Record the request if it was rejected."""
         # Expired server nonces are routine after a restart and would crowd out real rejections.
         if error is not None and status < 500 and not isinstance(error, NonceUnknownError):
             resource = request.match_info.route.resource
-            where = resource.canonical if resource is not None else "none"
-            self._audit.refused(f"{request.method} {where}", error, actor=ACTOR.get())
+            route = resource.canonical if resource is not None else "none"
+            self._audit.record_rejection(f"{request.method} {route}", error, actor=ACTOR.get())
 
 
 class AuditApi:
     """The audit log endpoint."""
 
-    def __init__(self, authenticator: Authenticator, gate: Authorizer, audit: Audit, node: str) -> None:
+    def __init__(self, authenticator: Authenticator, authorizer: Authorizer, audit: AuditLog, node: str) -> None:
         self._authenticator = authenticator
-        self._gate = gate
+        self._authorizer = authorizer
         self._audit = audit
         self._node = node
 
@@ -47,21 +47,21 @@ class AuditApi:
             Operation(
                 "GET",
                 "/v1/audit",
-                self.audit,
-                Asker.USER,
-                [Answer(200, "A page of entries", AuditPage)],
+                self.list_audit_entries,
+                Auth.USER,
+                [ResponseSpec(200, "A page of entries", AuditPage)],
                 parameters=(AFTER_ENTRY, LIMIT, WAIT),
-                problems=(ForbiddenError,),
+                errors=(ForbiddenError,),
             )
         ]
 
-    async def audit(self, request: web.Request) -> web.Response:
+    async def list_audit_entries(self, request: web.Request) -> web.Response:
         """List this node's audit log entries. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
-        self._gate.admin(caller.user)
-        after, limit = number(request.query, "after", 0, MAX_ENTRY), page_size(request.query)
-        wait = number(request.query, "wait", 0, LONGEST_WAIT)
+        self._authorizer.require_admin(caller.user)
+        after, limit = query_int(request.query, "after", 0, MAX_ENTRY), page_size(request.query)
+        wait = query_int(request.query, "wait", 0, MAX_WAIT_SECONDS)
         if wait:
             await self._audit.wait(after, wait)
-            self._gate.admin(caller.user)  # the role may have been revoked during the wait
-        return answer(AuditPage(node=self._node, entries=await self._audit.read(after, limit)))
+            self._authorizer.require_admin(caller.user)  # the role may have been revoked during the wait
+        return json_response(AuditPage(node=self._node, entries=await self._audit.read(after, limit)))

@@ -15,13 +15,13 @@ from unibus.errors import (
     StorageUnavailableError,
     UnibusError,
 )
-from unibus.model.damage import VerifyEvent
-from unibus.server.backup.export import Backups
+from unibus.model.api.damage import VerifyEvent
+from unibus.server.backup.export import BackupService
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import send_block
-from unibus.server.http.operations import Answer, Asker, Operation, Parameter
-from unibus.server.http.parameters import number
-from unibus.tasks import end_tasks
+from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
+from unibus.server.http.parameters import query_int
+from unibus.tasks import cancel_tasks
 
 PROGRESS_INTERVAL = 0.25
 CLEANUP_TIMEOUT = 120.0
@@ -36,7 +36,7 @@ ALLOW_MESSAGE_LOSS = Parameter(
 class BackupApi:
     """The backup and verification endpoints."""
 
-    def __init__(self, authenticator: Authenticator, backups: Backups) -> None:
+    def __init__(self, authenticator: Authenticator, backups: BackupService) -> None:
         self._authenticator = authenticator
         self._backups = backups
 
@@ -46,11 +46,11 @@ class BackupApi:
             Operation(
                 "GET",
                 "/v1/backup",
-                self.backup,
-                Asker.USER,
-                [Answer(200, "The archive, which the client still has to sign", "application/x-tar")],
+                self.download_backup,
+                Auth.USER,
+                [ResponseSpec(200, "The archive, which the client still has to sign", "application/x-tar")],
                 parameters=(ALLOW_MESSAGE_LOSS,),
-                problems=(
+                errors=(
                     ForbiddenError,
                     NotFoundError,
                     LimitReachedError,
@@ -58,26 +58,26 @@ class BackupApi:
                     BrokerUnavailableError,
                     DataDamagedError,
                 ),
-                moves_blobs=True,
+                long_running=True,
             ),
             Operation(
                 "POST",
                 "/v1/verify",
-                self.verify,
-                Asker.USER,
-                [Answer(200, "Progress and findings, one JSON object per line", "application/x-ndjson")],
-                problems=(ForbiddenError, LimitReachedError),
-                moves_blobs=True,
+                self.verify_storage,
+                Auth.USER,
+                [ResponseSpec(200, "Progress and findings, one JSON object per line", "application/x-ndjson")],
+                errors=(ForbiddenError, LimitReachedError),
+                long_running=True,
             ),
         ]
 
-    async def backup(self, request: web.Request) -> web.StreamResponse:
+    async def download_backup(self, request: web.Request) -> web.StreamResponse:
         """Download a backup. Requires an admin.
 
         The response starts once the snapshot is complete.
         """
         caller = await self._authenticator.authenticate(request)
-        allow_loss = bool(number(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
+        allow_loss = bool(query_int(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
         async with self._backups.prepare(caller.user, allow_message_loss=allow_loss) as prepared:
             response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
             response.content_type = "application/x-tar"
@@ -88,7 +88,7 @@ class BackupApi:
                     await send_block(response, block)
         return response
 
-    async def verify(self, request: web.Request) -> web.StreamResponse:
+    async def verify_storage(self, request: web.Request) -> web.StreamResponse:
         """Verify all stored data and update the node's health. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
         response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
@@ -113,7 +113,7 @@ class BackupApi:
             except UnibusError as error:
                 results = [VerifyEvent(error=error.message)]
             finally:
-                await end_tasks(scan, again=CLEANUP_TIMEOUT)
+                await cancel_tasks(scan, retry_interval=CLEANUP_TIMEOUT)
         for event in results:
             await send(event)
         return response

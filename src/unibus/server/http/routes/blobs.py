@@ -19,12 +19,12 @@ from unibus.errors import (
     StorageUnavailableError,
     UploadConflictError,
 )
-from unibus.model.blobs import MAX_MANIFEST, MAX_PART, check_blob_id
-from unibus.model.wire import BlobBegin, BlobComplete, BlobsPage, BlobView, UploadView
+from unibus.model.api.schemas import BlobBegin, BlobComplete, BlobsPage, BlobView, UploadView
+from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_PART_BYTES, check_blob_id
 from unibus.server.http.auth import Authenticator
-from unibus.server.http.body import answer, read_model, send_block
-from unibus.server.http.caching import NotModified, Slice, Unsatisfiable, choose
-from unibus.server.http.operations import Answer, Asker, Operation
+from unibus.server.http.body import json_response, parse_model, send_block
+from unibus.server.http.caching import ByteRange, NotModified, Unsatisfiable, select_range
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import (
     AFTER_BLOB,
     BLOB,
@@ -36,203 +36,244 @@ from unibus.server.http.parameters import (
     ROOM,
     THROUGH,
     UPLOAD,
-    number,
     page_size,
+    query_int,
 )
 from unibus.server.http.problems import plain_response
-from unibus.server.services.blobs import Blobs
-from unibus.server.store.blobs.interface import Held, Upload
+from unibus.server.services.blobs import BlobService
+from unibus.server.store.blobs.interface import BlobInfo, Upload
 
-_BODY = 2 * MAX_MANIFEST
-_GONE = Answer(204, "Deleted")
+_MAX_BODY_BYTES = 2 * MAX_MANIFEST_BYTES
+_DELETED = ResponseSpec(204, "Deleted")
 
 
-def upload_answer(found: Upload | Held) -> web.Response:
+def upload_response(state: Upload | BlobInfo) -> web.Response:
     """Create the response that reports an upload's progress."""
-    stored = isinstance(found, Held)
-    offset = found.size if isinstance(found, Held) else found.received
-    return answer(UploadView(offset=offset, size=found.size, stored=stored))
+    stored = isinstance(state, BlobInfo)
+    offset = state.size if isinstance(state, BlobInfo) else state.received
+    return json_response(UploadView(offset=offset, size=state.size, stored=stored))
 
 
-def _blob_view(held: Held) -> BlobView:
+def _blob_view(blob: BlobInfo) -> BlobView:
     return BlobView(
-        id=held.place.blob,
-        size=held.size,
-        uploader=held.place.owner,
-        stored_at=held.stored_at,
-        manifest=b64u(held.note),
+        id=blob.key.blob,
+        size=blob.size,
+        uploader=blob.key.owner,
+        stored_at=blob.stored_at,
+        manifest=b64u(blob.metadata),
     )
 
 
 class BlobApi:
     """The blob endpoints."""
 
-    def __init__(self, authenticator: Authenticator, blobs: Blobs, pace_append: Callable[[str, int], None]) -> None:
-        self._pace_append = pace_append  # uploads and deletions leave permanent audit entries
+    def __init__(
+        self, authenticator: Authenticator, blobs: BlobService, limit_appends: Callable[[str, int], None]
+    ) -> None:
+        self._limit_appends = limit_appends  # uploads and deletions leave permanent audit entries
         self._authenticator = authenticator
         self._blobs = blobs
 
     def operations(self) -> list[Operation]:
         """Return the operation declarations."""
-        blob, upload = "/v1/rooms/{room}/blobs/{blob}", "/v1/rooms/{room}/blobs/{blob}/upload"
-        place, going = (ROOM, BLOB), (ROOM, UPLOAD)
-        gone, storing = (NotFoundError,), (NotFoundError, ForbiddenError, StorageUnavailableError)
-        view, offset = Answer(200, "Blob metadata", BlobView), Answer(200, "Upload progress", UploadView)
+        blob_path, upload_path = "/v1/rooms/{room}/blobs/{blob}", "/v1/rooms/{room}/blobs/{blob}/upload"
+        blob_params, upload_params = (ROOM, BLOB), (ROOM, UPLOAD)
+        read_errors, write_errors = (NotFoundError,), (NotFoundError, ForbiddenError, StorageUnavailableError)
+        metadata, progress = (
+            ResponseSpec(200, "Blob metadata", BlobView),
+            ResponseSpec(200, "Upload progress", UploadView),
+        )
         octets = "application/octet-stream"
-        ranged = {"Content-Range": "The byte range and total size"}
+        range_headers = {"Content-Range": "The byte range and total size"}
         return [
             Operation(
                 "GET",
                 "/v1/rooms/{room}/blobs",
-                self.page,
-                Asker.USER,
-                [Answer(200, "A page of blobs", BlobsPage)],
+                self.list_blobs,
+                Auth.USER,
+                [ResponseSpec(200, "A page of blobs", BlobsPage)],
                 parameters=(ROOM, AFTER_BLOB, LIMIT),
-                problems=gone,
-                tagged=True,
+                errors=read_errors,
+                etag=True,
             ),
             Operation(
                 "GET",
-                blob,
-                self.read,
-                Asker.USER,
+                blob_path,
+                self.download_blob,
+                Auth.USER,
                 [
-                    Answer(200, "The whole blob", octets, {"ETag": "The blob id", "Accept-Ranges": "`bytes`"}),
-                    Answer(206, "The requested range", octets, ranged),
-                    Answer(304, "Not modified"),
-                    Answer(416, "Range not satisfiable", None, ranged),
+                    ResponseSpec(200, "The whole blob", octets, {"ETag": "The blob id", "Accept-Ranges": "`bytes`"}),
+                    ResponseSpec(206, "The requested range", octets, range_headers),
+                    ResponseSpec(304, "Not modified"),
+                    ResponseSpec(416, "Range not satisfiable", None, range_headers),
                 ],
-                parameters=(*place, RANGE, IF_RANGE, IF_NONE_MATCH),
-                problems=gone,
-                head=True,
-                moves_blobs=True,
+                parameters=(*blob_params, RANGE, IF_RANGE, IF_NONE_MATCH),
+                errors=read_errors,
+                allow_head=True,
+                long_running=True,
             ),
-            Operation("DELETE", blob, self.delete, Asker.USER, [_GONE], parameters=place, problems=storing),
             Operation(
-                "GET", f"{blob}/info", self.info, Asker.USER, [view], parameters=place, problems=gone, tagged=True
+                "DELETE",
+                blob_path,
+                self.delete_blob,
+                Auth.USER,
+                [_DELETED],
+                parameters=blob_params,
+                errors=write_errors,
             ),
-            Operation("GET", upload, self.upload, Asker.USER, [offset], parameters=going, problems=storing),
+            Operation(
+                "GET",
+                f"{blob_path}/info",
+                self.get_blob_info,
+                Auth.USER,
+                [metadata],
+                parameters=blob_params,
+                errors=read_errors,
+                etag=True,
+            ),
+            Operation(
+                "GET",
+                upload_path,
+                self.get_upload,
+                Auth.USER,
+                [progress],
+                parameters=upload_params,
+                errors=write_errors,
+            ),
             Operation(
                 "PUT",
-                upload,
-                self.begin,
-                Asker.USER,
-                [offset],
-                takes=BlobBegin,
-                parameters=going,
-                problems=(*storing, QuotaExceededError, UploadConflictError),
+                upload_path,
+                self.start_upload,
+                Auth.USER,
+                [progress],
+                request_body=BlobBegin,
+                parameters=upload_params,
+                errors=(*write_errors, QuotaExceededError, UploadConflictError),
             ),
             Operation(
                 "PATCH",
-                upload,
-                self.receive,
-                Asker.USER,
-                [offset],
-                takes=octets,
-                parameters=(*going, OFFSET, THROUGH),
-                problems=(*storing, QuotaExceededError, UploadConflictError, DigestMismatchError),
-                moves_blobs=True,
+                upload_path,
+                self.upload_part,
+                Auth.USER,
+                [progress],
+                request_body=octets,
+                parameters=(*upload_params, OFFSET, THROUGH),
+                errors=(*write_errors, QuotaExceededError, UploadConflictError, DigestMismatchError),
+                long_running=True,
             ),
             Operation(
                 "POST",
-                upload,
-                self.complete,
-                Asker.USER,
-                [Answer(201, "The stored blob", BlobView)],
-                takes=BlobComplete,
-                parameters=going,
-                problems=(*storing, HeadConflictError, UploadConflictError, DigestMismatchError),
-                moves_blobs=True,
+                upload_path,
+                self.complete_upload,
+                Auth.USER,
+                [ResponseSpec(201, "The stored blob", BlobView)],
+                request_body=BlobComplete,
+                parameters=upload_params,
+                errors=(*write_errors, HeadConflictError, UploadConflictError, DigestMismatchError),
+                long_running=True,
             ),
-            Operation("DELETE", upload, self.abandon, Asker.USER, [_GONE], parameters=going, problems=storing),
+            Operation(
+                "DELETE",
+                upload_path,
+                self.abort_upload,
+                Auth.USER,
+                [_DELETED],
+                parameters=upload_params,
+                errors=write_errors,
+            ),
         ]
 
-    async def page(self, request: web.Request) -> web.Response:
+    async def list_blobs(self, request: web.Request) -> web.Response:
         """List a room's blobs. Requires membership."""
         caller = await self._authenticator.authenticate(request)
         limit = page_size(request.query)
         after = request.query.get("after", "")
         if after:
             check_blob_id(after)
-        found = await self._blobs.page(caller.user, request.match_info["room"], after, limit + 1)
-        more = len(found) > limit
-        views = [_blob_view(held) for held in found[:limit]]
-        return answer(BlobsPage(blobs=views, next=views[-1].id if more else None))
+        blobs = await self._blobs.list_blobs(caller.user, request.match_info["room"], after, limit + 1)
+        has_more = len(blobs) > limit
+        views = [_blob_view(blob) for blob in blobs[:limit]]
+        return json_response(BlobsPage(blobs=views, next=views[-1].id if has_more else None))
 
-    async def info(self, request: web.Request) -> web.Response:
+    async def get_blob_info(self, request: web.Request) -> web.Response:
         """Get a blob's metadata, including its encrypted manifest."""
         caller = await self._authenticator.authenticate(request)
-        return answer(_blob_view(await self._blobs.find(caller.user, *blob_place(request))))
+        return json_response(_blob_view(await self._blobs.find(caller.user, *room_and_blob(request))))
 
-    async def upload(self, request: web.Request) -> web.Response:
+    async def get_upload(self, request: web.Request) -> web.Response:
         """Get the progress of the caller's upload."""
         caller = await self._authenticator.authenticate(request)
-        return upload_answer(await self._blobs.upload(caller.user, *blob_place(request)))
+        return upload_response(await self._blobs.upload_status(caller.user, *room_and_blob(request)))
 
-    async def begin(self, request: web.Request) -> web.Response:
+    async def start_upload(self, request: web.Request) -> web.Response:
         """Start or resume an upload."""
-        caller = await self._authenticator.authenticate(request, _BODY)
-        body = read_model(BlobBegin, caller.body)
-        return upload_answer(await self._blobs.begin(caller.user, *blob_place(request), body.size))
+        caller = await self._authenticator.authenticate(request, _MAX_BODY_BYTES)
+        body = parse_model(BlobBegin, caller.body)
+        return upload_response(await self._blobs.begin(caller.user, *room_and_blob(request), body.size))
 
-    async def receive(self, request: web.Request) -> web.Response:
+    async def upload_part(self, request: web.Request) -> web.Response:
         """Upload up to 8 MiB, starting at `offset`."""
         through = request.query.get("through")
-        user, body = await self._authenticator.authenticate_stream(request, MAX_PART, named=through is not None)
-        offset = number(request.query, "offset", None, 2**53)
-        return upload_answer(await self._blobs.receive(user, *blob_place(request), offset, body, through))
+        user, body = await self._authenticator.authenticate_stream(
+            request, MAX_PART_BYTES, digest_in_url=through is not None
+        )
+        offset = query_int(request.query, "offset", None, 2**53)
+        return upload_response(await self._blobs.receive(user, *room_and_blob(request), offset, body, through))
 
-    async def complete(self, request: web.Request) -> web.Response:
+    async def complete_upload(self, request: web.Request) -> web.Response:
         """Verify an upload's digest and store it with its encrypted manifest."""
-        caller = await self._authenticator.authenticate(request, _BODY)
-        self._pace_append(caller.user, 1)
-        body = read_model(BlobComplete, caller.body)
-        held = await self._blobs.complete(caller.user, *blob_place(request), unb64u(body.manifest), body.id)
-        return answer(_blob_view(held), 201)
+        caller = await self._authenticator.authenticate(request, _MAX_BODY_BYTES)
+        self._limit_appends(caller.user, 1)
+        body = parse_model(BlobComplete, caller.body)
+        blob = await self._blobs.complete(caller.user, *room_and_blob(request), unb64u(body.manifest), body.id)
+        return json_response(_blob_view(blob), 201)
 
-    async def abandon(self, request: web.Request) -> web.Response:
+    async def abort_upload(self, request: web.Request) -> web.Response:
         """Abort an upload."""
         caller = await self._authenticator.authenticate(request)
-        await self._blobs.abandon(caller.user, *blob_place(request))
+        await self._blobs.abort(caller.user, *room_and_blob(request))
         return web.Response(status=204)
 
-    async def delete(self, request: web.Request) -> web.Response:
+    async def delete_blob(self, request: web.Request) -> web.Response:
         """Delete a blob. Requires its uploader or a room owner."""
         caller = await self._authenticator.authenticate(request)
-        self._pace_append(caller.user, 1)
-        await self._blobs.delete(caller.user, *blob_place(request))
+        self._limit_appends(caller.user, 1)
+        await self._blobs.delete(caller.user, *room_and_blob(request))
         return web.Response(status=204)
 
-    async def read(self, request: web.Request) -> web.StreamResponse:
+    async def download_blob(self, request: web.Request) -> web.StreamResponse:
         """Download an encrypted blob or a range of it."""
         caller = await self._authenticator.authenticate(request)
-        held = await self._blobs.find(caller.user, *blob_place(request))
-        etag = f'"{held.place.blob}"'
+        blob = await self._blobs.find(caller.user, *room_and_blob(request))
+        etag = f'"{blob.key.blob}"'
         # Caches must revalidate every time, because access can be revoked.
         headers = {hdrs.ETAG: etag, hdrs.ACCEPT_RANGES: "bytes", hdrs.CACHE_CONTROL: "private, no-cache"}
-        chosen = choose(
-            held.size,
+        selection = select_range(
+            blob.size,
             etag,
-            wanted=request.headers.get(hdrs.RANGE),
+            range_header=request.headers.get(hdrs.RANGE),
             if_none_match=request.headers.get(hdrs.IF_NONE_MATCH),
             if_range=request.headers.get(hdrs.IF_RANGE),
         )
-        match chosen:
+        match selection:
             case NotModified():
                 return web.Response(status=304, headers=headers)
             case Unsatisfiable():
-                outside: dict[str, str] = {hdrs.CONTENT_RANGE: f"bytes */{held.size}", hdrs.ACCEPT_RANGES: "bytes"}
-                return plain_response(416, f"the range is outside the blob's {held.size} bytes", outside)
-            case Slice(start, stop, partial):
+                range_headers: dict[str, str] = {
+                    hdrs.CONTENT_RANGE: f"bytes */{blob.size}",
+                    hdrs.ACCEPT_RANGES: "bytes",
+                }
+                return plain_response(416, f"the range is outside the blob's {blob.size} bytes", range_headers)
+            case ByteRange(start, stop, partial):
                 if partial:
-                    headers[hdrs.CONTENT_RANGE] = f"bytes {start}-{stop - 1}/{held.size}"
+                    headers[hdrs.CONTENT_RANGE] = f"bytes {start}-{stop - 1}/{blob.size}"
                 response = web.StreamResponse(status=206 if partial else 200, headers=headers)
                 response.content_type = "application/octet-stream"
                 response.content_length = stop - start
-                return await _send(request, response, self._blobs.read(caller.user, held, start, stop))
+                return await _send(request, response, self._blobs.read(caller.user, blob, start, stop))
 
 
-def blob_place(request: web.Request) -> tuple[str, str]:
+def room_and_blob(request: web.Request) -> tuple[str, str]:
     """Return the unvalidated room id and blob id from the path."""
     return request.match_info["room"], request.match_info["blob"]
 
@@ -243,10 +284,10 @@ async def _send(
     if request.method == hdrs.METH_HEAD:
         await response.prepare(request)
         return response
-    async with aclosing(blocks) as rest:
-        first = await anext(rest)  # read before sending headers, so that a failure gets an error response
+    async with aclosing(blocks) as stream:
+        first = await anext(stream)  # read before sending headers, so that a failure gets an error response
         await response.prepare(request)
         await send_block(response, first)
-        async for block in rest:
+        async for block in stream:
             await send_block(response, block)
     return response

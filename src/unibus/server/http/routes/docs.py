@@ -10,8 +10,8 @@ from importlib.resources import files
 
 from aiohttp import hdrs, web
 
-from unibus.server.http.openapi import describe
-from unibus.server.http.operations import Answer, Asker, Operation
+from unibus.server.http.openapi import build_document
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
 
 _PAGE = b"""<!doctype html>
 <html lang="en">
@@ -41,16 +41,16 @@ def asset_routes() -> list[web.RouteDef]:
     async def init_script(_request: web.Request) -> web.Response:
         return web.Response(text=_INIT_SCRIPT, content_type="text/javascript")
 
-    def packaged(name: str) -> web.RouteDef:
+    def asset_route(name: str) -> web.RouteDef:
         async def send(_request: web.Request) -> web.FileResponse:
             return web.FileResponse(str(files("swagger_ui") / "static" / name))
 
         return web.get(f"/docs/{name}", send)
 
-    return [web.get("/docs/init.js", init_script), packaged("swagger-ui.css"), packaged("swagger-ui-bundle.js")]
+    return [web.get("/docs/init.js", init_script), asset_route("swagger-ui.css"), asset_route("swagger-ui-bundle.js")]
 
 
-def described(operations: Sequence[Operation], version: str) -> list[Operation]:
+def with_docs(operations: Sequence[Operation], version: str) -> list[Operation]:
     """Return `operations` plus the `/openapi.json` and `/docs` operations."""
 
     async def openapi(_request: web.Request) -> web.Response:
@@ -67,15 +67,17 @@ def described(operations: Sequence[Operation], version: str) -> list[Operation]:
         }
         return web.Response(body=_PAGE, headers=headers)
 
-    shown = Answer(200, "The OpenAPI document", "application/json")
-    everything = [
+    document_response = ResponseSpec(200, "The OpenAPI document", "application/json")
+    all_operations = [
         *operations,
-        Operation("GET", "/openapi.json", openapi, Asker.ANYBODY, [shown], tagged=True, head=True),
-        Operation("GET", "/docs", docs, Asker.ANYBODY, [Answer(200, "The page", "text/html")], tagged=True, head=True),
+        Operation("GET", "/openapi.json", openapi, Auth.NONE, [document_response], etag=True, allow_head=True),
+        Operation(
+            "GET", "/docs", docs, Auth.NONE, [ResponseSpec(200, "The page", "text/html")], etag=True, allow_head=True
+        ),
     ]
 
     @cache
     def document() -> bytes:
-        return json.dumps(describe(everything, version)).encode()
+        return json.dumps(build_document(all_operations, version)).encode()
 
-    return everything
+    return all_operations

@@ -10,17 +10,17 @@ from datetime import UTC, datetime
 
 from aiohttp import web
 
-from unibus.model.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
-from unibus.model.sizes import show_size
-from unibus.server.http.operations import Answer, Asker, Operation
+from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
+from unibus.model.sizes import format_size
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
 
-EXPIRES_SOON = 7 * 86_400
-NEARLY_FULL = 0.9
-SET_BACK = 60.0
-Look = Callable[[], Awaitable[Health]]
+EXPIRY_WARNING_SECONDS = 7 * 86_400
+STORAGE_WARNING_RATIO = 0.9
+MAX_CLOCK_ROLLBACK_SECONDS = 60.0
+HealthReporter = Callable[[], Awaitable[Health]]
 
 
-def unready(
+def readiness_errors(
     *,
     records: str | None,
     broker: BrokerStatus,
@@ -49,17 +49,17 @@ def unready(
     ]
 
 
-def health(
+def build_health(
     *,
     node: str,
     version: str,
     uptime: float,
-    founded: bool,
+    initialized: bool,
     store: StoreStatus,
     broker: BrokerStatus,
     tls: TlsStatus | None = None,
     nodes: HeartbeatStatus | None = None,
-    route_trouble: str = "",
+    route_error: str = "",
     damage: str | None = None,
     closed: str | None = None,
     now: float = 0.0,
@@ -71,15 +71,15 @@ def health(
     """
     cluster = broker.cluster
     reasons = list(dict.fromkeys(reason for part in (store, tls, nodes) if part for reason in part.reasons))
-    reasons += [reason for reason in (closed, route_trouble, damage) if reason]
-    ends = [end for end in (tls.not_after if tls else None, broker.tls_not_after) if end is not None]
-    route_end = cluster.route_tls_not_after if cluster else None
-    for what, end in (("certificate", min(ends, default=None)), ("route certificate", route_end)):
-        if end is not None and end - now < EXPIRES_SOON:
-            state = "expires" if end > now else "has expired"
-            reasons.append(f"the {what} {state} on {_day(end)}: renew it, then send the daemon SIGHUP")
+    reasons += [reason for reason in (closed, route_error, damage) if reason]
+    expiries = [expiry for expiry in (tls.not_after if tls else None, broker.tls_not_after) if expiry is not None]
+    route_expiry = cluster.route_tls_not_after if cluster else None
+    for label, expiry in (("certificate", min(expiries, default=None)), ("route certificate", route_expiry)):
+        if expiry is not None and expiry - now < EXPIRY_WARNING_SECONDS:
+            state = "expires" if expiry > now else "has expired"
+            reasons.append(f"the {label} {state} on {_format_time(expiry)}: renew it, then send the daemon SIGHUP")
     behind = (store.claims_pruned_until or now) - now
-    if behind > SET_BACK:
+    if behind > MAX_CLOCK_ROLLBACK_SECONDS:
         reasons.append(f"this node's clock went back by {behind:.0f} s: check time synchronization")
     # The KV store is as durable as the broker, which is unknown while the broker is down.
     if not store.durable and (broker.ready or store.engine != "kv"):
@@ -92,10 +92,10 @@ def health(
         broker.ready
         and broker.max_bytes
         and broker.stored_bytes
-        and broker.stored_bytes > broker.max_bytes * NEARLY_FULL
+        and broker.stored_bytes > broker.max_bytes * STORAGE_WARNING_RATIO
     ):
-        room, kept = show_size(broker.max_bytes), show_size(broker.stored_bytes)
-        reasons.append(f"message storage is nearly full ({kept} of {room}): reduce room retention")
+        capacity, usage = format_size(broker.max_bytes), format_size(broker.stored_bytes)
+        reasons.append(f"message storage is nearly full ({usage} of {capacity}): reduce room retention")
     if broker.data_loss:
         reasons.append(broker.data_loss)
     reasons += broker.reasons
@@ -105,48 +105,53 @@ def health(
         node=node,
         version=version,
         uptime_seconds=round(uptime, 1),
-        initialized=founded,
+        initialized=initialized,
         bus_auth=broker.auth,
         acl=broker.auth == "enforce",
         tls=tls is not None and tls.version is not None and broker.tls,
-        tls_expires=_day(min(ends)) if ends else None,
+        tls_expires=_format_time(min(expiries)) if expiries else None,
         route_tls=cluster.route_tls if cluster else None,
-        route_tls_expires=_day(route_end) if route_end is not None else None,
+        route_tls_expires=_format_time(route_expiry) if route_expiry is not None else None,
         store=store,
         broker=broker,
         cluster=cluster.model_copy(update={"nodes": nodes.nodes}) if nodes and cluster else None,
     )
 
 
-def health_operations(look: Look, hindrances: Callable[[], list[str]]) -> list[Operation]:
+def health_operations(get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]) -> list[Operation]:
     """Return the health, readiness and liveness operations."""
 
     async def healthz(_request: web.Request) -> web.Response:
         """Get the node's health and its effective security posture."""
-        found = await look()
-        return _answer(200 if found.status == "ok" else 503, found.model_dump_json(indent=2), "application/json")
+        report = await get_health()
+        return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:
         """Check whether the node can serve clients. A degraded node may still be ready."""
-        reasons = hindrances()
-        return _answer(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
+        reasons = get_readiness_errors()
+        return _response(503 if reasons else 200, "\n".join(reasons) or "ready", "text/plain")
 
     async def livez(_request: web.Request) -> web.Response:
         """Check whether the process is responsive."""
-        return _answer(200, "live", "text/plain")
+        return _response(200, "live", "text/plain")
 
-    well, ill = Answer(200, "Healthy", Health), Answer(503, "Degraded, with reasons", Health)
-    ready, not_ready = Answer(200, "`ready`", "text/plain"), Answer(503, "One reason per line", "text/plain")
+    healthy, degraded = ResponseSpec(200, "Healthy", Health), ResponseSpec(503, "Degraded, with reasons", Health)
+    ready, not_ready = (
+        ResponseSpec(200, "`ready`", "text/plain"),
+        ResponseSpec(503, "One reason per line", "text/plain"),
+    )
     return [
-        Operation("GET", "/healthz", healthz, Asker.ANYBODY, [well, ill], head=True),
-        Operation("GET", "/readyz", readyz, Asker.ANYBODY, [ready, not_ready], head=True),
-        Operation("GET", "/livez", livez, Asker.ANYBODY, [Answer(200, "`live`", "text/plain")], head=True),
+        Operation("GET", "/healthz", healthz, Auth.NONE, [healthy, degraded], allow_head=True),
+        Operation("GET", "/readyz", readyz, Auth.NONE, [ready, not_ready], allow_head=True),
+        Operation("GET", "/livez", livez, Auth.NONE, [ResponseSpec(200, "`live`", "text/plain")], allow_head=True),
     ]
 
 
-def _day(at: float) -> str:
-    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
+def _format_time(timestamp: float) -> str:
+    return f"{datetime.fromtimestamp(timestamp, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _answer(status: int, text: str, kind: str) -> web.Response:
-    return web.Response(status=status, text=text + "\n", content_type=kind, headers={"Cache-Control": "no-store"})
+def _response(status: int, text: str, content_type: str) -> web.Response:
+    return web.Response(
+        status=status, text=text + "\n", content_type=content_type, headers={"Cache-Control": "no-store"}
+    )

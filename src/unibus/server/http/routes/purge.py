@@ -4,15 +4,15 @@ from aiohttp import web
 
 from unibus.errors import BrokerUnavailableError, ForbiddenError, NotFoundError, StorageUnavailableError
 from unibus.server.http.auth import Authenticator
-from unibus.server.http.operations import Answer, Asker, Operation
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import ROOM
-from unibus.server.services.abandoned import Abandoned
+from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 
 
 class PurgeApi:
     """The purge endpoint."""
 
-    def __init__(self, authenticator: Authenticator, abandoned: Abandoned) -> None:
+    def __init__(self, authenticator: Authenticator, abandoned: AbandonedRoomPurger) -> None:
         self._authenticator = authenticator
         self._abandoned = abandoned
 
@@ -22,15 +22,15 @@ class PurgeApi:
             Operation(
                 "DELETE",
                 "/v1/rooms/{room}/content",
-                self.purge,
-                Asker.USER,
-                [Answer(204, "Deleted")],
+                self.purge_room,
+                Auth.USER,
+                [ResponseSpec(204, "Deleted")],
                 parameters=(ROOM,),
-                problems=(ForbiddenError, NotFoundError, StorageUnavailableError, BrokerUnavailableError),
+                errors=(ForbiddenError, NotFoundError, StorageUnavailableError, BrokerUnavailableError),
             )
         ]
 
-    async def purge(self, request: web.Request) -> web.Response:
+    async def purge_room(self, request: web.Request) -> web.Response:
         """Delete the messages and blobs of a room with no active members. Requires an admin. Records are kept."""
         caller = await self._authenticator.authenticate(request)
         await self._abandoned.purge(caller.user, request.match_info["room"])

@@ -23,11 +23,10 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
-from unibus.model.names import check_room_id
-from unibus.model.wire import (
+from unibus.model.api.schemas import (
     AppendRequest,
     BusView,
-    FoundRequest,
+    CreateBusRequest,
     HeadView,
     JoinRequest,
     JoinView,
@@ -36,16 +35,17 @@ from unibus.model.wire import (
     RoomsPage,
     SealedKey,
 )
+from unibus.model.names import check_room_id
 from unibus.server.http.auth import Authenticator, bootstrap_token
-from unibus.server.http.body import answer, read_body, read_model
-from unibus.server.http.limits import Limits
-from unibus.server.http.operations import Answer, Asker, Operation
-from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, number, page_size
+from unibus.server.http.body import json_response, parse_model, read_body
+from unibus.server.http.limits import HttpLimits
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, page_size, query_int
 from unibus.server.services.authorizer import Authorizer
-from unibus.server.services.membership import Membership
-from unibus.server.services.queries import LogPage, Reading
+from unibus.server.services.membership import MembershipService
+from unibus.server.services.queries import LogPage, QueryService
 
-_APPENDING = (
+_APPEND_ERRORS = (
     MalformedRecordError,
     NameInvalidError,
     WrongBusError,
@@ -55,29 +55,29 @@ _APPENDING = (
     ConstraintError,
     StorageUnavailableError,
 )
-_INVITE = (InviteUsedError, InviteExpiredError, InviteRevokedError)
+_INVITE_ERRORS = (InviteUsedError, InviteExpiredError, InviteRevokedError)
 
 
-def _page(request: web.Request) -> tuple[int, int]:
-    return number(request.query, "after", 0, MAX_SEQUENCE), page_size(request.query)
+def _page_params(request: web.Request) -> tuple[int, int]:
+    return query_int(request.query, "after", 0, MAX_SEQUENCE), page_size(request.query)
 
 
-def _head(head: Head) -> HeadView:
+def _head_view(head: Head) -> HeadView:
     return HeadView(sequence=head.sequence, hash=head.hash)
 
 
-def _to_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
+def _decode_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
     return body.record.encode(), {user: unb64u(key) for user, key in body.sealed.items()}
 
 
-def _records(page: LogPage) -> web.Response:
-    return answer(
-        RecordsPage(records=[record.decode("ascii", "replace") for record in page.records], head=_head(page.head))
+def _records_response(page: LogPage) -> web.Response:
+    return json_response(
+        RecordsPage(records=[record.decode("ascii", "replace") for record in page.records], head=_head_view(page.head))
     )
 
 
 @dataclass(frozen=True, slots=True)
-class NatsPlace:
+class NatsEndpoint:
     """The NATS address advertised to clients. If `host` is None, they use the host of their HTTP request."""
 
     host: str | None
@@ -87,7 +87,7 @@ class NatsPlace:
     private: bool = False
 
 
-class Api:
+class RecordsApi:
     """The bus, directory and room endpoints.
 
     `clock` returns Unix seconds. `limit_appends` counts records against a user's rate limit and raises if it is
@@ -97,173 +97,175 @@ class Api:
     def __init__(
         self,
         authenticator: Authenticator,
-        invited: Authenticator,
-        membership: Membership,
-        reading: Reading,
-        gate: Authorizer,
-        nats: Callable[[], NatsPlace],
+        invite_authenticator: Authenticator,
+        membership: MembershipService,
+        queries: QueryService,
+        authorizer: Authorizer,
+        nats_endpoint: Callable[[], NatsEndpoint],
         clock: Callable[[], float],
-        limits: Limits | None = None,
+        limits: HttpLimits | None = None,
         *,
-        pace_append: Callable[[str, int], None] = lambda _user, _records: None,
-        nodes: Callable[[], list[str]] = list,
+        limit_appends: Callable[[str, int], None] = lambda _user, _records: None,
+        node_urls: Callable[[], list[str]] = list,
     ) -> None:
-        self._nodes = nodes
-        self._pace_append = pace_append
-        self._limits = limits or Limits()
+        self._node_urls = node_urls
+        self._limit_appends = limit_appends
+        self._limits = limits or HttpLimits()
         self._authenticator = authenticator
-        self._invited = invited
+        self._invite_authenticator = invite_authenticator
         self._membership = membership
-        self._reading = reading
-        self._gate = gate
-        self._nats = nats
+        self._queries = queries
+        self._authorizer = authorizer
+        self._nats_endpoint = nats_endpoint
         self._clock = clock
 
     def operations(self) -> list[Operation]:
         """Return the operation declarations."""
-        head = Answer(201, "The log's new head", HeadView)
-        records = Answer(200, "A page of records and the log's current head", RecordsPage)
+        head = ResponseSpec(201, "The log's new head", HeadView)
+        records = ResponseSpec(200, "A page of records and the log's current head", RecordsPage)
         return [
             Operation(
                 "GET",
                 "/v1/bus",
-                self.bus,
-                Asker.ANYBODY,
-                [Answer(200, "Bus information", BusView)],
-                problems=(StorageUnavailableError,),
-                tagged=True,
-                head=True,
+                self.get_bus,
+                Auth.NONE,
+                [ResponseSpec(200, "Bus information", BusView)],
+                errors=(StorageUnavailableError,),
+                etag=True,
+                allow_head=True,
             ),
             Operation(
                 "POST",
                 "/v1/bus",
-                self.found,
-                Asker.FOUNDER,
+                self.create_bus,
+                Auth.BOOTSTRAP,
                 [head],
-                takes=FoundRequest,
-                problems=(BootstrapTokenError, *_APPENDING),
+                request_body=CreateBusRequest,
+                errors=(BootstrapTokenError, *_APPEND_ERRORS),
             ),
             Operation(
                 "GET",
                 "/v1/join",
-                self.invitation,
-                Asker.INVITED,
-                [Answer(200, "The invite is valid", JoinView)],
-                problems=_INVITE,
-                tagged=True,
+                self.get_invite,
+                Auth.INVITE,
+                [ResponseSpec(200, "The invite is valid", JoinView)],
+                errors=_INVITE_ERRORS,
+                etag=True,
             ),
             Operation(
                 "POST",
                 "/v1/join",
                 self.join,
-                Asker.INVITED,
+                Auth.INVITE,
                 [head],
-                takes=JoinRequest,
-                problems=(*_APPENDING, *_INVITE),
+                request_body=JoinRequest,
+                errors=(*_APPEND_ERRORS, *_INVITE_ERRORS),
             ),
             Operation(
                 "GET",
                 "/v1/directory/records",
-                self.directory_records,
-                Asker.USER,
+                self.list_directory_records,
+                Auth.USER,
                 [records],
                 parameters=(AFTER, LIMIT),
-                tagged=True,
+                etag=True,
             ),
             Operation(
                 "POST",
                 "/v1/directory/records",
                 self.append_directory,
-                Asker.USER,
+                Auth.USER,
                 [head],
-                takes=AppendRequest,
-                problems=(*_APPENDING, InviteUnknownError, *_INVITE),
+                request_body=AppendRequest,
+                errors=(*_APPEND_ERRORS, InviteUnknownError, *_INVITE_ERRORS),
             ),
             Operation(
                 "GET",
                 "/v1/rooms",
-                self.rooms,
-                Asker.USER,
-                [Answer(200, "A page of room ids", RoomsPage)],
+                self.list_rooms,
+                Auth.USER,
+                [ResponseSpec(200, "A page of room ids", RoomsPage)],
                 parameters=(AFTER_ROOM, LIMIT),
-                tagged=True,
+                etag=True,
             ),
             Operation(
                 "GET",
                 "/v1/rooms/{room}/records",
-                self.room_records,
-                Asker.USER,
+                self.list_room_records,
+                Auth.USER,
                 [records],
                 parameters=(ROOM, AFTER, LIMIT),
-                problems=(NotFoundError,),
-                tagged=True,
+                errors=(NotFoundError,),
+                etag=True,
             ),
             Operation(
                 "POST",
                 "/v1/rooms/{room}/records",
                 self.append_room,
-                Asker.USER,
+                Auth.USER,
                 [head],
-                takes=AppendRequest,
+                request_body=AppendRequest,
                 parameters=(ROOM,),
-                problems=(*_APPENDING, NotFoundError),
+                errors=(*_APPEND_ERRORS, NotFoundError),
             ),
             Operation(
                 "GET",
                 "/v1/rooms/{room}/keys",
-                self.room_keys,
-                Asker.USER,
-                [Answer(200, "A page of sealed keys", KeysPage)],
+                self.list_room_keys,
+                Auth.USER,
+                [ResponseSpec(200, "A page of sealed keys", KeysPage)],
                 parameters=(ROOM, AFTER, LIMIT),
-                problems=(NotFoundError,),
-                tagged=True,
+                errors=(NotFoundError,),
+                etag=True,
             ),
         ]
 
-    async def bus(self, _request: web.Request) -> web.Response:
+    async def get_bus(self, _request: web.Request) -> web.Response:
         """Get the bus id and the NATS endpoint.
 
         Clients must compare the id with the one they expect before trusting anything else.
         """
-        genesis = await self._reading.genesis()
-        nats = self._nats()
-        return answer(
+        genesis = await self._queries.genesis()
+        nats_endpoint = self._nats_endpoint()
+        return json_response(
             BusView(
-                bus=self._reading.bus_id(),
+                bus=self._queries.bus_id(),
                 genesis=genesis.decode("ascii") if genesis else None,
-                nats_host=nats.host,
-                nats_port=nats.port,
-                nats_tls=nats.tls,
-                nats_ws_port=nats.ws_port,
-                nats_private=nats.private,
-                nodes=self._nodes(),
+                nats_host=nats_endpoint.host,
+                nats_port=nats_endpoint.port,
+                nats_tls=nats_endpoint.tls,
+                nats_ws_port=nats_endpoint.ws_port,
+                nats_private=nats_endpoint.private,
+                nodes=self._node_urls(),
             )
         )
 
-    async def found(self, request: web.Request) -> web.Response:
+    async def create_bus(self, request: web.Request) -> web.Response:
         """Create the bus from its first record. Requires the bootstrap token."""
         token = bootstrap_token(request)
         self._membership.check_token(token)  # before reading the body
-        body = read_model(FoundRequest, await read_body(request, self._limits.record_body, self._limits.body_seconds))
-        return answer(_head(await self._membership.found(token, body.record.encode())), 201)
+        body = parse_model(
+            CreateBusRequest, await read_body(request, self._limits.record_body, self._limits.body_seconds)
+        )
+        return json_response(_head_view(await self._membership.create_bus(token, body.record.encode())), 201)
 
-    async def invitation(self, request: web.Request) -> web.Response:
+    async def get_invite(self, request: web.Request) -> web.Response:
         """Get the details of the invite that signed the request."""
-        caller = await self._invited.authenticate(request)
-        invite, head = self._reading.invitation(caller.user, int(self._clock()))
-        return answer(JoinView(head=_head(head), handle=invite.handle))
+        caller = await self._invite_authenticator.authenticate(request)
+        invite, head = self._queries.get_invite(caller.user, int(self._clock()))
+        return json_response(JoinView(head=_head_view(head), handle=invite.handle))
 
     async def join(self, request: web.Request) -> web.Response:
         """Join the bus with an invite."""
-        caller = await self._invited.authenticate(request, self._limits.record_body)
-        self._pace_append(caller.user, 1)
-        body = read_model(JoinRequest, caller.body)
-        return answer(_head(await self._membership.join(caller.user, body.record.encode())), 201)
+        caller = await self._invite_authenticator.authenticate(request, self._limits.record_body)
+        self._limit_appends(caller.user, 1)
+        body = parse_model(JoinRequest, caller.body)
+        return json_response(_head_view(await self._membership.join(caller.user, body.record.encode())), 201)
 
-    async def directory_records(self, request: web.Request) -> web.Response:
+    async def list_directory_records(self, request: web.Request) -> web.Response:
         """List the directory's records."""
         caller = await self._authenticator.authenticate(request)
-        return _records(await self._reading.directory(caller.user, *_page(request)))
+        return _records_response(await self._queries.directory(caller.user, *_page_params(request)))
 
     async def append_directory(self, request: web.Request) -> web.Response:
         """Append a directory record, to add, revoke, rename or invite a user.
@@ -271,25 +273,29 @@ class Api:
         Idempotent: resending a stored record returns the original response.
         """
         caller = await self._authenticator.authenticate(request, self._limits.record_body)
-        self._pace_append(caller.user, 1)
-        body = read_model(AppendRequest, caller.body)
-        return answer(_head(await self._membership.append_directory(caller.user, *_to_append(body))), 201)
+        self._limit_appends(caller.user, 1)
+        body = parse_model(AppendRequest, caller.body)
+        return json_response(
+            _head_view(await self._membership.append_directory(caller.user, *_decode_append(body))), 201
+        )
 
-    async def rooms(self, request: web.Request) -> web.Response:
+    async def list_rooms(self, request: web.Request) -> web.Response:
         """List the ids of the caller's rooms."""
         caller = await self._authenticator.authenticate(request)
         limit = page_size(request.query)
         after = request.query.get("after", "")
         if after:
             check_room_id(after)
-        found = await self._gate.rooms(caller.user, after, limit + 1)
-        more = len(found) > limit
-        return answer(RoomsPage(rooms=found[:limit], next=found[limit - 1] if more else None))
+        room_ids = await self._authorizer.list_rooms(caller.user, after, limit + 1)
+        has_more = len(room_ids) > limit
+        return json_response(RoomsPage(rooms=room_ids[:limit], next=room_ids[limit - 1] if has_more else None))
 
-    async def room_records(self, request: web.Request) -> web.Response:
+    async def list_room_records(self, request: web.Request) -> web.Response:
         """List a room's records. Former members see them up to their removal."""
         caller = await self._authenticator.authenticate(request)
-        return _records(await self._reading.room(caller.user, request.match_info["room"], *_page(request)))
+        return _records_response(
+            await self._queries.room(caller.user, request.match_info["room"], *_page_params(request))
+        )
 
     async def append_room(self, request: web.Request) -> web.Response:
         """Append a room record with the sealed keys it commits to. The first record creates the room.
@@ -298,13 +304,15 @@ class Api:
         """
         caller = await self._authenticator.authenticate(request, self._limits.sealed_body)
         # Sealed keys are stored permanently too, so a large body counts as several records.
-        self._pace_append(caller.user, max(1, len(caller.body) // self._limits.record_body))
+        self._limit_appends(caller.user, max(1, len(caller.body) // self._limits.record_body))
         room = check_room_id(request.match_info["room"])
-        body = read_model(AppendRequest, caller.body)
-        return answer(_head(await self._membership.append_room(caller.user, room, *_to_append(body))), 201)
+        body = parse_model(AppendRequest, caller.body)
+        return json_response(
+            _head_view(await self._membership.append_room(caller.user, room, *_decode_append(body))), 201
+        )
 
-    async def room_keys(self, request: web.Request) -> web.Response:
+    async def list_room_keys(self, request: web.Request) -> web.Response:
         """List the room keys sealed to the caller."""
         caller = await self._authenticator.authenticate(request)
-        found = await self._reading.keys(caller.user, request.match_info["room"], *_page(request))
-        return answer(KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in found]))
+        keys = await self._queries.keys(caller.user, request.match_info["room"], *_page_params(request))
+        return json_response(KeysPage(keys=[SealedKey(sequence=key.position, sealed=b64u(key.value)) for key in keys]))

@@ -24,37 +24,37 @@ from unibus.errors import (
     StorageUnavailableError,
     TooLargeError,
     UploadConflictError,
+    describe_os_error,
     is_disk_full,
-    reason_of,
 )
-from unibus.file_streaming import OneAhead
-from unibus.server.store.blobs.interface import GONE, MIXED_UP, Held, Place, Upload
-from unibus.server.store.blobs.layout import BLOCK, BlobLayout, descriptor_of, hash_data, read_at_hand, write_pieces
+from unibus.file_streaming import DoubleBuffer
+from unibus.server.store.blobs.interface import PART_DIGEST_MISMATCH, UPLOAD_NOT_FOUND, BlobInfo, BlobKey, Upload
+from unibus.server.store.blobs.layout import BLOCK_BYTES, BlobLayout, closing_fd, hash_data, read_cached, write_pieces
 from unibus.server.store.blobs.order import PartOrder
-from unibus.server.store.blobs.readers import Readers
+from unibus.server.store.blobs.read_budget import ReadBudget
 from unibus.server.store.damage import DamageTracker
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-REMEMBERED = 1024
+MAX_CACHED_UPLOADS = 1024
 """Idle uploads whose hash state stays in memory. Others are rehashed from disk when they resume."""
-LEAST = 64 * 1024
+MIN_READ_BYTES = 64 * 1024
 """Read size under heavy concurrency."""
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
-def _refusal(error: OSError) -> StorageUnavailableError:
+def _storage_error(error: OSError) -> StorageUnavailableError:
     if is_disk_full(error):
         return StorageUnavailableError("the disk is full: free some space and try again")
     return StorageUnavailableError("disk I/O error in the blob store: check the daemon and system logs")
 
 
-async def _to_its_end(step: Awaitable[T]) -> T:
+async def _run_to_completion(operation: Awaitable[T]) -> T:
     """Await `operation`, deferring the caller's cancellation until it completes."""
-    task = asyncio.ensure_future(step)
+    task = asyncio.ensure_future(operation)
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:
@@ -62,7 +62,7 @@ async def _to_its_end(step: Awaitable[T]) -> T:
         raise
 
 
-class _Going:
+class _ActiveUpload:
     """In-memory state of an upload.
 
     Attributes:
@@ -74,38 +74,40 @@ class _Going:
 
     def __init__(self, size: int, received: int, hasher: "_Hash | None") -> None:
         self.size = size
-        self.came = self.received = received
+        self.written = self.received = received
         self.hasher = hasher
-        self.turn = 0
+        self.generation = 0
         self.order = PartOrder()
-        self.syncing = asyncio.Lock()  # lock order: sync_lock, then lock
+        self.sync_lock = asyncio.Lock()  # lock order: sync_lock, then lock
         self.lock = asyncio.Lock()
 
     def check_offset(self, offset: int) -> None:
         """Reject a part that does not start at the upload's current offset."""
-        if offset != self.came:
+        if offset != self.written:
             raise UploadConflictError(f"resume the upload at offset {self.received}", offset=self.received)
 
-    def check_turn(self, turn: int) -> None:
+    def check_generation(self, generation: int) -> None:
         """Reject a part that a newer request has superseded."""
-        if self.turn != turn:
+        if self.generation != generation:
             raise UploadConflictError("another request has taken over this upload", offset=self.received)
 
 
-class FileBlobs:
+class FileBlobStore:
     """A `BlobStore` in one directory. Create it with `open`."""
 
     def __init__(self, layout: BlobLayout) -> None:
         self._layout = layout
-        self._going: WeakValueDictionary[Place, _Going] = WeakValueDictionary()  # kept alive by active requests
-        self._resting: OrderedDict[Place, _Going] = OrderedDict()
-        self._making = asyncio.Lock()
-        self._readers = Readers()
+        self._active: WeakValueDictionary[BlobKey, _ActiveUpload] = (
+            WeakValueDictionary()
+        )  # kept alive by active requests
+        self._recent: OrderedDict[BlobKey, _ActiveUpload] = OrderedDict()
+        self._create_lock = asyncio.Lock()
+        self._read_budget = ReadBudget()
         # A dedicated pool, so that a stalled disk cannot starve other work such as record verification.
         self._threads = ThreadPoolExecutor(thread_name_prefix="blobs")
 
     @classmethod
-    async def open(cls, path: Path, damage: DamageTracker | None = None) -> "FileBlobs":
+    async def open(cls, path: Path, damage: DamageTracker | None = None) -> "FileBlobStore":
         """Open the store at `path`, creating the directory if needed.
 
         Raises:
@@ -113,233 +115,235 @@ class FileBlobs:
         """
         layout = BlobLayout(path, damage)
         try:
-            await _to_its_end(asyncio.to_thread(layout.prepare))
+            await _run_to_completion(asyncio.to_thread(layout.prepare))
         except OSError as error:
-            raise StartupError(f"cannot use {path} as the blob directory: {reason_of(error)}") from error
+            raise StartupError(f"cannot use {path} as the blob directory: {describe_os_error(error)}") from error
         return cls(layout)
 
-    async def begin(self, place: Place, size: int) -> Upload:
+    async def begin_upload(self, key: BlobKey, size: int) -> Upload:
         """See `BlobStore.begin_upload`."""
-        async with self._making:
-            found = await self.upload(place)
-            if found is None:
-                await self._in_thread(self._layout.begin, place, size)
-                self._remember(place, _Going(size, 0, sha256()))
-                return Upload(place, size, 0, 0.0)
-        if found.size != size:
-            raise UploadConflictError(f"an upload of {found.size} bytes already exists: abort it first", offset=0)
-        return found
+        async with self._create_lock:
+            existing = await self.get_upload(key)
+            if existing is None:
+                await self._in_thread(self._layout.create_upload, key, size)
+                self._cache(key, _ActiveUpload(size, 0, sha256()))
+                return Upload(key, size, 0, 0.0)
+        if existing.size != size:
+            raise UploadConflictError(f"an upload of {existing.size} bytes already exists: abort it first", offset=0)
+        return existing
 
-    async def upload(self, place: Place) -> Upload | None:
+    async def get_upload(self, key: BlobKey) -> Upload | None:
         """See `BlobStore.get_upload`."""
-        return await self._in_thread(self._layout.upload, place)
+        return await self._in_thread(self._layout.get_upload, key)
 
-    async def receive(
-        self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
+    async def write_part(
+        self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
         """See `BlobStore.write_part`."""
-        going = await self._find_going(place)
-        async with going.order.after_earlier(offset):
-            if offset < going.came:
-                async with going.syncing:
+        active = await self._get_active(key)
+        async with active.order.after_earlier(offset):
+            if offset < active.written:
+                async with active.sync_lock:
                     pass  # the part will be rejected; wait so that the error reports the synced offset
-            position = await self._come(place, going, offset, blocks, through)
-        await _to_its_end(self._keep(place, going, position))
-        return Upload(place, going.size, position, 0.0)
+            position = await self._receive_part(key, active, offset, blocks, prefix_digest)
+        await _run_to_completion(self._sync(key, active, position))
+        return Upload(key, active.size, position, 0.0)
 
-    async def _keep(self, place: Place, going: _Going, position: int) -> None:
+    async def _sync(self, key: BlobKey, active: _ActiveUpload, position: int) -> None:
         """Sync at least `position` bytes to disk, while the next part is already arriving."""
-        async with going.syncing:
-            if self._going.get(place) is not going:
-                raise NotFoundError(GONE)
-            came = going.came
-            if going.received < position:
+        async with active.sync_lock:
+            if self._active.get(key) is not active:
+                raise NotFoundError(UPLOAD_NOT_FOUND)
+            written = active.written
+            if active.received < position:
                 try:
-                    await self._in_thread(self._layout.received, place, going.size, came)
+                    await self._in_thread(self._layout.save_progress, key, active.size, written)
                 except StorageUnavailableError:
                     # After a failed sync the file's contents are unknown, and the next sync may falsely succeed. Delete
                     # the upload before any waiter acquires the lock.
-                    async with going.lock:
-                        going.turn += 1
-                        await self._drop(place)
+                    async with active.lock:
+                        active.generation += 1
+                        await self._delete_upload(key)
                     raise
-                going.received = came
+                active.received = written
 
-    async def _come(
-        self, place: Place, going: _Going, offset: int, blocks: AsyncIterator[bytes], through: str | None
+    async def _receive_part(
+        self, key: BlobKey, active: _ActiveUpload, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None
     ) -> int:
         """Write and verify a part, and return its end offset."""
-        with descriptor_of(await self._open(place)) as descriptor:
-            async with going.lock:
-                if self._going.get(place) is not going:
-                    raise NotFoundError(GONE)
-                going.check_offset(offset)
-                going.turn += 1
-                turn = going.turn
-                hasher = (await self._hash(going, descriptor)).copy()
+        with closing_fd(await self._open(key)) as descriptor:
+            async with active.lock:
+                if self._active.get(key) is not active:
+                    raise NotFoundError(UPLOAD_NOT_FOUND)
+                active.check_offset(offset)
+                active.generation += 1
+                generation = active.generation
+                hasher = (await self._hash(active, descriptor)).copy()
             try:
-                position = await self._take(going, turn, descriptor, hasher, blocks)
+                position = await self._write_blocks(active, generation, descriptor, hasher, blocks)
             except StorageUnavailableError:
-                if self._going.get(place) is going:  # not a newer upload with the same key
-                    await self.abandon(place)
+                if self._active.get(key) is active:  # not a newer upload with the same key
+                    await self.abort_upload(key)
                 raise
-        async with going.lock:
-            going.check_turn(turn)
-            if through is not None and b64u(hasher.digest()) != through:
-                raise DigestMismatchError(MIXED_UP)
-            going.came, going.hasher = position, hasher
+        async with active.lock:
+            active.check_generation(generation)
+            if prefix_digest is not None and b64u(hasher.digest()) != prefix_digest:
+                raise DigestMismatchError(PART_DIGEST_MISMATCH)
+            active.written, active.hasher = position, hasher
         return position
 
-    async def _take(
-        self, going: _Going, turn: int, descriptor: int, hasher: "_Hash", blocks: AsyncIterator[bytes]
+    async def _write_blocks(
+        self, active: _ActiveUpload, generation: int, descriptor: int, hasher: "_Hash", blocks: AsyncIterator[bytes]
     ) -> int:
-        position = come = going.came
+        position = end = active.written
 
         async def write(pieces: list[bytes]) -> None:
             nonlocal position
-            async with going.lock:
-                going.check_turn(turn)
+            async with active.lock:
+                active.check_generation(generation)
                 position = await self._in_thread(write_pieces, descriptor, pieces, position, hasher)
 
-        async with OneAhead(write) as writing:
+        async with DoubleBuffer(write) as buffer:
             async for piece in blocks:
-                come += len(piece)
-                if come > going.size:
-                    raise TooLargeError(f"the part exceeds the upload size of {going.size} bytes")
-                await writing.take(piece)
+                end += len(piece)
+                if end > active.size:
+                    raise TooLargeError(f"the part exceeds the upload size of {active.size} bytes")
+                await buffer.write(piece)
         return position
 
-    async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
+    async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
         """See `BlobStore.finish_upload`."""
-        going = await self._find_going(place)
-        async with going.syncing, going.lock:
-            if going.received != going.size:
-                raise UploadConflictError(f"resume the upload at offset {going.received}", offset=going.received)
-            going.turn += 1
-            with descriptor_of(await self._open(place)) as descriptor:
-                hasher = await self._hash(going, descriptor)
-            final = place._replace(blob=blob or place.blob)
-            if b64u(hasher.digest()) != final.blob:
-                await self._drop(place)
+        active = await self._get_active(key)
+        async with active.sync_lock, active.lock:
+            if active.received != active.size:
+                raise UploadConflictError(f"resume the upload at offset {active.received}", offset=active.received)
+            active.generation += 1
+            with closing_fd(await self._open(key)) as descriptor:
+                hasher = await self._hash(active, descriptor)
+            blob_key = key._replace(blob=blob or key.blob)
+            if b64u(hasher.digest()) != blob_key.blob:
+                await self._delete_upload(key)
                 raise DigestMismatchError("the uploaded data does not hash to the blob ID: upload it again")
-            async with self._making:
-                return await self._publish(place, Held(final, going.size, note, stored_at))
+            async with self._create_lock:
+                return await self._publish(key, BlobInfo(blob_key, active.size, metadata, stored_at))
 
-    async def _publish(self, place: Place, held: Held) -> Held:
-        found = await self.find(held.place.scope, held.place.blob)
-        if found is None:
+    async def _publish(self, key: BlobKey, info: BlobInfo) -> BlobInfo:
+        existing = await self.find(info.key.scope, info.key.blob)
+        if existing is None:
             try:
-                await self._in_thread(self._layout.publish, place, held)
+                await self._in_thread(self._layout.publish, key, info)
             except StorageUnavailableError:
-                await self._drop(place)
+                await self._delete_upload(key)
                 raise
-            self._forget(place)
-            return held
-        await self._drop(place)
-        return found
+            self._evict(key)
+            return info
+        await self._delete_upload(key)
+        return existing
 
-    async def abandon(self, place: Place) -> bool:
+    async def abort_upload(self, key: BlobKey) -> bool:
         """See `BlobStore.abort_upload`."""
-        going = self._going.get(place)
-        if going is None:
-            return await self._drop(place)
-        async with going.syncing, going.lock:
-            going.turn += 1
-            return await self._drop(place)
+        active = self._active.get(key)
+        if active is None:
+            return await self._delete_upload(key)
+        async with active.sync_lock, active.lock:
+            active.generation += 1
+            return await self._delete_upload(key)
 
-    async def find(self, scope: str, blob: str) -> Held | None:
+    async def find(self, scope: str, blob: str) -> BlobInfo | None:
         """See `BlobStore.find`."""
         return await self._in_thread(self._layout.find, scope, blob)
 
-    async def page(self, scope: str, after: str, limit: int) -> list[Held]:
+    async def list_blobs(self, scope: str, after: str, limit: int) -> list[BlobInfo]:
         """See `BlobStore.list_blobs`."""
 
-        def look() -> list[Held]:
-            found = (self._layout.find(scope, name) for name in self._layout.names(scope) if name > after)
-            return [*islice(filter(None, found), limit)]  # skip blobs removed since the listing
+        def read_page() -> list[BlobInfo]:
+            blobs = (self._layout.find(scope, name) for name in self._layout.list_ids(scope) if name > after)
+            return [*islice(filter(None, blobs), limit)]  # skip blobs removed since the listing
 
-        return await self._in_thread(look)
+        return await self._in_thread(read_page)
 
     async def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
         """See `BlobStore.read`."""
         try:
-            opened = await self._in_thread(self._layout.open_held, scope, blob)
+            fd = await self._in_thread(self._layout.open_blob, scope, blob)
         except StorageUnavailableError as error:
             if isinstance(error.__cause__, FileNotFoundError):
                 raise NotFoundError("blob not found") from error
             raise
-        with descriptor_of(opened) as descriptor, self._readers.one(BLOCK, LEAST) as most:
-            buffer = memoryview(bytearray(min(most, stop - start)))
+        with closing_fd(fd) as descriptor, self._read_budget.reserve(BLOCK_BYTES, MIN_READ_BYTES) as block_size:
+            buffer = memoryview(bytearray(min(block_size, stop - start)))
             while start < stop:
-                wanted = buffer[: stop - start]
-                block = bytes(wanted[: read_at_hand(descriptor, wanted, start)])
+                view = buffer[: stop - start]
+                block = bytes(view[: read_cached(descriptor, view, start)])
                 if not block:
-                    block = await self._in_thread(os.pread, descriptor, len(wanted), start)
+                    block = await self._in_thread(os.pread, descriptor, len(view), start)
                 if not block:
-                    raise self._layout.damaged(scope, blob, f"its data file is shorter than {stop} bytes")
+                    raise self._layout.report_damage(scope, blob, f"its data file is shorter than {stop} bytes")
                 yield block
                 start += len(block)
 
-    async def snapshot(self, target: Path) -> AsyncGenerator[Held, None]:
+    async def snapshot(self, target: Path) -> AsyncGenerator[BlobInfo, None]:
         """See `BlobStore.snapshot`."""
-        kept = self._layout.keep(target)
-        while (held := await self._in_thread(next, kept, None)) is not None:
-            yield held
+        blobs = self._layout.link_all(target)
+        while (info := await self._in_thread(next, blobs, None)) is not None:
+            yield info
 
-    async def remove(self, scope: str, blob: str) -> Held | None:
+    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
         """See `BlobStore.remove`."""
-        found = await self.find(scope, blob)
-        return found if found is not None and await self._in_thread(self._layout.drop_held, scope, blob) else None
+        existing = await self.find(scope, blob)
+        return (
+            existing if existing is not None and await self._in_thread(self._layout.delete_blob, scope, blob) else None
+        )
 
-    async def sizes(self) -> Mapping[Place, int]:
+    async def sizes(self) -> Mapping[BlobKey, int]:
         """See `BlobStore.sizes`."""
-        uploads, blobs = await self.survey()
-        return {upload.place: upload.size for upload in uploads} | {blob.place: blob.size for blob in blobs}
+        uploads, blobs = await self.scan()
+        return {upload.key: upload.size for upload in uploads} | {blob.key: blob.size for blob in blobs}
 
-    async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
+    async def scan(self) -> tuple[Collection[Upload], Collection[BlobInfo]]:
         """See `BlobStore.scan`."""
-        return await self._in_thread(lambda: (list(self._layout.uploads()), list(self._layout.held())))
+        return await self._in_thread(lambda: (list(self._layout.uploads()), list(self._layout.blobs())))
 
-    async def _in_thread(self, work: Callable[[*Ts], T], *args: *Ts) -> T:
+    async def _in_thread(self, func: Callable[[*Ts], T], *args: *Ts) -> T:
         """Run `func` in a thread to completion, so that its file descriptor is not closed under it."""
         try:
-            return await _to_its_end(asyncio.get_running_loop().run_in_executor(self._threads, work, *args))
+            return await _run_to_completion(asyncio.get_running_loop().run_in_executor(self._threads, func, *args))
         except OSError as error:
-            raise _refusal(error) from error
+            raise _storage_error(error) from error
 
-    async def _find_going(self, place: Place) -> _Going:
-        going = self._going.get(place)
-        if going is None:
-            found = await self.upload(place)
-            if found is None:
-                raise NotFoundError(GONE)
-            going = self._going.get(place) or _Going(found.size, found.received, None)
-        return self._remember(place, going)
+    async def _get_active(self, key: BlobKey) -> _ActiveUpload:
+        active = self._active.get(key)
+        if active is None:
+            existing = await self.get_upload(key)
+            if existing is None:
+                raise NotFoundError(UPLOAD_NOT_FOUND)
+            active = self._active.get(key) or _ActiveUpload(existing.size, existing.received, None)
+        return self._cache(key, active)
 
-    def _remember(self, place: Place, going: _Going) -> _Going:
-        self._going[place] = self._resting[place] = going
-        self._resting.move_to_end(place)
-        if len(self._resting) > REMEMBERED:
-            self._resting.popitem(last=False)
-        return going
+    def _cache(self, key: BlobKey, active: _ActiveUpload) -> _ActiveUpload:
+        self._active[key] = self._recent[key] = active
+        self._recent.move_to_end(key)
+        if len(self._recent) > MAX_CACHED_UPLOADS:
+            self._recent.popitem(last=False)
+        return active
 
-    def _forget(self, place: Place) -> None:
-        self._going.pop(place, None)
-        self._resting.pop(place, None)
+    def _evict(self, key: BlobKey) -> None:
+        self._active.pop(key, None)
+        self._recent.pop(key, None)
 
-    async def _open(self, place: Place) -> int:
+    async def _open(self, key: BlobKey) -> int:
         try:
-            return await self._in_thread(self._layout.open_data, place)
+            return await self._in_thread(self._layout.open_data, key)
         except StorageUnavailableError as error:
             if isinstance(error.__cause__, FileNotFoundError):
-                raise NotFoundError(GONE) from error
+                raise NotFoundError(UPLOAD_NOT_FOUND) from error
             raise
 
-    async def _hash(self, going: _Going, descriptor: int) -> "_Hash":
-        if going.hasher is None:
-            going.hasher = await self._in_thread(hash_data, descriptor, going.received)
-        return going.hasher
+    async def _hash(self, active: _ActiveUpload, descriptor: int) -> "_Hash":
+        if active.hasher is None:
+            active.hasher = await self._in_thread(hash_data, descriptor, active.received)
+        return active.hasher
 
-    async def _drop(self, place: Place) -> bool:
-        self._forget(place)
-        return await self._in_thread(self._layout.drop_upload, place)
+    async def _delete_upload(self, key: BlobKey) -> bool:
+        self._evict(key)
+        return await self._in_thread(self._layout.delete_upload, key)

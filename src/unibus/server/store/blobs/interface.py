@@ -12,28 +12,28 @@ from typing import NamedTuple, Protocol
 
 from unibus.errors import InvalidInputError
 
-GONE = "upload not found: start it again"
-MIXED_UP = "the part does not match its signed digest: send it again"
-_PART = re.compile(r"[A-Za-z0-9_-]{1,64}")
+UPLOAD_NOT_FOUND = "upload not found: start it again"
+PART_DIGEST_MISMATCH = "the part does not match its signed digest: send it again"
+_COMPONENT = re.compile(r"[A-Za-z0-9_-]{1,64}")
 
 
-def is_part(text: str) -> bool:
+def is_safe_component(text: str) -> bool:
     """Return whether `text` is safe to use in file names and NATS subjects."""
-    return _PART.fullmatch(text) is not None
+    return _COMPONENT.fullmatch(text) is not None
 
 
-def check_parts(*parts: str) -> tuple[str, ...]:
+def check_components(*components: str) -> tuple[str, ...]:
     """Validate and return key components. Every file name and subject must be built from the result.
 
     Raises:
         InvalidInputError: A component is empty, too long or contains unsafe characters.
     """
-    if not all(map(is_part, parts)):
+    if not all(map(is_safe_component, components)):
         raise InvalidInputError("a blob's scope, ID and owner must each be 1 to 64 letters, digits, - or _")
-    return parts
+    return components
 
 
-class Place(NamedTuple):
+class BlobKey(NamedTuple):
     """Identifies an upload or blob by scope, blob ID (base64url SHA-256) and owner.
 
     An upload whose hash is not yet known uses a random ID of the same form.
@@ -48,19 +48,19 @@ class Place(NamedTuple):
 class Upload:
     """An upload with `received` of its `size` bytes durably stored. `updated_at` is in Unix seconds."""
 
-    place: Place
+    key: BlobKey
     size: int
     received: int
-    touched: float
+    updated_at: float
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class BlobInfo:
     """A complete blob. `metadata` is supplied by its owner, and `stored_at` is in Unix seconds."""
 
-    place: Place
+    key: BlobKey
     size: int
-    note: bytes
+    metadata: bytes
     stored_at: int
 
 
@@ -70,18 +70,18 @@ class BlobStore(Protocol):
     An upload that fills the disk is deleted immediately to free the space.
     """
 
-    async def begin(self, place: Place, size: int) -> Upload:
+    async def begin_upload(self, key: BlobKey, size: int) -> Upload:
         """Start an upload of `size` bytes, or return the existing one.
 
         Raises:
             UploadConflictError: The upload exists with a different size.
         """
 
-    async def upload(self, place: Place) -> Upload | None:
+    async def get_upload(self, key: BlobKey) -> Upload | None:
         """Return the upload, or None if it does not exist."""
 
-    async def receive(
-        self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
+    async def write_part(
+        self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
         """Atomically add the next part to an upload.
 
@@ -103,7 +103,7 @@ class BlobStore(Protocol):
             TooLargeError: The part exceeds the upload's size.
         """
 
-    async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
+    async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
         """Durably turn a complete upload into a blob.
 
         Args:
@@ -121,13 +121,13 @@ class BlobStore(Protocol):
             DigestMismatchError: The data does not hash to the blob ID. The upload is deleted.
         """
 
-    async def abandon(self, place: Place) -> bool:
+    async def abort_upload(self, key: BlobKey) -> bool:
         """Delete an upload and return whether it existed."""
 
-    async def find(self, scope: str, blob: str) -> Held | None:
+    async def find(self, scope: str, blob: str) -> BlobInfo | None:
         """Return the blob, or None if it does not exist."""
 
-    async def page(self, scope: str, after: str, limit: int) -> list[Held]:
+    async def list_blobs(self, scope: str, after: str, limit: int) -> list[BlobInfo]:
         """Return up to `limit` blobs in `scope` with IDs greater than `after`, sorted by ID."""
 
     def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
@@ -137,7 +137,7 @@ class BlobStore(Protocol):
             NotFoundError: The blob does not exist. Removing it during the read may also cause this.
         """
 
-    def snapshot(self, target: Path) -> AsyncGenerator[Held, None]:
+    def snapshot(self, target: Path) -> AsyncGenerator[BlobInfo, None]:
         """Save each blob as `target/<scope>.<blob>`, where later changes to the store do not affect it.
 
         Args:
@@ -147,11 +147,11 @@ class BlobStore(Protocol):
             Each saved blob. Blobs removed concurrently may be omitted.
         """
 
-    async def remove(self, scope: str, blob: str) -> Held | None:
+    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
         """Remove a blob and return it, or None if it did not exist."""
 
-    async def sizes(self) -> Mapping[Place, int]:
+    async def sizes(self) -> Mapping[BlobKey, int]:
         """Return the full size of every upload and blob. Cheap enough to poll, but may be slightly stale."""
 
-    async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
+    async def scan(self) -> tuple[Collection[Upload], Collection[BlobInfo]]:
         """Return all uploads and blobs, and delete any data orphaned by a crash."""

@@ -12,7 +12,7 @@ class PartOrder:
     """Tracks the in-flight parts of one upload."""
 
     def __init__(self) -> None:
-        self._left: dict[int, asyncio.Event] = {}
+        self._in_flight: dict[int, asyncio.Event] = {}
 
     @asynccontextmanager
     async def after_earlier(self, offset: int) -> AsyncGenerator[None, None]:
@@ -20,16 +20,16 @@ class PartOrder:
 
         This supersedes a stalled or disconnected part at the same offset.
         """
-        left = asyncio.Event()
-        if offset in self._left:
-            self._left[offset].set()
-        self._left[offset] = left
+        done = asyncio.Event()
+        if offset in self._in_flight:
+            self._in_flight[offset].set()
+        self._in_flight[offset] = done
         try:
             # Wait only for the nearest predecessor, so that each completion wakes one waiter.
-            while earlier := [other for other in self._left if other < offset]:
-                await self._left[max(earlier)].wait()
+            while earlier := [other for other in self._in_flight if other < offset]:
+                await self._in_flight[max(earlier)].wait()
             yield
         finally:
-            left.set()
-            if self._left.get(offset) is left:
-                del self._left[offset]
+            done.set()
+            if self._in_flight.get(offset) is done:
+                del self._in_flight[offset]

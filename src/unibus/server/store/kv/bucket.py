@@ -16,27 +16,27 @@ from nats.js.errors import APIError, ServiceUnavailableError
 
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
-from unibus.server.store.jetstream import JetStream, Message, Publication
-from unibus.server.store.kv.flow import Flow
-from unibus.tasks import end_tasks
+from unibus.server.store.jetstream import JetStream, Publication, StreamMessage
+from unibus.server.store.kv.gate import WriteGate
+from unibus.tasks import cancel_tasks
 
-WITHIN = 2.0
-_HELD_WITHIN = 1.5  # below the callers' timeout, so that they learn that nothing was written
-_MOST_MESSAGES = 512
-_MOST_BYTES = 8 * 1024 * 1024
-_TAKEN = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
+REQUEST_TIMEOUT = 2.0
+_GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothing was written
+_MAX_FETCH_MESSAGES = 512
+_MAX_FETCH_BYTES = 8 * 1024 * 1024
+_CONFLICT_CODES = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
-class Create(NamedTuple):
+class NewKey(NamedTuple):
     """A key to write only if it does not exist. The server deletes it after `ttl` seconds."""
 
     key: str
     value: bytes
-    seconds: int | None = None
+    ttl: int | None = None
 
 
-def settings(bucket: str, replicas: int) -> dict[str, object]:
+def stream_config(bucket: str, replicas: int) -> dict[str, object]:
     """Return the bucket's stream configuration (NATS ADR-8), which republishes every message to the nodes."""
     return {
         "name": f"KV_{bucket}",
@@ -67,43 +67,45 @@ class RecordBucket:
 
     def __init__(self, client: Client, name: str, monotonic: Callable[[], float]) -> None:
         self._client = client
-        self._js = JetStream(client, WITHIN)
+        self._js = JetStream(client, REQUEST_TIMEOUT)
         self._stream = f"KV_{name}"
         self._prefix = f"$KV.{name}."
         self._name = name
-        self._flow = Flow(monotonic)
+        self._gate = WriteGate(monotonic)
 
     async def ensure(self, replicas: int) -> str:
         """Create the bucket or reset its settings, except the replica count, and return its creation time."""
-        wanted = settings(self._name, replicas)
+        desired_config = stream_config(self._name, replicas)
         with _storage_errors():
             config = await self._js.stream_config(self._stream)
             if config is None:
-                await self._js.add_stream(wanted)
-            elif (restored := {**config, **wanted, "num_replicas": config["num_replicas"]}) != config:
-                await self._js.update_stream(restored)
+                await self._js.add_stream(desired_config)
+            elif (merged_config := {**config, **desired_config, "num_replicas": config["num_replicas"]}) != config:
+                await self._js.update_stream(merged_config)
             # The creation time identifies the stream, and nats.js would truncate it.
             info = await self._js.request(f"STREAM.INFO.{self._stream}")
         if not info["config"].get("allow_atomic"):  # older servers store a batch as separate messages
             raise StorageUnavailableError("nats-server is too old for the cluster's records: it must be 2.12 or newer")
         return str(info["created"])
 
-    async def info(self, within: float = WITHIN) -> Mapping[str, Any]:
+    async def info(self, timeout: float = REQUEST_TIMEOUT) -> Mapping[str, Any]:
         """Return the leader's STREAM.INFO response."""
         with _storage_errors():
-            info = await self._js.with_timeout(within).request_or_none(f"STREAM.INFO.{self._stream}")
+            info = await self._js.with_timeout(timeout).request_or_none(f"STREAM.INFO.{self._stream}")
         if info is None:
             raise StorageUnavailableError("the cluster's record bucket is missing: restore a backup")
         return info
 
-    async def create(self, creates: Sequence[Create]) -> int | None:
+    async def create(self, new_keys: Sequence[NewKey]) -> int | None:
         """Create keys atomically and return the last sequence, or None if any exists or is being created."""
         try:
-            async with asyncio.timeout(_HELD_WITHIN):
-                await self._flow.turn()
+            async with asyncio.timeout(_GATE_TIMEOUT):
+                await self._gate.wait()
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
-        return await self._write(*(Publication(self._prefix + one.key, one.value, _headers(one)) for one in creates))
+        return await self._write(
+            *(Publication(self._prefix + item.key, item.value, _headers(item)) for item in new_keys)
+        )
 
     async def put(self, key: str, value: bytes) -> int:
         """Write a key unconditionally, bypassing the write gate, and return its sequence."""
@@ -132,95 +134,97 @@ class RecordBucket:
             listing = await self._js.list_subjects(self._stream, self._prefix + pattern)
         return {subject.removeprefix(self._prefix) for subject in listing.counts}
 
-    async def stored(self, sequence: int) -> Message | None:
+    async def get_message(self, sequence: int) -> StreamMessage | None:
         """Return the leader's message at `sequence`, or None."""
         with _storage_errors():
             return await self._js.get_message(self._stream, sequence=sequence)
 
-    async def last(self, key: str) -> Message | None:
+    async def last(self, key: str) -> StreamMessage | None:
         """Return the leader's last message for `key`, or None."""
         with _storage_errors():
             return await self._js.get_message(self._stream, subject=self._prefix + key)
 
-    async def after(self, sequence: int, pattern: str = ">", most: int = _MOST_MESSAGES) -> list[Message]:
+    async def fetch_after(
+        self, sequence: int, pattern: str = ">", limit: int = _MAX_FETCH_MESSAGES
+    ) -> list[StreamMessage]:
         """Fetch matching messages after `sequence`, in order, from a possibly lagging replica."""
-        return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + pattern}, most)
+        return await self._get({"seq": sequence + 1, "next_by_subj": self._prefix + pattern}, limit)
 
-    async def next_from_leader(self, sequence: int, pattern: str) -> Message | None:
+    async def next_from_leader(self, sequence: int, pattern: str) -> StreamMessage | None:
         """Return the leader's first message after `sequence` whose key matches, or None if there is none."""
         with _storage_errors():
             return await self._js.get_message(self._stream, subject=self._prefix + pattern, sequence=sequence + 1)
 
-    async def latest(self, pattern: str) -> list[Message]:
+    async def latest(self, pattern: str) -> list[StreamMessage]:
         """Fetch the newest message of each matching key from a possibly lagging replica."""
         return await self._get({"multi_last": [self._prefix + pattern]})
 
-    async def listen(self, told: Callable[[Message], None]) -> Callable[[], Coroutine[Any, Any, None]]:
+    async def subscribe(self, callback: Callable[[StreamMessage], None]) -> Callable[[], Coroutine[Any, Any, None]]:
         """Call `callback` for each newly stored message. Messages arrive in order but may be lost.
 
         Returns:
             A coroutine function that waits until the connection closes, or re-raises an error from `callback`.
         """
-        broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-        async def read(msg: Msg) -> None:
-            if not broken.done():
+        async def on_message(msg: Msg) -> None:
+            if not failure.done():
                 try:
-                    told(self._told(msg))
+                    callback(self._decode_feed_message(msg))
                 except Exception as error:  # noqa: BLE001 - re-raised by `wait`
-                    broken.set_exception(error)
+                    failure.set_exception(error)
 
         # The feed uses a callback because iterating creates a task per message. Only an iterator notices that the
         # connection has closed, so we also iterate over an unused inbox.
         await self._client.subscribe(
-            f"unibus.feed.{self._name}.>", cb=read, pending_msgs_limit=-1, pending_bytes_limit=-1
+            f"unibus.feed.{self._name}.>", cb=on_message, pending_msgs_limit=-1, pending_bytes_limit=-1
         )
-        silence = await self._client.subscribe(self._client.new_inbox())
-        await self._client.flush(timeout=int(WITHIN))
+        sentinel = await self._client.subscribe(self._client.new_inbox())
+        await self._client.flush(timeout=int(REQUEST_TIMEOUT))
 
-        async def connected() -> None:
-            async for _ in silence.messages:
+        async def wait_closed() -> None:
+            async for _ in sentinel.messages:
                 pass
 
-        async def listening() -> None:
-            connection = asyncio.create_task(connected(), name="kv connection")
+        async def wait() -> None:
+            connection = asyncio.create_task(wait_closed(), name="kv connection")
             try:
-                await asyncio.wait([connection, broken], return_when=asyncio.FIRST_COMPLETED)
-                if broken.done():
-                    broken.result()
+                await asyncio.wait([connection, failure], return_when=asyncio.FIRST_COMPLETED)
+                if failure.done():
+                    failure.result()
             finally:
-                broken.cancel()
-                await end_tasks(connection)
+                failure.cancel()
+                await cancel_tasks(connection)
 
-        return listening
+        return wait
 
     async def _write(self, *messages: Publication) -> int | None:
         """Publish and return the last sequence, or None on conflict."""
         try:
-            with self._flow.asking():
+            with self._gate.track():
                 return await self._js.publish(messages)
         except APIError as error:
-            if error.err_code in _TAKEN:
+            if error.err_code in _CONFLICT_CODES:
                 return None
-            raise _unavailable(error) from error
+            raise _storage_error(error) from error
         except nats.errors.NoRespondersError as error:
             raise NoQuorumError(NO_QUORUM) from error
 
-    async def _get(self, what: Mapping[str, object], most: int = _MOST_MESSAGES) -> list[Message]:
-        wanted = {**what, "batch": most, "max_bytes": _MOST_BYTES}
+    async def _get(self, selector: Mapping[str, object], limit: int = _MAX_FETCH_MESSAGES) -> list[StreamMessage]:
+        query = {**selector, "batch": limit, "max_bytes": _MAX_FETCH_BYTES}
         try:
-            return [message async for message in self._js.direct_get(self._stream, wanted)]
+            return [message async for message in self._js.direct_get(self._stream, query)]
         except TimeoutError as error:
             raise StorageUnavailableError("timed out reading records from nats-server") from error
 
-    def _told(self, msg: Msg) -> Message:
-        self._flow.heard()  # the leader republishes only after a quorum has the message
-        return Message.from_msg(msg)
+    def _decode_feed_message(self, msg: Msg) -> StreamMessage:
+        self._gate.record_response()  # the leader republishes only after a quorum has the message
+        return StreamMessage.from_msg(msg)
 
 
-def _headers(create: Create) -> dict[str, str]:
+def _headers(new_key: NewKey) -> dict[str, str]:
     headers = {"Nats-Expected-Last-Subject-Sequence": "0"}
-    return headers if create.seconds is None else {**headers, "Nats-TTL": str(create.seconds)}
+    return headers if new_key.ttl is None else {**headers, "Nats-TTL": str(new_key.ttl)}
 
 
 @contextlib.contextmanager
@@ -228,12 +232,12 @@ def _storage_errors() -> Iterator[None]:
     try:
         yield
     except APIError as error:
-        raise _unavailable(error) from error
+        raise _storage_error(error) from error
     except (TimeoutError, nats.errors.NoRespondersError) as error:
         raise NoQuorumError(NO_QUORUM) from error
 
 
-def _unavailable(error: APIError) -> StorageUnavailableError:
+def _storage_error(error: APIError) -> StorageUnavailableError:
     if error.err_code in jetstream.FULL:
         return StorageUnavailableError("the cluster's disks or quotas are full: free some space and try again")
     # NAME_IN_USE: another node is creating the bucket with a different replica count.

@@ -8,14 +8,14 @@ import math
 from collections.abc import Callable
 
 from unibus.errors import NoQuorumError, StorageUnavailableError
-from unibus.server.store.kv.clock import MARGIN, Clock, seen_at
-from unibus.server.store.kv.entry import CLOCK, claim_key
+from unibus.server.store.kv.clock import TTL_MARGIN, ClaimClock, observe_time
+from unibus.server.store.kv.entry import CLOCK_KEY, claim_key
 from unibus.server.store.kv.node import KvNode
-from unibus.server.store.kv.writer import UNKNOWN, KvWriter, told
+from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, cluster_request
 
-KEPT_PAST = 86_400
+EXPIRED_CLAIM_TTL = 86_400
 """Seconds to keep a claim that was already expired when it was made, unless `prune` deletes it first."""
-LONGEST_CLAIM = 10 * 365 * 86_400
+MAX_CLAIM_TTL = 10 * 365 * 86_400
 
 
 class KvClaims:
@@ -25,55 +25,55 @@ class KvClaims:
         self._node = node
         self._writer = writer
         self._clock = clock
-        self._past: dict[str, int] = {}
-        self._changing = asyncio.Lock()
+        self._expired: dict[str, int] = {}
+        self._clock_lock = asyncio.Lock()
 
     @property
-    def forgotten(self) -> int:
+    def pruned_until(self) -> int:
         """See `Store.pruned_until`."""
-        return self._node.clock.value.forgotten
+        return self._node.clock.value.pruned_until
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """See `Store.claim`."""
         key, now = claim_key(name), self._clock()
-        if self._node.clock.value.refuses(expires_at):
+        if self._node.clock.value.rejects(expires_at):
             return False
-        left = math.ceil(expires_at - now)
-        kept = left + MARGIN if left > 0 else KEPT_PAST
-        if not await self._writer.claim(key, b"%d" % expires_at, kept if kept < LONGEST_CLAIM else None):
+        remaining = math.ceil(expires_at - now)
+        ttl = remaining + TTL_MARGIN if remaining > 0 else EXPIRED_CLAIM_TTL
+        if not await self._writer.claim(key, b"%d" % expires_at, ttl if ttl < MAX_CLAIM_TTL else None):
             return False
-        if left <= 0:
-            self._past[key] = expires_at
+        if remaining <= 0:
+            self._expired[key] = expires_at
         try:
             # Check after the write, when this node's copy of the shared clock is at least as new as the claim.
-            await self._change(lambda clock: seen_at(clock, int(max(now, self._clock()))))
+            await self._update_clock(lambda clock: observe_time(clock, int(max(now, self._clock()))))
         except NoQuorumError as error:
-            raise StorageUnavailableError(UNKNOWN) from error  # the claim itself was written
-        return not self._node.clock.value.refuses(expires_at)
+            raise StorageUnavailableError(OUTCOME_UNKNOWN) from error  # the claim itself was written
+        return not self._node.clock.value.rejects(expires_at)
 
-    async def forget(self, now: int) -> int:
+    async def prune(self, now: int) -> int:
         """Prune this node's claims that were already expired when made. nats-server expires the others."""
-        ended = {key: expires_at for key, expires_at in self._past.items() if expires_at < now}
-        if ended:
-            upto = max(ended.values())
-            await self._change(lambda clock: clock._replace(forgotten=max(clock.forgotten, upto)))
-        for key in ended:
-            async with told(UNKNOWN):
+        expired = {key: expires_at for key, expires_at in self._expired.items() if expires_at < now}
+        if expired:
+            latest_expiry = max(expired.values())
+            await self._update_clock(lambda clock: clock._replace(pruned_until=max(clock.pruned_until, latest_expiry)))
+        for key in expired:
+            async with cluster_request(OUTCOME_UNKNOWN):
                 await self._node.bucket.purge(key)
-            del self._past[key]
-            self._writer.forget(key)
-        return len(ended)
+            del self._expired[key]
+            self._writer.discard_claim(key)
+        return len(expired)
 
-    async def _change(self, change: Callable[[Clock], Clock]) -> None:
+    async def _update_clock(self, update: Callable[[ClaimClock], ClaimClock]) -> None:
         """Update the shared clock with a compare-and-swap loop."""
-        while change(self._node.clock.value) != self._node.clock.value:
-            async with self._changing, told(UNKNOWN):
+        while update(self._node.clock.value) != self._node.clock.value:
+            async with self._clock_lock, cluster_request(OUTCOME_UNKNOWN):
                 node = self._node
-                known = node.clock.value
-                if (wanted := change(known)) == known:
+                old_clock = node.clock.value
+                if (new_clock := update(old_clock)) == old_clock:
                     return  # the previous lock holder wrote it
-                sequence = await node.bucket.replace(CLOCK, wanted.encode(), node.clock.sequence)
+                sequence = await node.bucket.replace(CLOCK_KEY, new_clock.encode(), node.clock.sequence)
                 if sequence is None:  # another node was faster
                     await node.sync()
                 else:
-                    await node.reach(sequence)
+                    await node.wait_applied(sequence)

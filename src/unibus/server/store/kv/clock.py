@@ -8,58 +8,58 @@ claim. When a node's clock is far behind that time, all claims up to that time a
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-MARGIN = 600
+TTL_MARGIN = 600
 """Seconds that a claim outlives its expiry. A node with more clock skew than this must not make claims."""
-NOTED = 60
+UPDATE_INTERVAL = 60
 """Seconds by which the stored time may lag, which avoids a write per claim."""
-APART = MARGIN - 2 * NOTED
+ROLLBACK_THRESHOLD = TTL_MARGIN - 2 * UPDATE_INTERVAL
 """A clock this many seconds behind the stored time counts as rolled back. Less cannot delete a claim early."""
 
 
-class Clock(NamedTuple):
+class ClaimClock(NamedTuple):
     """Unix times of the latest claim (approximately) and up to which claims are rejected (0 for none)."""
 
     latest: int
-    forgotten: int
+    pruned_until: int
 
-    def refuses(self, expires_at: int) -> bool:
+    def rejects(self, expires_at: int) -> bool:
         """Return whether a claim with this expiry may already have been made and deleted."""
-        return self.forgotten > 0 and expires_at <= self.forgotten
+        return self.pruned_until > 0 and expires_at <= self.pruned_until
 
     def encode(self) -> bytes:
         """Serialize the clock for the bucket."""
         return b"%d %d" % self
 
 
-def read_clock(value: bytes) -> Clock:
+def parse_clock(value: bytes) -> ClaimClock:
     """Parse a stored clock. Malformed input yields zeros."""
     match value.split():
-        case [latest, forgotten] if latest.isdigit() and forgotten.isdigit():
-            return Clock(int(latest), int(forgotten))
-    return Clock(0, 0)
+        case [latest, pruned_until] if latest.isdigit() and pruned_until.isdigit():
+            return ClaimClock(int(latest), int(pruned_until))
+    return ClaimClock(0, 0)
 
 
-def seen_at(clock: Clock, now: int) -> Clock:
+def observe_time(clock: ClaimClock, now: int) -> ClaimClock:
     """Return the clock after a claim at the Unix time `now`."""
-    if now > clock.latest + NOTED:
+    if now > clock.latest + UPDATE_INTERVAL:
         return clock._replace(latest=now)
-    if now < clock.latest - APART:
-        return Clock(now, max(clock.forgotten, clock.latest + NOTED + MARGIN))
+    if now < clock.latest - ROLLBACK_THRESHOLD:
+        return ClaimClock(now, max(clock.pruned_until, clock.latest + UPDATE_INTERVAL + TTL_MARGIN))
     return clock
 
 
 @dataclass(slots=True)
-class HeardClock:
+class CachedClock:
     """This node's copy of the shared clock, and the sequence it was read at."""
 
-    value: Clock = field(default=Clock(0, 0))
+    value: ClaimClock = field(default=ClaimClock(0, 0))
     sequence: int = 0
 
-    def begin(self, value: bytes, sequence: int) -> None:
+    def reset(self, value: bytes, sequence: int) -> None:
         """Overwrite the copy unconditionally, because the stream may have been replaced."""
-        self.value, self.sequence = read_clock(value), sequence
+        self.value, self.sequence = parse_clock(value), sequence
 
-    def hear(self, value: bytes, sequence: int) -> None:
+    def update(self, value: bytes, sequence: int) -> None:
         """Apply a message unless a newer one was already applied."""
         if sequence > self.sequence:
-            self.begin(value, sequence)
+            self.reset(value, sequence)

@@ -16,25 +16,25 @@ import nats.errors
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StorageUnavailableError
-from unibus.model.health import StoreStatus
-from unibus.server.store.interface import Append, Counts, Entry
+from unibus.model.api.health import StoreStatus
+from unibus.server.store.interface import Append, Entry, LogCounts
 from unibus.server.store.kv.claims import KvClaims
 from unibus.server.store.kv.entry import node_key
-from unibus.server.store.kv.follower import Applied, NodeBeat
+from unibus.server.store.kv.follower import AppliedEntry, StoredHeartbeat
 from unibus.server.store.kv.node import Dial, KvNode
-from unibus.server.store.kv.parts import PartSweep
-from unibus.server.store.kv.posture import describe
+from unibus.server.store.kv.parts import PartSweeper
+from unibus.server.store.kv.posture import build_status
 from unibus.server.store.kv.replica import open_replica
-from unibus.server.store.kv.writer import UNKNOWN, KvWriter, check_names, told
+from unibus.server.store.kv.writer import OUTCOME_UNKNOWN, KvWriter, check_names, cluster_request
 from unibus.server.store.sqlite.errors import CLOSED
-from unibus.server.store.sqlite.plan import Adds
-from unibus.tasks import look_at
+from unibus.server.store.sqlite.plan import AppendGroup
+from unibus.tasks import retrieve_exception
 
-LEASE = 5.0
-_POSTURE_WITHIN = 1.0
+LEASE_SECONDS = 5.0
+_POSTURE_TIMEOUT = 1.0
 
 T = TypeVar("T")
-Heard = Callable[[str, int, bytes], None]
+EntryCallback = Callable[[str, int, bytes], None]
 """Called with an entry's log, position and value."""
 
 
@@ -54,14 +54,14 @@ class KvStore:
         random: Callable[[int], bytes],
     ) -> None:
         self._node = node
-        self._node.heard = self._heard
+        self._node.on_applied = self._on_applied
         self._writer = KvWriter(node, random)
-        self._parts = PartSweep(node)
+        self._sweeper = PartSweeper(node)
         self._claims = KvClaims(node, self._writer, clock)
         self._durable = durable
-        self._begun: set[asyncio.Task[Any]] = set()
+        self._pending_writes: set[asyncio.Task[Any]] = set()
         self._closing: asyncio.Task[None] | None = None
-        self._callbacks: list[Heard] = []
+        self._callbacks: list[EntryCallback] = []
 
     @classmethod
     async def open(
@@ -73,9 +73,9 @@ class KvStore:
         replicas: int,
         log: FilteringBoundLogger,
         clock: Callable[[], float],
-        beat: Callable[[], bytes],
+        heartbeat: Callable[[], bytes],
         durable: Callable[[], Awaitable[bool]],
-        lease: float = LEASE,
+        lease: float = LEASE_SECONDS,
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
         random: Callable[[int], bytes] = os.urandom,
@@ -103,7 +103,7 @@ class KvStore:
             StartupError: The replica file is unusable.
             StorageUnavailableError: The disk failed.
         """
-        made = KvNode(
+        kv_node = KvNode(
             await open_replica(replica, log),
             replica,
             dial,
@@ -113,50 +113,50 @@ class KvStore:
             log=log,
             monotonic=monotonic,
             lease=lease,
-            beat=beat,
+            heartbeat=heartbeat,
         )
-        return cls(made, clock, durable, random)
+        return cls(kv_node, clock, durable, random)
 
     def check_current(self) -> None:
         """See `Store.check_current`."""
-        if (error := self._node.refusal()) is not None:
+        if (error := self._node.stale_error()) is not None:
             raise error
 
-    def current(self) -> str | None:
+    def stale_reason(self) -> str | None:
         """See `Store.stale_reason`."""
-        refusal = self._node.refusal()
-        return None if refusal is None else refusal.message
+        error = self._node.stale_error()
+        return None if error is None else error.message
 
     async def wait_current(self) -> None:
         """Wait until the local replica is current."""
-        while self._node.refusal() is not None:
+        while self._node.stale_error() is not None:
             self._require_open()
-            await self._node.progress.proof()
+            await self._node.progress.wait_changed()
 
-    def heard(self, callback: Heard) -> None:
+    def on_entry(self, callback: EntryCallback) -> None:
         """Call `callback` in order for each entry that becomes readable from now on. It must not raise."""
         self._callbacks.append(callback)
 
-    def nodes(self) -> Mapping[str, NodeBeat]:
+    def nodes(self) -> Mapping[str, StoredHeartbeat]:
         """Return each node's latest heartbeat."""
         return dict(self._node.nodes)
 
-    async def forget_node(self, name: str) -> None:
+    async def remove_node(self, name: str) -> None:
         """Remove a decommissioned node's heartbeat, cluster-wide."""
         self._require_current()
-        async with told(UNKNOWN):
+        async with cluster_request(OUTCOME_UNKNOWN):
             await self._node.bucket.delete(node_key(name))
 
     async def sweep_parts(self, before: float) -> int:
         """Delete orphaned parts stored before the Unix time `before`; see `PartSweeper.sweep`."""
         self._require_open()
         self._require_current()
-        return await self._parts.sweep(before)
+        return await self._sweeper.sweep(before)
 
     async def append(self, *changes: Append) -> None:
         """See `Store.append`."""
         check_names(changes)
-        await self._finish(self._writer.append(Adds(changes)))
+        await self._run_write(self._writer.append(AppendGroup(changes)))
 
     async def last(self, log: str) -> Entry | None:
         """See `Store.last`."""
@@ -174,36 +174,36 @@ class KvStore:
         """See `Store.attachments`."""
         return await self._read(lambda: self._node.replica.attachments(log, name, after, limit))
 
-    async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
+    async def index_entries(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
         """See `Store.index_entries`."""
-        return await self._read(lambda: self._node.replica.marks(prefix, after, limit))
+        return await self._read(lambda: self._node.replica.index_entries(prefix, after, limit))
 
     async def snapshot(self, path: Path) -> None:
         """See `Store.snapshot`."""
         await self._read(lambda: self._node.replica.snapshot(path))
 
-    async def counts(self, prefix: str) -> Counts:
+    async def counts(self, prefix: str) -> LogCounts:
         """See `Store.counts`."""
         return await self._read(lambda: self._node.replica.counts(prefix))
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """See `Store.claim`."""
-        return await self._finish(self._claims.claim(name, expires_at))
+        return await self._run_write(self._claims.claim(name, expires_at))
 
-    async def forget_claims(self, now: int) -> int:
+    async def prune_claims(self, now: int) -> int:
         """See `Store.prune_claims`."""
-        return await self._finish(self._claims.forget(now))
+        return await self._run_write(self._claims.prune(now))
 
-    async def forgotten(self) -> int:
+    async def pruned_until(self) -> int:
         """See `Store.pruned_until`."""
         self._require_open()
         self._require_current()
-        return self._claims.forgotten
+        return self._claims.pruned_until
 
     async def sync(self) -> None:
         """See `Store.sync`. Fails if the cluster does not respond within 2 s."""
         self._require_open()
-        async with told("this node did not catch up with the cluster in time: try again"):
+        async with cluster_request("this node did not catch up with the cluster in time: try again"):
             await self._node.sync()
 
     async def posture(self) -> StoreStatus:
@@ -211,14 +211,14 @@ class KvStore:
         self._require_open()
         info = None
         with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError, TimeoutError):
-            info = await self._node.bucket.info(_POSTURE_WITHIN)
+            info = await self._node.bucket.info(_POSTURE_TIMEOUT)
         durable = await self._durable()
-        return describe(
+        return build_status(
             info,
-            self.current(),
+            self.stale_reason(),
             self._node.progress.applied,
             durable=durable,
-            pruned_until=self._claims.forgotten or None,
+            pruned_until=self._claims.pruned_until or None,
         )
 
     async def close(self) -> None:
@@ -228,29 +228,29 @@ class KvStore:
         await asyncio.shield(self._closing)
 
     async def _close(self) -> None:
-        if self._begun:
-            await asyncio.wait(self._begun)
+        if self._pending_writes:
+            await asyncio.wait(self._pending_writes)
         await self._node.close()
 
-    async def _finish(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _run_write(self, operation: Coroutine[Any, Any, T]) -> T:
         """Run a write to completion, even if the caller is cancelled or the store is closing."""
         try:
             self._require_open()
             self._require_current()
         except StorageUnavailableError:
-            work.close()
+            operation.close()
             raise
-        task = asyncio.create_task(work)
-        self._begun.add(task)
-        task.add_done_callback(self._begun.discard)
-        task.add_done_callback(look_at)
+        task = asyncio.create_task(operation)
+        self._pending_writes.add(task)
+        task.add_done_callback(self._pending_writes.discard)
+        task.add_done_callback(retrieve_exception)
         return await asyncio.shield(task)
 
-    async def _read(self, question: Callable[[], Awaitable[T]]) -> T:
+    async def _read(self, query: Callable[[], Awaitable[T]]) -> T:
         self._require_open()
         self._require_current()
         try:
-            return await question()
+            return await query()
         finally:
             # The lease may have expired during the read, for example if the process was suspended.
             self._require_current()
@@ -260,11 +260,11 @@ class KvStore:
             raise StorageUnavailableError(CLOSED)
 
     def _require_current(self) -> None:
-        if (refusal := self._node.refusal()) is not None:
-            raise refusal
+        if (error := self._node.stale_error()) is not None:
+            raise error
 
-    def _heard(self, entries: Sequence[Applied]) -> None:
-        self._writer.heard(entries)
+    def _on_applied(self, entries: Sequence[AppliedEntry]) -> None:
+        self._writer.on_applied(entries)
         for append, position, _ in entries:
             for callback in self._callbacks:
                 callback(append.log, position, append.value)

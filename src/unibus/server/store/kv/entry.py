@@ -25,28 +25,28 @@ from dataclasses import dataclass
 
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError
-from unibus.server.store.interface import NO_TEXT, Append
+from unibus.server.store.interface import INVALID_UNICODE, Append
 
 PART_BYTES = 512 * 1024
 """Maximum body size per message, well below nats-server's limit of 1 MiB including headers."""
 TAG_BYTES = 16
-LONGEST_NAME = 1024
+MAX_NAME_LENGTH = 1024
 """Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""
-CLOCK = "clock"
+CLOCK_KEY = "clock"
 _ENTRY, _RUN = 1, 2  # versions
 _DIGEST_BYTES = 32
-_RUN_BYTES = 1 + TAG_BYTES
-_HEAD_BYTES = _RUN_BYTES + 4
+_RUN_HEADER_BYTES = 1 + TAG_BYTES
+_ENTRY_HEADER_BYTES = _RUN_HEADER_BYTES + 4
 _UNSAFE = re.compile(rb"[^A-Za-z0-9_/-]")
 _ESCAPED = re.compile(rb"=([0-9A-F]{2})")
 
 
-class Unreadable(Exception):
+class DecodeError(Exception):
     """A key or entry is not in a known format."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class PackedEntry:
     """An encoded entry: `data` for its own key, and `parts` to store first under theirs."""
 
     data: bytes
@@ -54,26 +54,26 @@ class Stored:
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
+class EntryEnvelope:
     """A parsed message: either an inline body or the digests of its parts."""
 
     tag: bytes
     body: bytes
     digests: tuple[bytes, ...]
-    run: bool = False
+    is_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class EntryRun:
     """Consecutive entries of one log that share a message, starting at position `first`."""
 
     first: int
-    adds: list[Append]
+    appends: list[Append]
 
     @property
     def last(self) -> int:
         """The position of the last entry."""
-        return self.first + len(self.adds) - 1
+        return self.first + len(self.appends) - 1
 
 
 def escape(name: str) -> str:
@@ -83,11 +83,11 @@ def escape(name: str) -> str:
         InvalidInputError: The name is too long or not valid Unicode.
     """
     try:
-        text = _UNSAFE.sub(lambda found: b"=%02X" % found[0][0], name.encode()) or b"="
+        text = _UNSAFE.sub(lambda match: b"=%02X" % match[0][0], name.encode()) or b"="
     except UnicodeEncodeError as error:
-        raise InvalidInputError(NO_TEXT) from error
-    if len(text) > LONGEST_NAME:
-        raise InvalidInputError(f"name is too long: {len(text)} bytes after escaping, the limit is {LONGEST_NAME}")
+        raise InvalidInputError(INVALID_UNICODE) from error
+    if len(text) > MAX_NAME_LENGTH:
+        raise InvalidInputError(f"name is too long: {len(text)} bytes after escaping, the limit is {MAX_NAME_LENGTH}")
     return text.decode("ascii")
 
 
@@ -98,12 +98,12 @@ def unescape(text: str) -> str:
         DecodeError: The token is not canonical.
     """
     try:
-        name = "" if text == "=" else _ESCAPED.sub(lambda found: bytes([int(found[1], 16)]), text.encode()).decode()
+        name = "" if text == "=" else _ESCAPED.sub(lambda match: bytes([int(match[1], 16)]), text.encode()).decode()
         if escape(name) == text:
             return name
     except (UnicodeError, InvalidInputError):
         pass
-    raise Unreadable(text)
+    raise DecodeError(text)
 
 
 def log_key(log: str, position: int) -> str:
@@ -111,7 +111,7 @@ def log_key(log: str, position: int) -> str:
     return f"log.{escape(log)}.{position}"
 
 
-def read_log_key(key: str) -> tuple[str, int]:
+def parse_log_key(key: str) -> tuple[str, int]:
     """Return the log and position in an entry's key.
 
     Raises:
@@ -120,7 +120,7 @@ def read_log_key(key: str) -> tuple[str, int]:
     match key.split("."):
         case ["log", token, number] if number.isascii() and number.isdigit() and number == str(int(number)):
             return unescape(token), int(number)
-    raise Unreadable(key)
+    raise DecodeError(key)
 
 
 def claim_key(name: str) -> str:
@@ -132,7 +132,7 @@ def claim_key(name: str) -> str:
     try:
         return "claim." + b64u(hashlib.sha256(name.encode()).digest())
     except UnicodeEncodeError as error:
-        raise InvalidInputError(NO_TEXT) from error
+        raise InvalidInputError(INVALID_UNICODE) from error
 
 
 def node_key(name: str) -> str:
@@ -145,63 +145,65 @@ def part_key(tag: bytes, number: int | str) -> str:
     return f"part.{b64u(tag)}.{number}"
 
 
-def gather(placed: Iterable[tuple[Append, int]]) -> list[Run]:
+def group_runs(placements: Iterable[tuple[Append, int]]) -> list[EntryRun]:
     """Group (append, position) pairs into runs, preserving the order within each log.
 
     Only appends without an explicit position, attachments or index updates share a run.
     """
-    runs: list[Run] = []
-    growing: dict[str, tuple[Run, int]] = {}
-    for add, position in placed:
-        plain = add.position is None and not add.attachments and not add.marks
-        run, size = growing.get(add.log, (None, 0))
-        size += 4 + len(add.value)
+    runs: list[EntryRun] = []
+    open_runs: dict[str, tuple[EntryRun, int]] = {}
+    for append, position in placements:
+        plain = append.position is None and not append.attachments and not append.index_updates
+        run, size = open_runs.get(append.log, (None, 0))
+        size += 4 + len(append.value)
         if plain and run is not None and run.last + 1 == position and size <= PART_BYTES:
-            run.adds.append(add)
+            run.appends.append(append)
         else:
-            run, size = Run(position, [add]), 4 + len(add.value)
+            run, size = EntryRun(position, [append]), 4 + len(append.value)
             runs.append(run)
         if plain:
-            growing[add.log] = run, size
+            open_runs[append.log] = run, size
     return runs
 
 
-def pack(adds: Sequence[Append], tag: bytes) -> Stored:
+def pack(appends: Sequence[Append], tag: bytes) -> PackedEntry:
     """Encode a run or a single entry with the writer's `tag`."""
-    if len(adds) > 1:
-        return Stored(bytes([_RUN]) + tag + _join(add.value for add in adds), ())
-    (add,) = adds
-    fields = [add.value, len(add.attachments).to_bytes(4, "big")]
-    for name, value in add.attachments.items():
+    if len(appends) > 1:
+        return PackedEntry(bytes([_RUN]) + tag + _join(append.value for append in appends), ())
+    (append,) = appends
+    fields = [append.value, len(append.attachments).to_bytes(4, "big")]
+    for name, value in append.attachments.items():
         fields += [name.encode(), value]
-    for name, mark in add.marks.items():
-        fields += [name.encode(), b"\0" if mark is None else b"\1" + mark]
+    for name, index_value in append.index_updates.items():
+        fields += [name.encode(), b"\0" if index_value is None else b"\1" + index_value]
     body = _join(fields)
     start = bytes([_ENTRY]) + tag
     if len(body) <= PART_BYTES:
-        return Stored(start + bytes(4) + body, ())
+        return PackedEntry(start + bytes(4) + body, ())
     parts = tuple(body[first : first + PART_BYTES] for first in range(0, len(body), PART_BYTES))
     digests = b"".join(hashlib.sha256(part).digest() for part in parts)
-    return Stored(start + len(parts).to_bytes(4, "big") + digests, parts)
+    return PackedEntry(start + len(parts).to_bytes(4, "big") + digests, parts)
 
 
-def read_head(data: bytes) -> Head:
+def parse_envelope(data: bytes) -> EntryEnvelope:
     """Parse the output of `pack` without resolving its parts.
 
     Raises:
         DecodeError: The data is malformed.
     """
-    if len(data) > _RUN_BYTES and data[0] == _RUN:
-        return Head(data[1:_RUN_BYTES], data[_RUN_BYTES:], (), run=True)
-    if len(data) < _HEAD_BYTES or data[0] != _ENTRY:
-        raise Unreadable("truncated entry or unknown version")
-    tag, rest = data[1:_RUN_BYTES], data[_HEAD_BYTES:]
-    parts = int.from_bytes(data[_RUN_BYTES:_HEAD_BYTES], "big")
+    if len(data) > _RUN_HEADER_BYTES and data[0] == _RUN:
+        return EntryEnvelope(data[1:_RUN_HEADER_BYTES], data[_RUN_HEADER_BYTES:], (), is_run=True)
+    if len(data) < _ENTRY_HEADER_BYTES or data[0] != _ENTRY:
+        raise DecodeError("truncated entry or unknown version")
+    tag, rest = data[1:_RUN_HEADER_BYTES], data[_ENTRY_HEADER_BYTES:]
+    parts = int.from_bytes(data[_RUN_HEADER_BYTES:_ENTRY_HEADER_BYTES], "big")
     if parts == 0:
-        return Head(tag, rest, ())
+        return EntryEnvelope(tag, rest, ())
     if len(rest) != parts * _DIGEST_BYTES:
-        raise Unreadable("part count does not match the digests")
-    return Head(tag, b"", tuple(rest[at : at + _DIGEST_BYTES] for at in range(0, len(rest), _DIGEST_BYTES)))
+        raise DecodeError("part count does not match the digests")
+    return EntryEnvelope(
+        tag, b"", tuple(rest[offset : offset + _DIGEST_BYTES] for offset in range(0, len(rest), _DIGEST_BYTES))
+    )
 
 
 def unpack(log: str, position: int, body: bytes) -> Append:
@@ -214,10 +216,10 @@ def unpack(log: str, position: int, body: bytes) -> Append:
     try:
         value, count = next(fields), int.from_bytes(next(fields), "big")
         attachments = {next(fields).decode(): next(fields) for _ in range(count)}
-        marks = {name.decode(): _mark(next(fields)) for name in fields}
+        index_updates = {name.decode(): _parse_index_value(next(fields)) for name in fields}
     except (StopIteration, UnicodeDecodeError) as error:
-        raise Unreadable("malformed entry body") from error
-    return Append(log, position, value, attachments, marks)
+        raise DecodeError("malformed entry body") from error
+    return Append(log, position, value, attachments, index_updates)
 
 
 def unpack_run(log: str, first: int, body: bytes) -> list[Append]:
@@ -228,7 +230,7 @@ def unpack_run(log: str, first: int, body: bytes) -> list[Append]:
     """
     appends = [Append(log, position, value) for position, value in enumerate(_fields(body), first)]
     if len(appends) == 1:
-        raise Unreadable("a single entry must not be encoded as a run")
+        raise DecodeError("a single entry must not be encoded as a run")
     return appends
 
 
@@ -237,16 +239,16 @@ def _join(fields: Iterable[bytes]) -> bytes:
 
 
 def _fields(body: bytes) -> Iterator[bytes]:
-    end, whole = 0, len(body)
-    while end < whole:
+    end, length = 0, len(body)
+    while end < length:
         start = end + 4
         end = start + int.from_bytes(body[end:start], "big")
-        if start > whole or end > whole:
-            raise Unreadable("truncated field")
+        if start > length or end > length:
+            raise DecodeError("truncated field")
         yield body[start:end]
 
 
-def _mark(field: bytes) -> bytes | None:
+def _parse_index_value(field: bytes) -> bytes | None:
     if field[:1] not in (b"\0", b"\1"):
-        raise Unreadable("malformed index value")
+        raise DecodeError("malformed index value")
     return field[1:] if field[0] else None

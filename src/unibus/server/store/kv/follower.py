@@ -16,43 +16,43 @@ from typing import NamedTuple
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StorageUnavailableError
-from unibus.server.store.interface import Append, PositionTaken
-from unibus.server.store.jetstream import Message
+from unibus.server.store.interface import Append, PositionConflictError
+from unibus.server.store.jetstream import StreamMessage
 from unibus.server.store.kv.bucket import RecordBucket
-from unibus.server.store.kv.clock import HeardClock
+from unibus.server.store.kv.clock import CachedClock
 from unibus.server.store.kv.entry import (
-    CLOCK,
-    Unreadable,
+    CLOCK_KEY,
+    DecodeError,
+    parse_envelope,
+    parse_log_key,
     part_key,
-    read_head,
-    read_log_key,
     unescape,
     unpack,
     unpack_run,
 )
-from unibus.server.store.kv.progress import Progress
-from unibus.server.store.kv.replica import Replica
-from unibus.server.store.sqlite.plan import Place
+from unibus.server.store.kv.progress import ReplicaProgress
+from unibus.server.store.kv.replica import SqliteReplica
+from unibus.server.store.sqlite.plan import Checkpoint
 
-MOST_WAITING = 64 * 1024 * 1024
+MAX_QUEUED_BYTES = 64 * 1024 * 1024
 """Messages beyond this limit are dropped from the queue and fetched later."""
 _CONCURRENT_GAP_CHECKS = 64
-_MOST_AT_ONCE = 512
+_MAX_BATCH = 512
 _OVERHEAD = 2048  # approximate memory per message, excluding its payload
 REPLACED = "the cluster's record bucket was replaced"
-_LAG_PAUSE = 0.02  # seconds between polls of a lagging server
-_PARTS_WITHIN = 2.0  # seconds
+_POLL_INTERVAL = 0.02  # seconds between polls of a lagging server
+_PART_TIMEOUT = 2.0  # seconds
 
 
-class NodeBeat(NamedTuple):
+class StoredHeartbeat(NamedTuple):
     """A node's latest heartbeat, with the Unix time and sequence at which it was stored."""
 
     value: bytes
-    at: float
-    seq: int
+    timestamp: float
+    sequence: int
 
 
-class Applied(NamedTuple):
+class AppliedEntry(NamedTuple):
     """An entry that is now in the replica, its position, and the tag of its writer."""
 
     append: Append
@@ -60,27 +60,27 @@ class Applied(NamedTuple):
     tag: bytes
 
 
-def digest(message: Message) -> bytes:
+def digest(message: StreamMessage) -> bytes:
     """Return a hash that identifies a message."""
     return hashlib.sha256(message.key.encode() + b"\0" + message.data).digest()
 
 
-class Replaced(StorageUnavailableError):
+class StreamReplacedError(StorageUnavailableError):
     """A sequence number was reused, which means that the stream was replaced."""
 
 
-class Follower:
+class BucketFollower:
     """Replicates `bucket` while `run` is active, calling `on_applied` with entries once they are readable."""
 
     def __init__(
         self,
         bucket: RecordBucket,
-        replica: Replica,
-        progress: Progress,
+        replica: SqliteReplica,
+        progress: ReplicaProgress,
         stream: str,
-        nodes: MutableMapping[str, NodeBeat],
-        clock: HeardClock,
-        heard: Callable[[Sequence[Applied]], None],
+        nodes: MutableMapping[str, StoredHeartbeat],
+        clock: CachedClock,
+        on_applied: Callable[[Sequence[AppliedEntry]], None],
         log: FilteringBoundLogger,
     ) -> None:
         self._bucket = bucket
@@ -89,52 +89,52 @@ class Follower:
         self._stream = stream
         self._nodes = nodes
         self._clock = clock
-        self._heard = heard
+        self._on_applied = on_applied
         self._log = log
-        self._told: deque[Message] = deque()
-        self._waiting = 0
-        self._wanted = 0
-        self._newest = math.inf
+        self._queue: deque[StreamMessage] = deque()
+        self._queued_bytes = 0
+        self._target = 0
+        self._last_timestamp = math.inf
         self._wake = asyncio.Event()
 
-    async def look(self) -> None:
+    async def load(self) -> None:
         """Load the shared clock and the latest heartbeats."""
-        found = await self._bucket.last(CLOCK)
-        if found is None:
-            self._clock.begin(b"", 0)
+        clock_message = await self._bucket.last(CLOCK_KEY)
+        if clock_message is None:
+            self._clock.reset(b"", 0)
         else:
-            self._clock.begin(found.data, found.sequence)
+            self._clock.reset(clock_message.data, clock_message.sequence)
         self._nodes.clear()
         for message in await self._bucket.latest("node.*"):
-            self._note(message)
+            self._apply_metadata(message)
 
-    def told(self, message: Message) -> None:
+    def on_message(self, message: StreamMessage) -> None:
         """Queue a republished message.
 
         Raises:
             StreamReplacedError: The message is new but reuses an applied sequence.
         """
-        if message.sequence <= self._progress.applied and message.timestamp > self._newest:
-            raise Replaced(REPLACED)
-        self._arrived(message)
+        if message.sequence <= self._progress.applied and message.timestamp > self._last_timestamp:
+            raise StreamReplacedError(REPLACED)
+        self._enqueue(message)
 
     async def run(self) -> None:
         """Apply messages until cancelled or until storage or the connection fails."""
         while True:
-            if messages := self._next():
-                await self._take_over(messages)
-            elif self._wanted <= self._progress.applied:
+            if messages := self._dequeue():
+                await self._apply(messages)
+            elif self._target <= self._progress.applied:
                 await self._wake.wait()
                 self._wake.clear()
             elif messages := await self._fetch():
-                await self._take_over(messages)
+                await self._apply(messages)
             else:
-                await asyncio.sleep(_LAG_PAUSE)
+                await asyncio.sleep(_POLL_INTERVAL)
 
-    async def _fetch(self) -> list[Message]:
+    async def _fetch(self) -> list[StreamMessage]:
         """Fetch the next messages from any replica. A damaged one omits some, so the leader checks each gap."""
         start = self._progress.applied
-        messages = await self._bucket.after(start)
+        messages = await self._bucket.fetch_after(start)
         bounds = pairwise([start, *(message.sequence for message in messages)])
         gaps = [(index, low, high) for index, (low, high) in enumerate(bounds) if high > low + 1]
         for first in range(0, len(gaps), _CONCURRENT_GAP_CHECKS):
@@ -145,62 +145,62 @@ class Follower:
                     return [*messages[:index], record]
         return messages
 
-    def want(self, sequence: int) -> None:
+    def request_fetch(self, sequence: int) -> None:
         """Schedule a fetch up to `sequence`, whose republished message appears to be lost."""
-        self._wanted = max(self._wanted, sequence)
+        self._target = max(self._target, sequence)
         self._wake.set()
 
-    def _arrived(self, message: Message) -> None:
+    def _enqueue(self, message: StreamMessage) -> None:
         if message.key.startswith("part."):
             message = replace(message, data=b"")  # fetched when its entry arrives
-        if self._waiting + len(message.data) + _OVERHEAD > MOST_WAITING:
-            self.want(message.sequence)
+        if self._queued_bytes + len(message.data) + _OVERHEAD > MAX_QUEUED_BYTES:
+            self.request_fetch(message.sequence)
             return
-        self._waiting += len(message.data) + _OVERHEAD
-        self._told.append(message)
+        self._queued_bytes += len(message.data) + _OVERHEAD
+        self._queue.append(message)
         self._wake.set()
 
-    def _next(self) -> list[Message]:
+    def _dequeue(self) -> list[StreamMessage]:
         """Dequeue the messages that directly follow the applied sequence."""
-        found: list[Message] = []
-        reached = self._progress.applied
-        while self._told and len(found) < _MOST_AT_ONCE and self._told[0].sequence <= reached + 1:
-            message = self._told.popleft()
-            self._waiting -= len(message.data) + _OVERHEAD
-            if message.sequence > reached:
-                found.append(message)
-                reached = message.sequence
-        if self._told and not found:
-            self._wanted = max(self._wanted, self._told[0].sequence)
-        return found
+        messages: list[StreamMessage] = []
+        sequence = self._progress.applied
+        while self._queue and len(messages) < _MAX_BATCH and self._queue[0].sequence <= sequence + 1:
+            message = self._queue.popleft()
+            self._queued_bytes -= len(message.data) + _OVERHEAD
+            if message.sequence > sequence:
+                messages.append(message)
+                sequence = message.sequence
+        if self._queue and not messages:
+            self._target = max(self._target, self._queue[0].sequence)
+        return messages
 
-    async def _take_over(self, messages: Sequence[Message]) -> None:
-        read: list[tuple[Message, list[Applied]]] = []
+    async def _apply(self, messages: Sequence[StreamMessage]) -> None:
+        batch: list[tuple[StreamMessage, list[AppliedEntry]]] = []
         for message in messages:
             if message.key.startswith("log."):
                 if message.deleted:
                     self._log.error("record was deleted from the cluster; keeping the local copy", key=message.key)
                     continue
-                read.append((message, await self._read(message)))
+                batch.append((message, await self._decode(message)))
             else:
-                self._note(message)
-        self._kept(messages[-1], await self._keep(read) if read else [])
+                self._apply_metadata(message)
+        self._advance(messages[-1], await self._commit(batch) if batch else [])
 
-    def _kept(self, message: Message, entries: Sequence[Applied]) -> None:
-        self._newest = message.timestamp
+    def _advance(self, message: StreamMessage, entries: Sequence[AppliedEntry]) -> None:
+        self._last_timestamp = message.timestamp
         self._progress.advance(message.sequence)
-        self._heard(entries)
+        self._on_applied(entries)
 
-    async def _keep(self, read: Sequence[tuple[Message, list[Applied]]]) -> list[Applied]:
-        last, _ = read[-1]
-        entries = [entry for _, of_one in read for entry in of_one]
+    async def _commit(self, batch: Sequence[tuple[StreamMessage, list[AppliedEntry]]]) -> list[AppliedEntry]:
+        last, _ = batch[-1]
+        entries = [entry for _, message_entries in batch for entry in message_entries]
         try:
-            place = Place(self._stream, last.sequence, digest(last))
-            await self._replica.take((entry.append for entry in entries), place)
-        except PositionTaken:
-            if len(read) > 1:
-                for one in read:  # report each immediately, because the next may fail
-                    self._kept(one[0], await self._keep([one]))
+            checkpoint = Checkpoint(self._stream, last.sequence, digest(last))
+            await self._replica.apply((entry.append for entry in entries), checkpoint)
+        except PositionConflictError:
+            if len(batch) > 1:
+                for item in batch:  # report each immediately, because the next may fail
+                    self._advance(item[0], await self._commit([item]))
                 return []
             append, position, _ = entries[0]
             if position > await self._replica.length(append.log):
@@ -216,42 +216,48 @@ class Follower:
             return []
         return entries
 
-    async def _read(self, message: Message) -> list[Applied]:
+    async def _decode(self, message: StreamMessage) -> list[AppliedEntry]:
         try:
-            log, position = read_log_key(message.key)
-            head = read_head(message.data)
-            if head.run:
-                appends = unpack_run(log, position, head.body)
-                return [Applied(append, place, head.tag) for place, append in enumerate(appends, position)]
-            body = head.body + b"".join(
-                [await self._part(part_key(head.tag, number), wanted) for number, wanted in enumerate(head.digests)]
+            log, position = parse_log_key(message.key)
+            envelope = parse_envelope(message.data)
+            if envelope.is_run:
+                appends = unpack_run(log, position, envelope.body)
+                return [
+                    AppliedEntry(append, entry_position, envelope.tag)
+                    for entry_position, append in enumerate(appends, position)
+                ]
+            body = envelope.body + b"".join(
+                [
+                    await self._fetch_part(part_key(envelope.tag, number), expected_digest)
+                    for number, expected_digest in enumerate(envelope.digests)
+                ]
             )
-            return [Applied(unpack(log, position, body), position, head.tag)]
-        except Unreadable as error:
+            return [AppliedEntry(unpack(log, position, body), position, envelope.tag)]
+        except DecodeError as error:
             raise StorageUnavailableError(f"cannot decode record {message.key}: upgrade this node") from error
 
-    async def _part(self, key: str, wanted: bytes) -> bytes:
+    async def _fetch_part(self, key: str, expected_digest: bytes) -> bytes:
         try:
-            async with asyncio.timeout(_PARTS_WITHIN):
-                while not (found := await self._bucket.latest(key)):  # noqa: ASYNC110 - there is no event to wait for
-                    await asyncio.sleep(_LAG_PAUSE)
+            async with asyncio.timeout(_PART_TIMEOUT):
+                while not (messages := await self._bucket.latest(key)):  # noqa: ASYNC110 - there is no event to wait for
+                    await asyncio.sleep(_POLL_INTERVAL)
         except TimeoutError as error:
             raise StorageUnavailableError(f"timed out fetching record part {key}") from error
-        if hashlib.sha256(found[0].data).digest() != wanted:
+        if hashlib.sha256(messages[0].data).digest() != expected_digest:
             raise StorageUnavailableError(f"record part {key} does not match its digest: restore a backup")
-        return found[0].data
+        return messages[0].data
 
-    def _note(self, message: Message) -> None:
-        if message.key == CLOCK:
-            self._clock.hear(message.data, message.sequence)
+    def _apply_metadata(self, message: StreamMessage) -> None:
+        if message.key == CLOCK_KEY:
+            self._clock.update(message.data, message.sequence)
         kind, _, token = message.key.partition(".")
         if kind != "node":
             return
         try:
             name = unescape(token)
-        except Unreadable:
+        except DecodeError:
             return  # not written by a node
         if message.deleted:
             self._nodes.pop(name, None)
         else:
-            self._nodes[name] = NodeBeat(message.data, message.timestamp, message.sequence)
+            self._nodes[name] = StoredHeartbeat(message.data, message.timestamp, message.sequence)

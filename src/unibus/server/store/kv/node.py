@@ -16,21 +16,28 @@ from structlog.typing import FilteringBoundLogger
 from unibus import nats_compat
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store.kv.bucket import NO_QUORUM, RecordBucket
-from unibus.server.store.kv.clock import HeardClock
+from unibus.server.store.kv.clock import CachedClock
 from unibus.server.store.kv.entry import node_key
-from unibus.server.store.kv.follower import REPLACED, Applied, Follower, NodeBeat, Replaced, digest
-from unibus.server.store.kv.progress import Progress
-from unibus.server.store.kv.replica import Replica, replace_replica
+from unibus.server.store.kv.follower import (
+    REPLACED,
+    AppliedEntry,
+    BucketFollower,
+    StoredHeartbeat,
+    StreamReplacedError,
+    digest,
+)
+from unibus.server.store.kv.progress import ReplicaProgress
+from unibus.server.store.kv.replica import SqliteReplica, replace_replica
 from unibus.server.store.sqlite.errors import CLOSED
-from unibus.server.store.sqlite.plan import Place
-from unibus.tasks import end_tasks
+from unibus.server.store.sqlite.plan import Checkpoint
+from unibus.tasks import cancel_tasks
 
-BEAT_EVERY = 1.0
-_AGAIN = 0.1  # after a failed heartbeat
-_DIAL_AGAIN = (0.1, 0.1, 0.1, 0.2, 0.2, 0.5, 0.5, 1.0)
-_SETTLED = 10.0  # after following for this long, a repeated error is logged again
-_ASK_AFTER = 0.05  # how long to wait for an acknowledged write on the feed before fetching it
-_GIVE_UP = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
+HEARTBEAT_INTERVAL = 1.0
+_RETRY_INTERVAL = 0.1  # after a failed heartbeat
+_RECONNECT_DELAYS = (0.1, 0.1, 0.1, 0.2, 0.2, 0.5, 0.5, 1.0)
+_STABLE_SECONDS = 10.0  # after following for this long, a repeated error is logged again
+_FEED_TIMEOUT = 0.05  # how long to wait for an acknowledged write on the feed before fetching it
+_QUORUM_TIMEOUT = 30.0  # reconnect after this long without a quorum, in case the bucket was deleted
 _CATCHING_UP = "it is fetching missed records"
 _NO_SERVER = "its nats-server is unreachable"
 
@@ -42,7 +49,7 @@ class KvNode:
 
     def __init__(
         self,
-        replica: Replica,
+        replica: SqliteReplica,
         path: Path,
         dial: Dial,
         *,
@@ -52,13 +59,13 @@ class KvNode:
         log: FilteringBoundLogger,
         monotonic: Callable[[], float],
         lease: float,
-        beat: Callable[[], bytes],
+        heartbeat: Callable[[], bytes],
     ) -> None:
         self.replica = replica
-        self.progress = Progress(lease)
-        self.nodes: dict[str, NodeBeat] = {}
-        self.clock = HeardClock()
-        self.heard: Callable[[Sequence[Applied]], None] = lambda _: None
+        self.progress = ReplicaProgress(lease)
+        self.nodes: dict[str, StoredHeartbeat] = {}
+        self.clock = CachedClock()
+        self.on_applied: Callable[[Sequence[AppliedEntry]], None] = lambda _: None
         """Called with entries once they are in the replica."""
         self._path = path
         self._dial = dial
@@ -67,11 +74,11 @@ class KvNode:
         self._replicas = replicas
         self._log = log
         self._now = monotonic
-        self._beat = beat
+        self._heartbeat = heartbeat
         self._bucket: RecordBucket | None = None
-        self._follower: Follower | None = None
-        self._trouble: StorageUnavailableError = _behind("it has just started")
-        self._proving = asyncio.Lock()
+        self._follower: BucketFollower | None = None
+        self._error: StorageUnavailableError = _lag_error("it has just started")
+        self._sync_lock = asyncio.Lock()
         self._closing = False
         self._task = asyncio.create_task(self._run(), name="kv node")
 
@@ -83,108 +90,110 @@ class KvNode:
             StorageUnavailableError: There is no connection.
         """
         if self._bucket is None:
-            raise _again(self._trouble)
+            raise _copy_error(self._error)
         return self._bucket
 
-    def refusal(self) -> StorageUnavailableError | None:
+    def stale_error(self) -> StorageUnavailableError | None:
         """Return the error that reads should raise, or None if the replica is current."""
-        return None if self.progress.current(self._now()) else _again(self._trouble)
+        return None if self.progress.is_current(self._now()) else _copy_error(self._error)
 
-    def began(self) -> float:
+    def now(self) -> float:
         """Return the lease clock's time, for `ReplicaProgress.record_ack`."""
         return self._now()
 
-    async def prove(self) -> int:
+    async def send_heartbeat(self) -> int:
         """Publish a heartbeat and return its sequence. The lease is renewed once the replica applies it.
 
         Raises:
             StreamReplacedError: The stream's sequence went backwards.
         """
-        began, before = self._now(), self.progress.applied
-        sequence = await self.bucket.put(self._key, self._beat())
+        started_at, before = self._now(), self.progress.applied
+        sequence = await self.bucket.put(self._key, self._heartbeat())
         if sequence <= before:
-            raise Replaced(REPLACED)
-        self.progress.acknowledged(sequence, began)
+            raise StreamReplacedError(REPLACED)
+        self.progress.record_ack(sequence, started_at)
         return sequence
 
     async def sync(self) -> None:
         """Wait until the replica has applied a write that started after this call."""
-        asked = self._now()
-        async with self._proving:  # queued callers share the next heartbeat
-            if not self.progress.proven_since(asked):
-                await self.reach(await self.prove())
+        requested_at = self._now()
+        async with self._sync_lock:  # queued callers share the next heartbeat
+            if not self.progress.renewed_since(requested_at):
+                await self.wait_applied(await self.send_heartbeat())
 
-    async def reach(self, sequence: int) -> None:
+    async def wait_applied(self, sequence: int) -> None:
         """Wait until the replica has applied `sequence`."""
         if self.progress.applied >= sequence:
             return
-        reached = asyncio.ensure_future(self.progress.reach(sequence))
+        waiter = asyncio.ensure_future(self.progress.wait_applied(sequence))
         try:
-            await asyncio.wait([reached], timeout=_ASK_AFTER)
-            if not reached.done() and self._follower is not None:
-                self._follower.want(sequence)
-            await reached
+            await asyncio.wait([waiter], timeout=_FEED_TIMEOUT)
+            if not waiter.done() and self._follower is not None:
+                self._follower.request_fetch(sequence)
+            await waiter
         finally:
-            reached.cancel()
+            waiter.cancel()
 
     async def close(self) -> None:
         """Close the connection and the replica."""
         self._closing = True
-        await end_tasks(self._task, again=2 * nats_compat.CLOSE_WITHIN)
-        self._trouble = StorageUnavailableError(CLOSED)
-        self.progress.void()
+        await cancel_tasks(self._task, retry_interval=2 * nats_compat.CLOSE_TIMEOUT)
+        self._error = StorageUnavailableError(CLOSED)
+        self.progress.invalidate()
         await self.replica.close()
 
     async def _run(self) -> None:
-        tries, named = 0, ""
+        attempts, last_logged = 0, ""
         while not self._closing:  # nats-py swallows cancellations while it closes
-            began = self._now()
+            started_at = self._now()
             try:
                 client = await self._dial()
                 try:
-                    await self._live(client)
+                    await self._run_session(client)
                 finally:
                     if self._follower is not None:
-                        tries = 0
-                        named = named if self._now() - began < _SETTLED else ""
+                        attempts = 0
+                        last_logged = last_logged if self._now() - started_at < _STABLE_SECONDS else ""
                     self._bucket = self._follower = None
-                    self._trouble = _behind(_NO_SERVER)  # until the reason is known
+                    self._error = _lag_error(_NO_SERVER)  # until the reason is known
                     await nats_compat.close(client)
-            except Replaced as error:
-                self._void(error.message)
+            except StreamReplacedError as error:
+                self._invalidate(error.message)
                 self._log.warning("resynchronizing with the cluster", reason=error.message)
             except StorageUnavailableError as error:
-                self._trouble = error if isinstance(error, NoQuorumError) else _behind(error.message)
-                if error.message != named:  # a lost quorum or a full disk can repeat for hours
+                self._error = error if isinstance(error, NoQuorumError) else _lag_error(error.message)
+                if error.message != last_logged:  # a lost quorum or a full disk can repeat for hours
                     self._log.warning("cannot replicate records from the cluster", reason=error.message)
-                named = error.message
+                last_logged = error.message
             except (nats.errors.Error, OSError) as error:
-                self._trouble = _behind(_NO_SERVER)
+                self._error = _lag_error(_NO_SERVER)
                 self._log.warning("record store cannot reach nats-server", reason=str(error))
             except Exception:  # noqa: BLE001 - the node must recover from any error
-                self._trouble = _behind("replication failed unexpectedly (see the node's log)")
+                self._error = _lag_error("replication failed unexpectedly (see the node's log)")
                 self._log.exception("record replication failed")
-            await asyncio.sleep(_DIAL_AGAIN[min(tries, len(_DIAL_AGAIN) - 1)])
-            tries += 1
+            await asyncio.sleep(_RECONNECT_DELAYS[min(attempts, len(_RECONNECT_DELAYS) - 1)])
+            attempts += 1
 
-    async def _live(self, client: Client) -> None:
+    async def _run_session(self, client: Client) -> None:
         bucket = RecordBucket(client, self._name, self._now)
         stream = await bucket.ensure(self._replicas)
         # A write needs a quorum, which ensures that the following reads do not go to a deposed leader.
         try:
-            await bucket.put(self._key, self._beat())
+            await bucket.put(self._key, self._heartbeat())
         except TimeoutError as error:
             raise NoQuorumError(NO_QUORUM) from error
-        await self._fit(bucket, stream)
-        follower = Follower(bucket, self.replica, self.progress, stream, self.nodes, self.clock, self.heard, self._log)
-        listening = await bucket.listen(follower.told)
-        await follower.look()
+        await self._reconcile_replica(bucket, stream)
+        follower = BucketFollower(
+            bucket, self.replica, self.progress, stream, self.nodes, self.clock, self.on_applied, self._log
+        )
+        wait_feed = await bucket.subscribe(follower.on_message)
+        await follower.load()
         self._bucket, self._follower = bucket, follower
-        self._trouble = _behind(_CATCHING_UP)
+        self._error = _lag_error(_CATCHING_UP)
         tasks = [
-            asyncio.create_task(listening(), name="kv feed"),
+            asyncio.create_task(wait_feed(), name="kv feed"),
             asyncio.create_task(follower.run(), name="kv follower"),
-            asyncio.create_task(self._give_signs(), name="kv heartbeat"),
+            asyncio.create_task(self._heartbeat_loop(), name="kv heartbeat"),
         ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -192,56 +201,56 @@ class KvNode:
                 task.result()
             raise nats.errors.ConnectionClosedError
         finally:
-            await end_tasks(*tasks)
+            await cancel_tasks(*tasks)
 
-    async def _fit(self, bucket: RecordBucket, stream: str) -> None:
+    async def _reconcile_replica(self, bucket: RecordBucket, stream: str) -> None:
         """Resume from the checkpoint, or rebuild the replica if the stream no longer contains it."""
-        place = await self.replica.place()
-        if place.sequence:
-            found = await bucket.stored(place.sequence) if place.stream == stream else None
-            if found is None or digest(found) != place.digest:
-                self._void("the cluster is missing records that this node has applied")
-                self.replica, kept = await replace_replica(self.replica, self._path)
+        checkpoint = await self.replica.checkpoint()
+        if checkpoint.sequence:
+            message = await bucket.get_message(checkpoint.sequence) if checkpoint.stream == stream else None
+            if message is None or digest(message) != checkpoint.digest:
+                self._invalidate("the cluster is missing records that this node has applied")
+                self.replica, old_path = await replace_replica(self.replica, self._path)
                 self._log.error(
                     "the cluster lost acknowledged records; rebuilding the local replica and keeping the old file",
-                    old_replica=str(kept),
-                    same_bucket=place.stream == stream,
-                    sequence=place.sequence,
+                    old_replica=str(old_path),
+                    same_bucket=checkpoint.stream == stream,
+                    sequence=checkpoint.sequence,
                 )
-                place = Place(stream, 0, b"")
-        self.progress.restart(place.sequence)
+                checkpoint = Checkpoint(stream, 0, b"")
+        self.progress.restart(checkpoint.sequence)
 
-    async def _give_signs(self) -> None:
+    async def _heartbeat_loop(self) -> None:
         failing_since: float | None = None
         while True:
-            pause = BEAT_EVERY
+            delay = HEARTBEAT_INTERVAL
             try:
-                sequence = await self.prove()
-                self._trouble, failing_since = _behind(_CATCHING_UP), None
+                sequence = await self.send_heartbeat()
+                self._error, failing_since = _lag_error(_CATCHING_UP), None
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(BEAT_EVERY):
-                        await self.reach(sequence)
-            except Replaced:
+                    async with asyncio.timeout(HEARTBEAT_INTERVAL):
+                        await self.wait_applied(sequence)
+            except StreamReplacedError:
                 raise
             except (StorageUnavailableError, TimeoutError) as error:
-                self._trouble = error if isinstance(error, StorageUnavailableError) else NoQuorumError(NO_QUORUM)
+                self._error = error if isinstance(error, StorageUnavailableError) else NoQuorumError(NO_QUORUM)
                 failing_since = self._now() if failing_since is None else failing_since
-                if self._now() - failing_since > _GIVE_UP:
-                    raise _again(self._trouble) from error
-                pause = _AGAIN
-            await asyncio.sleep(pause)
+                if self._now() - failing_since > _QUORUM_TIMEOUT:
+                    raise _copy_error(self._error) from error
+                delay = _RETRY_INTERVAL
+            await asyncio.sleep(delay)
 
-    def _void(self, why: str) -> None:
-        self.progress.void()
-        self._trouble = _behind(why)
+    def _invalidate(self, reason: str) -> None:
+        self.progress.invalidate()
+        self._error = _lag_error(reason)
 
 
-def _again(trouble: StorageUnavailableError) -> StorageUnavailableError:
+def _copy_error(error: StorageUnavailableError) -> StorageUnavailableError:
     # Re-raising one instance would accumulate tracebacks.
-    return type(trouble)(trouble.message)
+    return type(error)(error.message)
 
 
-def _behind(why: str) -> StorageUnavailableError:
+def _lag_error(reason: str) -> StorageUnavailableError:
     return StorageUnavailableError(
-        f"this node has not caught up with the cluster yet: {why}; try again or use another node"
+        f"this node has not caught up with the cluster yet: {reason}; try again or use another node"
     )

@@ -14,31 +14,31 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from unibus.errors import StorageUnavailableError
-from unibus.tasks import settle
+from unibus.tasks import resolve_future
 
-PATIENCE = 0.03  # about the time for 60 clients to get a response and write again
-SLOW = "the write timed out behind other writes to the cluster: try again"
+LINGER_SECONDS = 0.03  # about the time for 60 clients to get a response and write again
+QUEUE_TIMED_OUT = "the write timed out behind other writes to the cluster: try again"
 
 T = TypeVar("T")
-A = TypeVar("A")
+R = TypeVar("R")
 
 
 @dataclass(eq=False, slots=True)
-class Waiter(Generic[T, A]):
+class QueuedWrite(Generic[T, R]):
     """A queued item, its size in bytes, and the future that its caller awaits."""
 
-    what: T
+    item: T
     size: int
-    answer: "asyncio.Future[A]"
-    begun: bool = False
+    future: "asyncio.Future[R]"
+    in_flight: bool = False
 
 
-def _refuse(waiter: Waiter[T, A]) -> None:
-    if not waiter.begun:
-        settle(waiter.answer, StorageUnavailableError(SLOW))
+def _expire(waiter: QueuedWrite[T, R]) -> None:
+    if not waiter.in_flight:
+        resolve_future(waiter.future, StorageUnavailableError(QUEUE_TIMED_OUT))
 
 
-class Queue(Generic[T, A]):
+class BatchQueue(Generic[T, R]):
     """Passes queued items to a handler in batches.
 
     Args:
@@ -51,77 +51,77 @@ class Queue(Generic[T, A]):
 
     def __init__(
         self,
-        serve: Callable[[Sequence[Waiter[T, A]]], Awaitable[None]],
-        most: int,
-        most_bytes: int,
-        within: float,
-        patience: float = PATIENCE,
+        handler: Callable[[Sequence[QueuedWrite[T, R]]], Awaitable[None]],
+        max_items: int,
+        max_bytes: int,
+        timeout: float,
+        linger: float = LINGER_SECONDS,
     ) -> None:
-        self._serve = serve
-        self._most = most
-        self._most_bytes = most_bytes
-        self._within = within
-        self._patience = patience
-        self._waiting: deque[Waiter[T, A]] = deque()
+        self._handler = handler
+        self._max_items = max_items
+        self._max_bytes = max_bytes
+        self._timeout = timeout
+        self._linger = linger
+        self._queue: deque[QueuedWrite[T, R]] = deque()
         self._task: asyncio.Task[None] | None = None
-        self._enough = 0
-        self._until = 0.0
-        self._grown = asyncio.Event()
+        self._target_size = 0
+        self._linger_deadline = 0.0
+        self._batch_ready = asyncio.Event()
 
-    async def put(self, what: T, size: int = 0) -> A:
+    async def put(self, item: T, size: int = 0) -> R:
         """Queue an item and return the handler's result, or raise its error.
 
         Raises:
             StorageUnavailableError: The item timed out in the queue.
         """
-        waiter: Waiter[T, A] = Waiter(what, size, asyncio.get_running_loop().create_future())
-        self._waiting.append(waiter)
+        waiter: QueuedWrite[T, R] = QueuedWrite(item, size, asyncio.get_running_loop().create_future())
+        self._queue.append(waiter)
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run(), name="kv queue")
-        if len(self._waiting) >= self._enough:
-            self._grown.set()
-        refusing = asyncio.get_running_loop().call_later(self._within, _refuse, waiter)
+        if len(self._queue) >= self._target_size:
+            self._batch_ready.set()
+        timer = asyncio.get_running_loop().call_later(self._timeout, _expire, waiter)
         try:
-            return await waiter.answer
+            return await waiter.future
         finally:
-            refusing.cancel()
+            timer.cancel()
 
     async def _run(self) -> None:
         now = asyncio.get_running_loop().time
-        while self._waiting:
-            await self._grow()
-            if group := self._take():
-                begin = now()
-                await self._hand_on(group)
-                self._enough, self._until = len(group), now() + min(now() - begin, self._patience)
+        while self._queue:
+            await self._wait_for_batch()
+            if batch := self._next_batch():
+                started_at = now()
+                await self._dispatch(batch)
+                self._target_size, self._linger_deadline = len(batch), now() + min(now() - started_at, self._linger)
 
-    async def _hand_on(self, group: Sequence[Waiter[T, A]]) -> None:
+    async def _dispatch(self, batch: Sequence[QueuedWrite[T, R]]) -> None:
         try:
-            await self._serve(group)
+            await self._handler(batch)
         except StorageUnavailableError as error:
-            for waiter in group:  # separate instances, because raising mutates the traceback
-                settle(waiter.answer, type(error)(error.message))
+            for waiter in batch:  # separate instances, because raising mutates the traceback
+                resolve_future(waiter.future, type(error)(error.message))
         except Exception as error:  # noqa: BLE001 - forwarded to every waiter
-            for waiter in group:
-                settle(waiter.answer, error)
+            for waiter in batch:
+                resolve_future(waiter.future, error)
 
-    async def _grow(self) -> None:
-        self._grown.clear()
-        if len(self._waiting) < self._enough:
+    async def _wait_for_batch(self) -> None:
+        self._batch_ready.clear()
+        if len(self._queue) < self._target_size:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(self._until):
-                    await self._grown.wait()
+                async with asyncio.timeout_at(self._linger_deadline):
+                    await self._batch_ready.wait()
 
-    def _take(self) -> list[Waiter[T, A]]:
-        group: list[Waiter[T, A]] = []
+    def _next_batch(self) -> list[QueuedWrite[T, R]]:
+        batch: list[QueuedWrite[T, R]] = []
         size = 0
-        while self._waiting and len(group) < self._most:
-            waiter = self._waiting[0]
+        while self._queue and len(batch) < self._max_items:
+            waiter = self._queue[0]
             size += waiter.size
-            if group and size > self._most_bytes:
+            if batch and size > self._max_bytes:
                 break
-            self._waiting.popleft()
-            if not waiter.answer.done():
-                waiter.begun = True
-                group.append(waiter)
-        return group
+            self._queue.popleft()
+            if not waiter.future.done():
+                waiter.in_flight = True
+                batch.append(waiter)
+        return batch

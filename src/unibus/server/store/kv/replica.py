@@ -16,52 +16,54 @@ from structlog.typing import FilteringBoundLogger
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.files import sync
 from unibus.server.store.interface import Append
-from unibus.server.store.sqlite.commit import LENGTHS
+from unibus.server.store.sqlite.commit import SELECT_LENGTHS
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.errors import primary_code
-from unibus.server.store.sqlite.files import COMPANIONS
-from unibus.server.store.sqlite.plan import Follow, Place
-from unibus.server.store.sqlite.schema import STEPS
+from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
+from unibus.server.store.sqlite.plan import Checkpoint, ReplicaUpdate
+from unibus.server.store.sqlite.schema import MIGRATIONS
 
-_FOLLOWING = """CREATE TABLE following (
+_CHECKPOINT_TABLE = """CREATE TABLE following (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     stream TEXT NOT NULL,
     sequence INTEGER NOT NULL,
     digest BLOB NOT NULL
 ) STRICT"""
 # A single migration: a replica with a different schema is rebuilt, not upgraded.
-_STEPS = ((*(statement for step in STEPS for statement in step), _FOLLOWING),)
-_FORM = hashlib.sha256("\0".join(_STEPS[0]).encode()).hexdigest()[:16]
+_MIGRATIONS = ((*(statement for migration in MIGRATIONS for statement in migration), _CHECKPOINT_TABLE),)
+_SCHEMA_HASH = hashlib.sha256("\0".join(_MIGRATIONS[0]).encode()).hexdigest()[:16]
 
 
-class _OtherForm(StorageUnavailableError):
+class _SchemaMismatchError(StorageUnavailableError):
     """The replica was created with a different schema."""
 
 
-class Replica(SqliteStore):
+class SqliteReplica(SqliteStore):
     """A store that mirrors a stream. Create it with `open_replica`."""
 
-    async def take(self, appends: Iterable[Append], place: Place) -> None:
+    async def apply(self, appends: Iterable[Append], checkpoint: Checkpoint) -> None:
         """Atomically append entries and save the checkpoint.
 
         Raises:
             PositionConflictError: An entry is not the next one in its log.
         """
-        await self._writer.write(Follow(tuple(appends), place._replace(stream=_FORM + place.stream)))
+        await self._writer.write(
+            ReplicaUpdate(tuple(appends), checkpoint._replace(stream=_SCHEMA_HASH + checkpoint.stream))
+        )
 
-    async def place(self) -> Place:
+    async def checkpoint(self) -> Checkpoint:
         """Return the saved checkpoint. Its stream is empty for a new replica."""
         for stream, sequence, digest in await self._read("SELECT stream, sequence, digest FROM following"):
-            if stream.startswith(_FORM):
-                return Place(stream.removeprefix(_FORM), sequence, digest)
-            raise _OtherForm("the replica has a different schema version")
-        return Place("", 0, b"")
+            if stream.startswith(_SCHEMA_HASH):
+                return Checkpoint(stream.removeprefix(_SCHEMA_HASH), sequence, digest)
+            raise _SchemaMismatchError("the replica has a different schema version")
+        return Checkpoint("", 0, b"")
 
     async def lengths(self, logs: Collection[str]) -> dict[str, int]:
         """Return the length of each log, omitting empty ones."""
-        wanted = ", ".join("?" * len(logs))
-        found = await self._read(f"{LENGTHS} ({wanted})", *(log.encode() for log in logs))
-        return {str(name, "utf-8"): length for name, length in found}
+        placeholders = ", ".join("?" * len(logs))
+        rows = await self._read(f"{SELECT_LENGTHS} ({placeholders})", *(log.encode() for log in logs))
+        return {str(name, "utf-8"): length for name, length in rows}
 
     async def length(self, log: str) -> int:
         """Return the number of entries in a log."""
@@ -70,31 +72,31 @@ class Replica(SqliteStore):
         return int(length)
 
     @classmethod
-    async def made(cls, path: Path) -> Self:
+    async def open_checked(cls, path: Path) -> Self:
         """Open or create the replica at `path` and check its schema."""
-        replica = await cls.open(path, steps=_STEPS, synchronous="NORMAL")
+        replica = await cls.open(path, migrations=_MIGRATIONS, synchronous="NORMAL")
         try:
-            await replica.place()
+            await replica.checkpoint()
         except BaseException:
             await replica.close()
             raise
         return replica
 
 
-async def open_replica(path: Path, log: FilteringBoundLogger) -> Replica:
+async def open_replica(path: Path, log: FilteringBoundLogger) -> SqliteReplica:
     """Open the replica at `path`, rebuilding it if it is damaged or has a different schema."""
     try:
-        return await Replica.made(path)
+        return await SqliteReplica.open_checked(path)
     except (StartupError, StorageUnavailableError) as error:
-        damage = primary_code(error.__cause__) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
-        if not damage and not isinstance(error, _OtherForm):
+        is_corrupt = primary_code(error.__cause__) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+        if not is_corrupt and not isinstance(error, _SchemaMismatchError):
             raise  # a foreign file or a transient failure
         log.warning("rebuilding the local record replica", reason=error.message, path=str(path))
         _remove(path)
-        return await Replica.made(path)
+        return await SqliteReplica.open_checked(path)
 
 
-async def replace_replica(replica: Replica, path: Path) -> tuple[Replica, Path]:
+async def replace_replica(replica: SqliteReplica, path: Path) -> tuple[SqliteReplica, Path]:
     """Set aside a replica that has diverged from the cluster.
 
     An earlier `.lost` file is never overwritten, because it may hold more records.
@@ -103,20 +105,20 @@ async def replace_replica(replica: Replica, path: Path) -> tuple[Replica, Path]:
         An empty replica and the path of the `.lost` file.
     """
     await replica.close()
-    kept = path.with_name(path.name + ".lost")
-    _set_aside(path, kept)
-    return await Replica.made(path), kept
+    lost_path = path.with_name(path.name + ".lost")
+    _set_aside(path, lost_path)
+    return await SqliteReplica.open_checked(path), lost_path
 
 
-def _set_aside(path: Path, kept: Path) -> None:
-    if not kept.exists():
+def _set_aside(path: Path, lost_path: Path) -> None:
+    if not lost_path.exists():
         # Closing the last connection has merged the WAL into this file.
-        path.rename(kept)
-        sync(kept.parent)
+        path.rename(lost_path)
+        sync(lost_path.parent)
     _remove(path)
 
 
 def _remove(path: Path) -> None:
-    for file in (path, *(path.with_name(path.name + companion) for companion in COMPANIONS)):
+    for file in (path, *(path.with_name(path.name + suffix) for suffix in SIDECAR_SUFFIXES)):
         with contextlib.suppress(FileNotFoundError):
             file.unlink()

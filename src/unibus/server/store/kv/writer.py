@@ -14,39 +14,48 @@ from typing import Any, NamedTuple
 import nats.errors
 
 from unibus.errors import InvalidInputError, StorageUnavailableError
-from unibus.server.store.interface import NO_TEXT, Append, PositionTaken
-from unibus.server.store.kv.bucket import WITHIN, Create
-from unibus.server.store.kv.entry import PART_BYTES, TAG_BYTES, Run, Stored, gather, log_key, pack, part_key
-from unibus.server.store.kv.follower import Applied
+from unibus.server.store.interface import INVALID_UNICODE, Append, PositionConflictError
+from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
+from unibus.server.store.kv.entry import (
+    PART_BYTES,
+    TAG_BYTES,
+    EntryRun,
+    PackedEntry,
+    group_runs,
+    log_key,
+    pack,
+    part_key,
+)
+from unibus.server.store.kv.follower import AppliedEntry
 from unibus.server.store.kv.node import KvNode
-from unibus.server.store.kv.queue import SLOW, Queue, Waiter
-from unibus.server.store.sqlite.plan import Adds, place_all
-from unibus.tasks import look_at, settle
+from unibus.server.store.kv.queue import QUEUE_TIMED_OUT, BatchQueue, QueuedWrite
+from unibus.server.store.sqlite.plan import AppendGroup, assign_positions
+from unibus.tasks import resolve_future, retrieve_exception
 
-UNKNOWN = "the cluster did not respond, so the outcome of the write is unknown: it is safe to retry"
-MOST_APPENDS = 128
-MOST_CLAIMS = 256
-FEW_CLAIMS = 8
+OUTCOME_UNKNOWN = "the cluster did not respond, so the outcome of the write is unknown: it is safe to retry"
+MAX_BATCH_APPENDS = 128
+MAX_BATCH_CLAIMS = 256
+MAX_UNBATCHED_CLAIMS = 8
 """Up to this many, concurrent single writes are faster than one batch."""
-_REMEMBERED = 16_384
-_READ_BACK = 2**20
+_MAX_RECENT_CLAIMS = 16_384
+_MIN_READ_RATE = 2**20
 """Worst-case bytes per second for reading parts back, which must finish before the write returns."""
-_RETRY = 0.25  # before retrying a position that conflicted but was never written
+_RETRY_INTERVAL = 0.25  # before retrying a position that conflicted but was never written
 
-Appends = Waiter[Adds, None]
-Claims = Waiter[Create, bool]
+QueuedAppend = QueuedWrite[AppendGroup, None]
+QueuedClaim = QueuedWrite[NewKey, bool]
 
 
-class _Packed(NamedTuple):
+class _PackedRun(NamedTuple):
     """A run of entries and the message that stores it. The random `tag` identifies this writer's message."""
 
-    run: Run
+    run: EntryRun
     tag: bytes
-    stored: Stored
+    entry: PackedEntry
 
     @property
     def key(self) -> str:
-        return log_key(self.run.adds[0].log, self.run.first)
+        return log_key(self.run.appends[0].log, self.run.first)
 
 
 class KvWriter:
@@ -55,192 +64,203 @@ class KvWriter:
     def __init__(self, node: KvNode, random: Callable[[int], bytes]) -> None:
         self._node = node
         self._random = random
-        self._appends: Queue[Adds, None] = Queue(self._write_all, MOST_APPENDS, PART_BYTES, WITHIN)
-        self._claims: Queue[Create, bool] = Queue(self._claim_all, MOST_CLAIMS, PART_BYTES, WITHIN)
-        self._awaited: dict[tuple[str, int], asyncio.Future[bytes]] = {}
-        self._claimed: OrderedDict[str, None] = OrderedDict()
+        self._appends: BatchQueue[AppendGroup, None] = BatchQueue(
+            self._write_all, MAX_BATCH_APPENDS, PART_BYTES, REQUEST_TIMEOUT
+        )
+        self._claims: BatchQueue[NewKey, bool] = BatchQueue(
+            self._claim_all, MAX_BATCH_CLAIMS, PART_BYTES, REQUEST_TIMEOUT
+        )
+        self._pending_tags: dict[tuple[str, int], asyncio.Future[bytes]] = {}
+        self._recent_claims: OrderedDict[str, None] = OrderedDict()
 
-    async def append(self, adds: Adds) -> None:
+    async def append(self, group: AppendGroup) -> None:
         """Append entries atomically; see `Store.append`."""
-        await self._appends.put(adds, adds.size)
+        await self._appends.put(group, group.size)
 
-    async def claim(self, key: str, value: bytes, seconds: int | None) -> bool:
+    async def claim(self, key: str, value: bytes, ttl: int | None) -> bool:
         """Create `key` with a lifetime of `ttl` seconds. Return False if it already exists."""
-        create = Create(key, value, seconds)
-        if key in self._claimed:
+        new_key = NewKey(key, value, ttl)
+        if key in self._recent_claims:
             # Send known replays separately, so that they cannot fail other callers' batches.
-            return await self._claim(create)
-        claimed = await self._claims.put(create)
-        self._claimed[key] = None
-        if len(self._claimed) > _REMEMBERED:
-            self._claimed.popitem(last=False)
-        return claimed
+            return await self._claim(new_key)
+        is_new = await self._claims.put(new_key)
+        self._recent_claims[key] = None
+        if len(self._recent_claims) > _MAX_RECENT_CLAIMS:
+            self._recent_claims.popitem(last=False)
+        return is_new
 
-    def forget(self, key: str) -> None:
+    def discard_claim(self, key: str) -> None:
         """Remove a pruned claim from the cache of recent claims."""
-        self._claimed.pop(key, None)
+        self._recent_claims.pop(key, None)
 
-    def heard(self, entries: Sequence[Applied]) -> None:
+    def on_applied(self, entries: Sequence[AppliedEntry]) -> None:
         """Notify pending writes that these entries have reached the replica."""
         for append, position, tag in entries:
-            filled = self._awaited.get((append.log, position))
-            if filled is not None and not filled.done():
-                filled.set_result(tag)
+            winning_tag = self._pending_tags.get((append.log, position))
+            if winning_tag is not None and not winning_tag.done():
+                winning_tag.set_result(tag)
 
-    async def _claim_all(self, claims: Sequence[Claims]) -> None:
-        first: dict[str, Claims] = {}
+    async def _claim_all(self, claims: Sequence[QueuedClaim]) -> None:
+        unique: dict[str, QueuedClaim] = {}
         for waiter in claims:
-            first.setdefault(waiter.what.key, waiter)
-        again = [waiter for waiter in claims if first[waiter.what.key] is not waiter]
-        if len(first) > FEW_CLAIMS and await self._create([waiter.what for waiter in first.values()]):
-            for waiter in first.values():
-                settle(waiter.answer, True)
+            unique.setdefault(waiter.item.key, waiter)
+        duplicates = [waiter for waiter in claims if unique[waiter.item.key] is not waiter]
+        if len(unique) > MAX_UNBATCHED_CLAIMS and await self._create([waiter.item for waiter in unique.values()]):
+            for waiter in unique.values():
+                resolve_future(waiter.future, True)
         # A rejected batch does not say which key conflicted, so retry each on its own.
-        await asyncio.gather(*(self._claim_alone(waiter) for waiter in first.values() if not waiter.answer.done()))
-        await asyncio.gather(*(self._claim_alone(waiter) for waiter in again))
+        await asyncio.gather(*(self._claim_alone(waiter) for waiter in unique.values() if not waiter.future.done()))
+        await asyncio.gather(*(self._claim_alone(waiter) for waiter in duplicates))
 
-    async def _claim_alone(self, waiter: Claims) -> None:
+    async def _claim_alone(self, waiter: QueuedClaim) -> None:
         try:
-            settle(waiter.answer, await self._claim(waiter.what))
+            resolve_future(waiter.future, await self._claim(waiter.item))
         except StorageUnavailableError as error:
-            settle(waiter.answer, error)
+            resolve_future(waiter.future, error)
 
-    async def _claim(self, create: Create) -> bool:
-        return await self._create([create])
+    async def _claim(self, new_key: NewKey) -> bool:
+        return await self._create([new_key])
 
-    async def _create(self, creates: Sequence[Create]) -> bool:
-        async with told(UNKNOWN):
-            began = self._node.began()
-            sequence = await self._node.bucket.create(creates)
+    async def _create(self, new_keys: Sequence[NewKey]) -> bool:
+        async with cluster_request(OUTCOME_UNKNOWN):
+            started_at = self._node.now()
+            sequence = await self._node.bucket.create(new_keys)
             if sequence is not None:
-                await self._acknowledged(sequence, began)
+                await self._wait_readable(sequence, started_at)
         return sequence is not None
 
-    async def _acknowledged(self, sequence: int, began: float) -> None:
-        self._node.progress.acknowledged(sequence, began)
-        await self._node.reach(sequence)
+    async def _wait_readable(self, sequence: int, started_at: float) -> None:
+        self._node.progress.record_ack(sequence, started_at)
+        await self._node.wait_applied(sequence)
 
-    async def _write_all(self, appends: Sequence[Appends]) -> None:
+    async def _write_all(self, appends: Sequence[QueuedAppend]) -> None:
         if await self._write(appends):
             return
-        left = [waiter for waiter in appends if not waiter.answer.done()]
-        if len(left) > 1:
+        remaining = [waiter for waiter in appends if not waiter.future.done()]
+        if len(remaining) > 1:
             # Retry separately, so that one conflict does not block the other appends.
-            for waiter in left:
+            for waiter in remaining:
                 try:
                     await self._write_all([waiter])
                 except StorageUnavailableError as error:
-                    settle(waiter.answer, error)
+                    resolve_future(waiter.future, error)
             return
-        async with told(SLOW):
-            while not await self._write(left):  # noqa: ASYNC110 - a competing write can fail without any event
-                await asyncio.sleep(_RETRY)
+        async with cluster_request(QUEUE_TIMED_OUT):
+            while not await self._write(remaining):  # noqa: ASYNC110 - a competing write can fail without any event
+                await asyncio.sleep(_RETRY_INTERVAL)
 
-    async def _write(self, appends: Sequence[Appends]) -> bool:
+    async def _write(self, appends: Sequence[QueuedAppend]) -> bool:
         """Try the batch once. Return True if all appends are resolved, or sync and return False on a conflict."""
-        placed = await self._place(appends)
-        if not placed:
+        placements = await self._assign_positions(appends)
+        if not placements:
             return True
-        runs = gather(chain.from_iterable(zip(one.what.adds, places, strict=True) for one, places in placed))
+        runs = group_runs(
+            chain.from_iterable(zip(waiter.item.appends, positions, strict=True) for waiter, positions in placements)
+        )
         tags = [self._random(TAG_BYTES) for _ in runs]
-        packed = [_Packed(run, tag, pack(run.adds, tag)) for run, tag in zip(runs, tags, strict=True)]
-        for each in packed:
-            await self._write_parts(each)
-        if await self._fill(packed):
-            for one, _ in placed:
-                settle(one.answer, None)
+        packed = [_PackedRun(run, tag, pack(run.appends, tag)) for run, tag in zip(runs, tags, strict=True)]
+        for item in packed:
+            await self._write_parts(item)
+        if await self._commit(packed):
+            for waiter, _ in placements:
+                resolve_future(waiter.future, None)
             return True
-        for each in packed:
-            await self._drop_parts(each)
-        async with told(SLOW):
+        for item in packed:
+            await self._drop_parts(item)
+        async with cluster_request(QUEUE_TIMED_OUT):
             await self._node.sync()
         return False
 
-    async def _place(self, appends: Sequence[Appends]) -> list[tuple[Appends, tuple[int, ...]]]:
+    async def _assign_positions(self, appends: Sequence[QueuedAppend]) -> list[tuple[QueuedAppend, tuple[int, ...]]]:
         """Assign positions, failing conflicting appends with `PositionConflictError`."""
-        found = await self._places(appends)
-        if any(isinstance(places, PositionTaken) and _beyond(one.what, places) for one, places in found):
-            async with told("this node did not catch up with the cluster in time: try again"):
+        results = await self._plan_positions(appends)
+        if any(
+            isinstance(positions, PositionConflictError) and _is_ahead_of_replica(waiter.item, positions)
+            for waiter, positions in results
+        ):
+            async with cluster_request("this node did not catch up with the cluster in time: try again"):
                 await self._node.sync()
-            found = await self._places(appends)
-        placed = []
-        for waiter, places in found:
-            if isinstance(places, PositionTaken):
-                settle(waiter.answer, places)
+            results = await self._plan_positions(appends)
+        placements = []
+        for waiter, positions in results:
+            if isinstance(positions, PositionConflictError):
+                resolve_future(waiter.future, positions)
             else:
-                placed.append((waiter, places))
-        return placed
+                placements.append((waiter, positions))
+        return placements
 
-    async def _places(self, appends: Sequence[Appends]) -> list[tuple[Appends, tuple[int, ...] | PositionTaken]]:
-        lengths = await self._node.replica.lengths({add.log for waiter in appends for add in waiter.what.adds})
-        return [(waiter, place_all(waiter.what.adds, lengths)) for waiter in appends]
+    async def _plan_positions(
+        self, appends: Sequence[QueuedAppend]
+    ) -> list[tuple[QueuedAppend, tuple[int, ...] | PositionConflictError]]:
+        lengths = await self._node.replica.lengths({append.log for waiter in appends for append in waiter.item.appends})
+        return [(waiter, assign_positions(waiter.item.appends, lengths)) for waiter in appends]
 
-    async def _write_parts(self, packed: _Packed) -> None:
+    async def _write_parts(self, packed: _PackedRun) -> None:
         """Store all parts but the last, which is committed with the entry so that a sweep can fence us off."""
-        for number, part in enumerate(packed.stored.parts[:-1]):
-            async with told("timed out writing a large record to the cluster: try again"):
-                if await self._node.bucket.create([Create(part_key(packed.tag, number), part)]) is None:
+        for number, part in enumerate(packed.entry.parts[:-1]):
+            async with cluster_request("timed out writing a large record to the cluster: try again"):
+                if await self._node.bucket.create([NewKey(part_key(packed.tag, number), part)]) is None:
                     raise StorageUnavailableError("a large record's parts expired before the write finished: try again")
 
-    async def _drop_parts(self, packed: _Packed) -> None:
-        if packed.stored.parts:
+    async def _drop_parts(self, packed: _PackedRun) -> None:
+        if packed.entry.parts:
             with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError):
                 await self._node.bucket.purge(part_key(packed.tag, "*"))
 
-    async def _fill(self, packed: Sequence[_Packed]) -> bool:
+    async def _commit(self, packed: Sequence[_PackedRun]) -> bool:
         """Write the entries atomically. Return False on a conflict."""
-        ends = [(each.tag, each.stored.parts) for each in packed if each.stored.parts]
-        creates = [Create(part_key(tag, len(parts) - 1), parts[-1]) for tag, parts in ends]
-        creates += [Create(each.key, each.stored.data) for each in packed]
+        multipart = [(item.tag, item.entry.parts) for item in packed if item.entry.parts]
+        new_keys = [NewKey(part_key(tag, len(parts) - 1), parts[-1]) for tag, parts in multipart]
+        new_keys += [NewKey(item.key, item.entry.data) for item in packed]
         last = packed[-1]
-        place = last.run.adds[0].log, last.run.first  # a competing writer must use the same key
-        filled = self._awaited[place] = asyncio.get_running_loop().create_future()
-        within = WITHIN + sum(len(part) for _, parts in ends for part in parts) / _READ_BACK
-        began = self._node.began()
-        trying = asyncio.create_task(self._node.bucket.create(creates))
-        trying.add_done_callback(look_at)
+        slot = last.run.appends[0].log, last.run.first  # a competing writer must use the same key
+        winning_tag = self._pending_tags[slot] = asyncio.get_running_loop().create_future()
+        timeout = REQUEST_TIMEOUT + sum(len(part) for _, parts in multipart for part in parts) / _MIN_READ_RATE
+        started_at = self._node.now()
+        request = asyncio.create_task(self._node.bucket.create(new_keys))
+        request.add_done_callback(retrieve_exception)
         try:
-            async with told(UNKNOWN, within):
+            async with cluster_request(OUTCOME_UNKNOWN, timeout):
                 # The replica reveals who won the position, even if the acknowledgement is lost.
-                waited: list[asyncio.Future[Any]] = [trying, filled]
-                await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
-                if filled.done():
-                    return bool(filled.result() == last.tag)
-                sequence = await trying
+                futures: list[asyncio.Future[Any]] = [request, winning_tag]
+                await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+                if winning_tag.done():
+                    return bool(winning_tag.result() == last.tag)
+                sequence = await request
                 if sequence is None:
                     return False
-                await self._acknowledged(sequence, began)
+                await self._wait_readable(sequence, started_at)
                 return True
         finally:
-            trying.cancel()
-            del self._awaited[place]
-            filled.cancel()
+            request.cancel()
+            del self._pending_tags[slot]
+            winning_tag.cancel()
 
 
-def _beyond(adds: Adds, taken: PositionTaken) -> bool:
+def _is_ahead_of_replica(group: AppendGroup, conflict: PositionConflictError) -> bool:
     """Return whether the conflict may be due only to replica lag."""
-    return any(add.position is not None and add.position > taken.length + 1 for add in adds.adds)
+    return any(append.position is not None and append.position > conflict.length + 1 for append in group.appends)
 
 
-def check_names(adds: Sequence[Append]) -> None:
+def check_names(appends: Sequence[Append]) -> None:
     """Check that all names can be encoded.
 
     Raises:
         InvalidInputError: A log name is too long, or a name is not valid Unicode.
     """
-    for add in adds:
-        log_key(add.log, 1)
+    for append in appends:
+        log_key(append.log, 1)
         try:
-            "".join((*add.attachments, *add.marks)).encode()
+            "".join((*append.attachments, *append.index_updates)).encode()
         except UnicodeEncodeError as error:
-            raise InvalidInputError(NO_TEXT) from error
+            raise InvalidInputError(INVALID_UNICODE) from error
 
 
 @contextlib.asynccontextmanager
-async def told(late: str, within: float = WITHIN) -> AsyncIterator[None]:
+async def cluster_request(message: str, timeout: float = REQUEST_TIMEOUT) -> AsyncIterator[None]:
     """Apply a timeout, and translate it and connection errors to `StorageUnavailableError(message)`."""
     try:
-        async with asyncio.timeout(within):
+        async with asyncio.timeout(timeout):
             yield
     except (TimeoutError, nats.errors.Error, OSError) as error:
-        raise StorageUnavailableError(late) from error
+        raise StorageUnavailableError(message) from error

@@ -14,21 +14,27 @@ from typing import Any, Self
 
 import aiosqlite
 
-from unibus.errors import BackupInvalidError, InvalidInputError, StartupError, StorageUnavailableError, reason_of
-from unibus.model.health import StoreStatus
-from unibus.server.store.interface import NO_TEXT, PAGE_BYTES, Append, Counts, Entry
-from unibus.server.store.sqlite.commit import FORGOTTEN, STATEMENTS
-from unibus.server.store.sqlite.errors import CLOSED, Condition, primary_code, unavailable
-from unibus.server.store.sqlite.files import make_private, sqlite_path, tighten
-from unibus.server.store.sqlite.plan import Adds, Claim, Forget, Probe
-from unibus.server.store.sqlite.schema import STEPS, Step, prepare
+from unibus.errors import (
+    BackupInvalidError,
+    InvalidInputError,
+    StartupError,
+    StorageUnavailableError,
+    describe_os_error,
+)
+from unibus.model.api.health import StoreStatus
+from unibus.server.store.interface import INVALID_UNICODE, PAGE_BYTES, Append, Entry, LogCounts
+from unibus.server.store.sqlite.commit import STATEMENT_CACHE_SIZE, WATERMARK_NAME
+from unibus.server.store.sqlite.errors import CLOSED, SqliteHealth, primary_code, translate_error
+from unibus.server.store.sqlite.files import create_private, restrict_permissions, sqlite_path
+from unibus.server.store.sqlite.plan import AppendGroup, Claim, Probe, PruneRequest
+from unibus.server.store.sqlite.schema import MIGRATIONS, SchemaMigration, migrate
 from unibus.server.store.sqlite.snapshot import write_snapshot
-from unibus.server.store.sqlite.writer import Writer
+from unibus.server.store.sqlite.writer import SqliteWriter
 
 BUSY_TIMEOUT = 5.0  # seconds
-WAL_KEPT = 64 * 1024 * 1024  # bytes of the write-ahead log that stay allocated after a burst
-_AGAIN = 0.01  # seconds
-LARGEST = 2**63 - 1
+WAL_SIZE_LIMIT = 64 * 1024 * 1024  # bytes of the write-ahead log that stay allocated after a burst
+_RETRY_INTERVAL = 0.01  # seconds
+MAX_INTEGER = 2**63 - 1
 SYNCHRONOUS = ("off", "normal", "full", "extra")
 
 # Stops at the entry that reaches the page size. SQLite knows a value's length without reading the value.
@@ -43,15 +49,15 @@ _ATTACHMENTS = """SELECT position, value FROM attachments WHERE log = (SELECT id
     AND name = ? AND position > ? ORDER BY position LIMIT ?"""
 _COUNTS = """SELECT count(*), coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs
     WHERE name >= ? AND name < ?"""
-_FEW = "SELECT count(*) <= 100 FROM (SELECT 1 FROM logs WHERE name >= ? AND name < ? LIMIT 101)"
+_HAS_FEW_LOGS = "SELECT count(*) <= 100 FROM (SELECT 1 FROM logs WHERE name >= ? AND name < ? LIMIT 101)"
 # Rows are never deleted, so the highest rowid is the row count. Subtracting the logs outside the prefix avoids a scan,
 # which takes 0.3 s for 100,000 rooms.
-_COUNTS_BESIDE = """SELECT (SELECT coalesce(max(id), 0) FROM logs) - count(*),
+_COUNTS_BY_SUBTRACTION = """SELECT (SELECT coalesce(max(id), 0) FROM logs) - count(*),
     (SELECT coalesce(max(rowid), 0) FROM entries)
     - coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs WHERE name < ? OR name >= ?"""
 _LOGS = "SELECT name FROM logs WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
-_FORGOTTEN_UNTIL = "SELECT max(expires_at) FROM claims WHERE name = ?"
-_MARKS = "SELECT name, value FROM marks WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
+_PRUNED_UNTIL = "SELECT max(expires_at) FROM claims WHERE name = ?"
+_INDEX_ENTRIES = "SELECT name, value FROM marks WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
 
 
 class SqliteStore:
@@ -60,17 +66,17 @@ class SqliteStore:
     def __init__(
         self,
         path: Path,
-        writing: sqlite3.Connection,
-        reading: aiosqlite.Connection,
-        counting: aiosqlite.Connection,
-        owned: AsyncExitStack,
+        write_db: sqlite3.Connection,
+        read_db: aiosqlite.Connection,
+        count_db: aiosqlite.Connection,
+        resources: AsyncExitStack,
     ) -> None:
         self._path = path
-        self._reading = reading
-        self._counting = counting  # separate, so that full scans do not block other reads
-        self._owned = owned
-        self._condition = Condition()
-        self._writer = Writer(writing, self._condition)
+        self._read_db = read_db
+        self._count_db = count_db  # separate, so that full scans do not block other reads
+        self._resources = resources
+        self._health = SqliteHealth()
+        self._writer = SqliteWriter(write_db, self._health)
         self._closing: asyncio.Task[None] | None = None
 
     @classmethod
@@ -78,7 +84,7 @@ class SqliteStore:
         cls,
         path: Path,
         *,
-        steps: Sequence[Step] = STEPS,
+        migrations: Sequence[SchemaMigration] = MIGRATIONS,
         busy_timeout: float = BUSY_TIMEOUT,
         synchronous: str = "FULL",
     ) -> Self:
@@ -99,72 +105,78 @@ class SqliteStore:
         """
         try:
             path = sqlite_path(path)
-            make_private(path)
-            async with AsyncExitStack() as owned:
-                reading, counting = [
-                    await owned.enter_async_context(aiosqlite.connect(path, timeout=busy_timeout, isolation_level=None))
+            create_private(path)
+            async with AsyncExitStack() as resources:
+                read_db, count_db = [
+                    await resources.enter_async_context(
+                        aiosqlite.connect(path, timeout=busy_timeout, isolation_level=None)
+                    )
                     for _ in range(2)
                 ]
-                await prepare(reading, path, steps)
-                tighten(path)
-                settings = (
+                await migrate(read_db, path, migrations)
+                restrict_permissions(path)
+                pragmas = (
                     "journal_mode = WAL",
                     f"synchronous = {synchronous}",
                     "foreign_keys = ON",
-                    f"journal_size_limit = {WAL_KEPT}",
+                    f"journal_size_limit = {WAL_SIZE_LIMIT}",
                     "temp_store = MEMORY",  # avoids a statement journal file on every commit
                 )
-                writing = await asyncio.to_thread(_for_writing, path, busy_timeout, settings)
-                for other in (reading, counting):
-                    await other.execute_fetchall("PRAGMA query_only = ON")
-                return cls(path, writing, reading, counting, owned.pop_all())
+                write_db = await asyncio.to_thread(_connect_writer, path, busy_timeout, pragmas)
+                for db in (read_db, count_db):
+                    await db.execute_fetchall("PRAGMA query_only = ON")
+                return cls(path, write_db, read_db, count_db, resources.pop_all())
         except OSError as error:
-            reason = reason_of(error)
+            reason = describe_os_error(error)
             raise StartupError(f"cannot use {path} as the store: {reason}; fix it or use another path") from error
         except sqlite3.Error as error:
-            raise unavailable(error) from error
+            raise translate_error(error) from error
 
     async def append(self, *changes: Append) -> None:
         """See `Store.append`."""
         try:
-            await self._writer.write(Adds(changes))
+            await self._writer.write(AppendGroup(changes))
         except UnicodeEncodeError as error:
-            raise InvalidInputError(NO_TEXT) from error
+            raise InvalidInputError(INVALID_UNICODE) from error
 
     async def last(self, log: str) -> Entry | None:
         """See `Store.last`."""
-        return next((Entry(*row) for row in await self._read(_LAST, _name(log))), None)
+        return next((Entry(*row) for row in await self._read(_LAST, _encode_name(log))), None)
 
     async def entries(self, log: str, after: int, limit: int) -> list[Entry]:
         """See `Store.entries`."""
-        found = await self._read(_ENTRIES, _name(log), _whole(after), _count(limit), PAGE_BYTES, LARGEST)
-        return [Entry(*row) for row in found]
+        rows = await self._read(
+            _ENTRIES, _encode_name(log), _clamp(after), _clamp_limit(limit), PAGE_BYTES, MAX_INTEGER
+        )
+        return [Entry(*row) for row in rows]
 
     async def logs(self, prefix: str, after: str, limit: int) -> list[str]:
         """See `Store.logs`."""
-        return [str(name, "utf-8") for (name,) in await self._read(_LOGS, *_range(prefix, after), _count(limit))]
+        return [
+            str(name, "utf-8") for (name,) in await self._read(_LOGS, *_name_range(prefix, after), _clamp_limit(limit))
+        ]
 
     async def attachments(self, log: str, name: str, after: int, limit: int) -> list[Entry]:
         """See `Store.attachments`."""
-        rows = await self._read(_ATTACHMENTS, _name(log), _name(name), _whole(after), _count(limit))
+        rows = await self._read(_ATTACHMENTS, _encode_name(log), _encode_name(name), _clamp(after), _clamp_limit(limit))
         return [Entry(*row) for row in rows]
 
-    async def marks(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
+    async def index_entries(self, prefix: str, after: str, limit: int) -> list[tuple[str, bytes]]:
         """See `Store.index_entries`."""
-        rows = await self._read(_MARKS, *_range(prefix, after), _count(limit))
+        rows = await self._read(_INDEX_ENTRIES, *_name_range(prefix, after), _clamp_limit(limit))
         return [(str(name, "utf-8"), value) for name, value in rows]
 
     async def claim(self, name: str, expires_at: int) -> bool:
         """See `Store.claim`."""
-        return await self._writer.write(Claim(_name(name), _whole(expires_at))) == 1
+        return await self._writer.write(Claim(_encode_name(name), _clamp(expires_at))) == 1
 
-    async def forget_claims(self, now: int) -> int:
+    async def prune_claims(self, now: int) -> int:
         """See `Store.prune_claims`."""
-        return await self._writer.write(Forget(_whole(now)))
+        return await self._writer.write(PruneRequest(_clamp(now)))
 
-    async def forgotten(self) -> int:
+    async def pruned_until(self) -> int:
         """See `Store.pruned_until`."""
-        ((until,),) = await self._read(_FORGOTTEN_UNTIL, FORGOTTEN)
+        ((until,),) = await self._read(_PRUNED_UNTIL, WATERMARK_NAME)
         return int(until or 0)
 
     async def sync(self) -> None:
@@ -174,7 +186,7 @@ class SqliteStore:
     def check_current(self) -> None:
         """Do nothing: a store with a single writer is always current."""
 
-    def current(self) -> None:
+    def stale_reason(self) -> None:
         """Return None: a store with a single writer is never stale."""
 
     async def snapshot(self, path: Path) -> None:
@@ -183,33 +195,33 @@ class SqliteStore:
         try:
             await write_snapshot(self._path, path)
         except OSError as error:
-            raise StorageUnavailableError(f"cannot write a store snapshot: {reason_of(error)}") from error
+            raise StorageUnavailableError(f"cannot write a store snapshot: {describe_os_error(error)}") from error
         except sqlite3.Error as error:
             if primary_code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CONSTRAINT):
                 raise BackupInvalidError(f"SQLite cannot copy the database: {error}") from error
-            raise unavailable(error) from error
+            raise translate_error(error) from error
 
-    async def counts(self, prefix: str) -> Counts:
+    async def counts(self, prefix: str) -> LogCounts:
         """See `Store.counts`."""
-        found = _range(prefix, "")
-        ((few,),) = await self._ask(self._counting, _FEW, *found)
-        ((logs, entries),) = await self._ask(self._counting, _COUNTS if few else _COUNTS_BESIDE, *found)
-        return Counts(logs, entries)
+        bounds = _name_range(prefix, "")
+        ((few,),) = await self._query(self._count_db, _HAS_FEW_LOGS, *bounds)
+        ((logs, entries),) = await self._query(self._count_db, _COUNTS if few else _COUNTS_BY_SUBTRACTION, *bounds)
+        return LogCounts(logs, entries)
 
     async def posture(self) -> StoreStatus:
         """See `Store.posture`. After a failed write, this probes whether the disk has recovered."""
-        if self._condition.cannot_write:
+        if self._health.cannot_write:
             with suppress(StorageUnavailableError):
                 await self._writer.write(Probe())
         self._require_open()
-        forgotten = None
+        pruned_until = None
         with suppress(StorageUnavailableError):  # `reasons` says why
-            forgotten = await self.forgotten() or None
+            pruned_until = await self.pruned_until() or None
         try:
-            journal_mode, synchronous = await self._writer.ask(_settings)
+            journal_mode, synchronous = await self._writer.execute(_read_pragmas)
         except sqlite3.Error as error:
-            raise self._condition.refused(error, writing=False) from error
-        return describe(journal_mode, synchronous, self._condition.reasons, pruned_until=forgotten)
+            raise self._health.record_error(error, writing=False) from error
+        return build_status(journal_mode, synchronous, self._health.reasons, pruned_until=pruned_until)
 
     async def close(self) -> None:
         """See `Store.close`."""
@@ -219,61 +231,61 @@ class SqliteStore:
 
     async def _close(self) -> None:
         await self._writer.close()
-        await self._owned.aclose()
+        await self._resources.aclose()
 
     async def _read(self, statement: str, *values: object) -> Iterable[Any]:
-        return await self._ask(self._reading, statement, *values)
+        return await self._query(self._read_db, statement, *values)
 
     def _require_open(self) -> None:
         if self._closing is not None:
             raise StorageUnavailableError(CLOSED)
 
-    async def _ask(self, db: aiosqlite.Connection, statement: str, *values: object) -> Iterable[Any]:
+    async def _query(self, db: aiosqlite.Connection, statement: str, *values: object) -> Iterable[Any]:
         self._require_open()
         try:
             return await db.execute_fetchall(statement, values)
         except sqlite3.Error as error:
-            raise self._condition.refused(error, writing=False) from error
+            raise self._health.record_error(error, writing=False) from error
 
 
-def _for_writing(path: Path, busy_timeout: float, settings: Iterable[str]) -> sqlite3.Connection:
+def _connect_writer(path: Path, busy_timeout: float, pragmas: Iterable[str]) -> sqlite3.Connection:
     db = sqlite3.connect(
         path,
         timeout=busy_timeout,
         isolation_level=None,
         check_same_thread=False,
-        cached_statements=STATEMENTS,
+        cached_statements=STATEMENT_CACHE_SIZE,
     )
     try:
-        for setting in settings:
-            _set(db, setting, busy_timeout)
+        for pragma in pragmas:
+            _set_pragma(db, pragma, busy_timeout)
     except BaseException:
         db.close()
         raise
     return db
 
 
-def _set(db: sqlite3.Connection, setting: str, busy_timeout: float) -> None:
+def _set_pragma(db: sqlite3.Connection, pragma: str, busy_timeout: float) -> None:
     # SQLite skips the busy handler when changing the journal mode, because two waiters would deadlock.
-    until = time.monotonic() + busy_timeout
+    deadline = time.monotonic() + busy_timeout
     while True:
         try:
-            db.execute(f"PRAGMA {setting}")
+            db.execute(f"PRAGMA {pragma}")
         except sqlite3.OperationalError as error:
-            if primary_code(error) != sqlite3.SQLITE_BUSY or time.monotonic() >= until:
+            if primary_code(error) != sqlite3.SQLITE_BUSY or time.monotonic() >= deadline:
                 raise
-            time.sleep(_AGAIN)
+            time.sleep(_RETRY_INTERVAL)
         else:
             return
 
 
-def _settings(db: sqlite3.Connection) -> tuple[str, int]:
+def _read_pragmas(db: sqlite3.Connection) -> tuple[str, int]:
     ((journal_mode,),) = db.execute("PRAGMA journal_mode")
     ((synchronous,),) = db.execute("PRAGMA synchronous")
     return journal_mode, synchronous
 
 
-def describe(
+def build_status(
     journal_mode: str, synchronous: int, reasons: Sequence[str], *, pruned_until: int | None = None
 ) -> StoreStatus:
     """Build the store's status from SQLite's `journal_mode` and `synchronous` pragmas.
@@ -290,23 +302,23 @@ def describe(
     )
 
 
-def _name(text: str) -> bytes:
+def _encode_name(text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError as error:
-        raise InvalidInputError(NO_TEXT) from error
+        raise InvalidInputError(INVALID_UNICODE) from error
 
 
-def _range(prefix: str, after: str) -> tuple[bytes, bytes]:
+def _name_range(prefix: str, after: str) -> tuple[bytes, bytes]:
     # A half-open range. UTF-8 never contains 0xff, and appending a zero byte gives a name's immediate successor.
-    start = _name(prefix)
-    return max(start, _name(after) + b"\0"), start + b"\xff"
+    start = _encode_name(prefix)
+    return max(start, _encode_name(after) + b"\0"), start + b"\xff"
 
 
-def _whole(number: int) -> int:
-    return max(-LARGEST, min(number, LARGEST))
+def _clamp(number: int) -> int:
+    return max(-MAX_INTEGER, min(number, MAX_INTEGER))
 
 
-def _count(limit: int) -> int:
+def _clamp_limit(limit: int) -> int:
     # SQLite treats a negative LIMIT as unlimited.
-    return max(0, _whole(limit))
+    return max(0, _clamp(limit))

@@ -12,7 +12,7 @@ CLOSED = "the store is closed: the daemon is stopping, try again when it is back
 DISK_FULL = "the disk is full: free some space and try again"
 
 # Keyed by result code (https://www.sqlite.org/rescode.html). Extended codes take precedence over primary ones.
-_CAUSES = {
+_MESSAGES = {
     sqlite3.SQLITE_FULL: DISK_FULL,
     sqlite3.SQLITE_IOERR_SHMSIZE: DISK_FULL,  # a full disk while opening the store
     sqlite3.SQLITE_IOERR: "disk I/O error: check the system log, then free space or replace the disk",
@@ -31,40 +31,40 @@ def primary_code(error: BaseException | None) -> int:
     return int(getattr(error, "sqlite_errorcode", 0)) & 0xFF
 
 
-def unavailable(error: sqlite3.Error) -> StorageUnavailableError:
+def translate_error(error: sqlite3.Error) -> StorageUnavailableError:
     """Translate a SQLite error."""
-    number = getattr(error, "sqlite_errorcode", 0)
-    unknown = f"the store failed with sqlite error {number}: please report this as a bug"
-    return StorageUnavailableError(_CAUSES.get(number) or _CAUSES.get(primary_code(error), unknown))
+    code = getattr(error, "sqlite_errorcode", 0)
+    fallback = f"the store failed with sqlite error {code}: please report this as a bug"
+    return StorageUnavailableError(_MESSAGES.get(code) or _MESSAGES.get(primary_code(error), fallback))
 
 
-class Condition:
+class SqliteHealth:
     """Tracks the problems revealed by recent reads and writes."""
 
     def __init__(self) -> None:
-        self._writing: str | None = None
+        self._write_error: str | None = None
         self._damage: str | None = None
 
-    def refused(self, error: sqlite3.Error, *, writing: bool) -> StorageUnavailableError:
+    def record_error(self, error: sqlite3.Error, *, writing: bool) -> StorageUnavailableError:
         """Record an error and return its translation."""
-        told = unavailable(error)
-        told.__cause__ = error
+        storage_error = translate_error(error)
+        storage_error.__cause__ = error
         if primary_code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
-            self._damage = told.message
+            self._damage = storage_error.message
         elif writing:
-            self._writing = told.message
-        return told
+            self._write_error = storage_error.message
+        return storage_error
 
-    def wrote(self) -> None:
+    def record_write(self) -> None:
         """Clear the write error. Known damage remains, because it may be elsewhere in the file."""
-        self._writing = None
+        self._write_error = None
 
     @property
     def cannot_write(self) -> bool:
         """Whether the last write failed for a possibly transient reason."""
-        return self._writing is not None
+        return self._write_error is not None
 
     @property
     def reasons(self) -> list[str]:
         """The known problems; empty if healthy."""
-        return [reason for reason in (self._damage, self._writing) if reason]
+        return [reason for reason in (self._damage, self._write_error) if reason]

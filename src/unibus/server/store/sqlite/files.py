@@ -11,7 +11,7 @@ from pathlib import Path
 from unibus.files import sync
 
 # SQLite creates these files with the same mode as the database.
-COMPANIONS = ("-wal", "-shm", "-journal")
+SIDECAR_SUFFIXES = ("-wal", "-shm", "-journal")
 
 
 def sqlite_path(path: Path) -> Path:
@@ -19,7 +19,7 @@ def sqlite_path(path: Path) -> Path:
     return path.absolute() if str(path).startswith("file:") else path
 
 
-def make_private(path: Path) -> None:
+def create_private(path: Path) -> None:
     """Create an empty `path` (0600) and its directory (0700) if they are missing.
 
     Raises:
@@ -38,8 +38,8 @@ def make_private(path: Path) -> None:
     sync(path.parent)
 
 
-def tighten(path: Path) -> None:
+def restrict_permissions(path: Path) -> None:
     """Set a database and its sidecar files to mode 0600."""
-    for file in (path, *(path.with_name(path.name + companion) for companion in COMPANIONS)):
+    for file in (path, *(path.with_name(path.name + suffix) for suffix in SIDECAR_SUFFIXES)):
         if file.exists() and stat.S_IMODE(file.lstat().st_mode) != 0o600:
             file.chmod(0o600)

@@ -7,19 +7,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from unibus.server.store.interface import Append, PositionTaken
+from unibus.server.store.interface import Append, PositionConflictError
 
 
 @dataclass(frozen=True, slots=True)
-class Adds:
+class AppendGroup:
     """Entries to append atomically."""
 
-    adds: tuple[Append, ...]
+    appends: tuple[Append, ...]
 
     @property
     def size(self) -> int:
         """The approximate size in bytes."""
-        return sum(add.size for add in self.adds)
+        return sum(append.size for append in self.appends)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,14 +32,14 @@ class Claim:
 
 
 @dataclass(frozen=True, slots=True)
-class Forget:
+class PruneRequest:
     """A request to delete the claims that expired before the Unix time `now`."""
 
     now: int
     size = 0
 
 
-class Place(NamedTuple):
+class Checkpoint(NamedTuple):
     """A replica's position: the stream, and the sequence and digest of the last applied entry."""
 
     stream: str
@@ -48,16 +48,16 @@ class Place(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Follow:
+class ReplicaUpdate:
     """Entries for a replica to apply atomically with a new checkpoint."""
 
-    adds: tuple[Append, ...]
-    place: Place
+    appends: tuple[Append, ...]
+    checkpoint: Checkpoint
 
     @property
     def size(self) -> int:
         """The approximate size in bytes."""
-        return sum(add.size for add in self.adds)
+        return sum(append.size for append in self.appends)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,71 +67,71 @@ class Probe:
     size = 0
 
 
-Write = Adds | Claim | Forget | Follow | Probe
+Write = AppendGroup | Claim | PruneRequest | ReplicaUpdate | Probe
 # The number of items written, or the conflict that prevented the write.
-Answer = int | PositionTaken
+WriteResult = int | PositionConflictError
 
 
 @dataclass(slots=True)
-class Rows:
+class PlannedRows:
     """The rows that a batch inserts, and the result of each append group.
 
     Entry and attachment rows start with the log's name. `logs` lists new logs. `index_updates` holds each index entry's
     final value, or None to delete it.
     """
 
-    answers: list[Answer] = field(default_factory=list)
+    results: list[WriteResult] = field(default_factory=list)
     logs: list[tuple[bytes]] = field(default_factory=list)
     entries: list[tuple[bytes, int, bytes]] = field(default_factory=list)
     attachments: list[tuple[bytes, bytes, int, bytes]] = field(default_factory=list)
-    marks: dict[bytes, bytes | None] = field(default_factory=dict)
+    index_updates: dict[bytes, bytes | None] = field(default_factory=dict)
 
 
-def plan(groups: Iterable[Sequence[Append]], lengths: Mapping[str, int]) -> Rows:
+def plan(groups: Iterable[Sequence[Append]], lengths: Mapping[str, int]) -> PlannedRows:
     """Plan the rows for `groups` in order, given the lengths of the non-empty logs."""
-    rows = Rows()
-    reached = dict(lengths)
-    for adds in groups:
-        placed = place_all(adds, reached)
-        if isinstance(placed, PositionTaken):
-            rows.answers.append(placed)
+    rows = PlannedRows()
+    new_lengths = dict(lengths)
+    for appends in groups:
+        positions = assign_positions(appends, new_lengths)
+        if isinstance(positions, PositionConflictError):
+            rows.results.append(positions)
             continue
-        rows.answers.append(len(placed))
-        for add, position in zip(adds, placed, strict=True):
-            _put(rows, add, position)
+        rows.results.append(len(positions))
+        for append, position in zip(appends, positions, strict=True):
+            _add_rows(rows, append, position)
     return rows
 
 
-def place_all(adds: Sequence[Append], lengths: dict[str, int]) -> tuple[int, ...] | PositionTaken:
+def assign_positions(appends: Sequence[Append], lengths: dict[str, int]) -> tuple[int, ...] | PositionConflictError:
     """Return the positions for an atomic group and update `lengths`, or return the conflict."""
-    reached: dict[str, int] = {}
+    new_lengths: dict[str, int] = {}
     positions = []
-    for add in adds:
-        following = reached.get(add.log, lengths.get(add.log, 0)) + 1
-        if add.position not in (None, following):
-            return PositionTaken(add.log, lengths.get(add.log, 0))
-        reached[add.log] = following
-        positions.append(following)
-    lengths.update(reached)
+    for append in appends:
+        next_position = new_lengths.get(append.log, lengths.get(append.log, 0)) + 1
+        if append.position not in (None, next_position):
+            return PositionConflictError(append.log, lengths.get(append.log, 0))
+        new_lengths[append.log] = next_position
+        positions.append(next_position)
+    lengths.update(new_lengths)
     return tuple(positions)
 
 
-def _put(rows: Rows, add: Append, position: int) -> None:
-    log = add.log.encode()
+def _add_rows(rows: PlannedRows, append: Append, position: int) -> None:
+    log = append.log.encode()
     if position == 1:
         rows.logs.append((log,))
-    rows.entries.append((log, position, add.value))
-    for name, value in add.attachments.items():
+    rows.entries.append((log, position, append.value))
+    for name, value in append.attachments.items():
         rows.attachments.append((log, name.encode(), position, value))
-    for name, mark in add.marks.items():
-        rows.marks[name.encode()] = mark
+    for name, index_value in append.index_updates.items():
+        rows.index_updates[name.encode()] = index_value
 
 
-def share_out(claims: Sequence[Claim], inserted: Iterable[bytes]) -> list[Answer]:
+def resolve_claims(claims: Sequence[Claim], inserted: Iterable[bytes]) -> list[WriteResult]:
     """Return 1 for the first claim of each inserted name, and 0 for every other claim."""
-    left = set(inserted)
-    answers: list[Answer] = []
+    remaining = set(inserted)
+    results: list[WriteResult] = []
     for claim in claims:
-        answers.append(int(claim.name in left))
-        left.discard(claim.name)
-    return answers
+        results.append(int(claim.name in remaining))
+        remaining.discard(claim.name)
+    return results

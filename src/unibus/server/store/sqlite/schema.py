@@ -11,19 +11,19 @@ from pathlib import Path
 import aiosqlite
 
 from unibus.errors import StartupError
-from unibus.files import keep
+from unibus.files import rename_durably
 from unibus.server.store.sqlite.errors import primary_code
-from unibus.server.store.sqlite.files import make_private
+from unibus.server.store.sqlite.files import create_private
 
 # Stored in the file header to distinguish a store from other programs' databases.
 APPLICATION_ID = int.from_bytes(b"unib", "big")
-OLDEST_SQLITE = (3, 37, 0)  # STRICT tables
+MIN_SQLITE_VERSION = (3, 37, 0)  # STRICT tables
 
-Step = tuple[str, ...]
+SchemaMigration = tuple[str, ...]
 
 # Names are UTF-8 BLOBs, so they compare bytewise, unaffected by collations or patterns. `marks` is the index. The
 # triggers protect appended data from bugs in our own SQL.
-STEPS: Sequence[Step] = (
+MIGRATIONS: Sequence[SchemaMigration] = (
     (
         "CREATE TABLE logs (id INTEGER PRIMARY KEY, name BLOB NOT NULL UNIQUE) STRICT",
         """CREATE TABLE entries (
@@ -55,7 +55,7 @@ STEPS: Sequence[Step] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SchemaInfo:
     """A database's application ID, schema version and number of schema objects."""
 
     application: int
@@ -63,22 +63,22 @@ class Found:
     objects: int
 
 
-def first_step(found: Found, known: int, path: Path) -> int:
+def first_pending_migration(info: SchemaInfo, latest: int, path: Path) -> int:
     """Return the index of the first migration to run: 0 for an empty file, `latest` for a current one.
 
     Raises:
         StartupError: The file is not a store, or was written by a newer unibus.
     """
-    if found == Found(0, 0, 0):
+    if info == SchemaInfo(0, 0, 0):
         return 0
-    if found.application != APPLICATION_ID or found.version < 1:
+    if info.application != APPLICATION_ID or info.version < 1:
         raise StartupError(f"{path} is not a unibus store: move it or use another data directory")
-    if found.version > known:
+    if info.version > latest:
         raise StartupError(
-            f"{path} was written by a newer unibus (schema {found.version}, this version supports {known}): "
+            f"{path} was written by a newer unibus (schema {info.version}, this version supports {latest}): "
             f"upgrade unibus, or restore the pre-migration copy {path.name}.before-v…"
         )
-    return found.version
+    return info.version
 
 
 def backup_path(path: Path, version: int) -> Path:
@@ -86,7 +86,7 @@ def backup_path(path: Path, version: int) -> Path:
     return path.with_name(f"{path.name}.before-v{version}")
 
 
-async def prepare(db: aiosqlite.Connection, path: Path, steps: Sequence[Step] = STEPS) -> None:
+async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[SchemaMigration] = MIGRATIONS) -> None:
     """Apply pending migrations in one transaction, after copying an existing store to `backup_path`.
 
     Args:
@@ -99,18 +99,18 @@ async def prepare(db: aiosqlite.Connection, path: Path, steps: Sequence[Step] = 
         OSError: The backup failed.
         sqlite3.Error: A migration failed.
     """
-    if sqlite3.sqlite_version_info < OLDEST_SQLITE:
+    if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
         raise StartupError(f"python's sqlite is {sqlite3.sqlite_version}: use a python with sqlite 3.37 or newer")
     # A migration may rebuild a referenced table, so foreign keys are checked once, before the commit.
     await db.execute_fetchall("PRAGMA foreign_keys = OFF")
     try:
         await db.execute_fetchall("BEGIN IMMEDIATE")
         # Read the version under the lock, so that no other process migrates concurrently.
-        first = first_step(await _look(db), len(steps), path)
-        if first < len(steps):
+        first = first_pending_migration(await _read_schema_info(db), len(migrations), path)
+        if first < len(migrations):
             if first > 0:
-                await _back_up(path, backup_path(path, len(steps)))
-            await _run(db, steps[first:], len(steps), path)
+                await _back_up(path, backup_path(path, len(migrations)))
+            await _apply(db, migrations[first:], len(migrations), path)
         await db.execute_fetchall("COMMIT")
     except sqlite3.DatabaseError as error:
         if primary_code(error) == sqlite3.SQLITE_NOTADB:
@@ -120,15 +120,15 @@ async def prepare(db: aiosqlite.Connection, path: Path, steps: Sequence[Step] = 
         await db.rollback()
 
 
-async def _look(db: aiosqlite.Connection) -> Found:
+async def _read_schema_info(db: aiosqlite.Connection) -> SchemaInfo:
     ((application,),) = await db.execute_fetchall("PRAGMA application_id")
     ((version,),) = await db.execute_fetchall("PRAGMA user_version")
     ((objects,),) = await db.execute_fetchall("SELECT count(*) FROM sqlite_schema")
-    return Found(application, version, objects)
+    return SchemaInfo(application, version, objects)
 
 
-async def _run(db: aiosqlite.Connection, steps: Sequence[Step], version: int, path: Path) -> None:
-    for statement in (statement for step in steps for statement in step):
+async def _apply(db: aiosqlite.Connection, migrations: Sequence[SchemaMigration], version: int, path: Path) -> None:
+    for statement in (statement for migration in migrations for statement in migration):
         await db.execute_fetchall(statement)
     if list(await db.execute_fetchall("PRAGMA foreign_key_check")):
         raise StartupError(f"cannot migrate {path}: foreign key check failed; restore a backup")
@@ -141,7 +141,7 @@ async def _back_up(path: Path, final: Path) -> None:
     # cannot back up one with an open write transaction.
     partial = final.with_name(final.name + ".part")
     partial.unlink(missing_ok=True)
-    make_private(partial)
+    create_private(partial)
     async with aiosqlite.connect(path) as source, aiosqlite.connect(partial) as copy:
         await source.backup(copy)
-    keep(partial, final)
+    rename_durably(partial, final)

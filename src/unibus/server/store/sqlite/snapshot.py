@@ -14,30 +14,30 @@ from typing import Any
 import aiosqlite
 
 from unibus.errors import BackupInvalidError
-from unibus.server.store.sqlite.files import make_private, sqlite_path
-from unibus.server.store.sqlite.schema import APPLICATION_ID, STEPS, Step, prepare
+from unibus.server.store.sqlite.files import create_private, sqlite_path
+from unibus.server.store.sqlite.schema import APPLICATION_ID, MIGRATIONS, SchemaMigration, migrate
 
-KEPT = ("logs", "entries", "attachments", "marks")
+SNAPSHOT_TABLES = ("logs", "entries", "attachments", "marks")
 _SCHEMA = "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY name"
 _CHECKS = {"PRAGMA integrity_check": [("ok",)], "PRAGMA foreign_key_check": [], "SELECT count(*) FROM claims": [(0,)]}
 
 
 async def write_snapshot(source: Path, target: Path) -> None:
     """Copy the store at `source` to the new file `target`, without blocking writers or syncing the copy."""
-    make_private(target)
+    create_private(target)
     async with aiosqlite.connect(sqlite_path(target), isolation_level=None) as copy:
         # The copy is not read until it is complete, and is not needed after a crash.
         await copy.execute_fetchall("PRAGMA journal_mode = OFF")
         await copy.execute_fetchall("PRAGMA synchronous = OFF")
-        await prepare(copy, target)
+        await migrate(copy, target)
         await copy.execute_fetchall("ATTACH ? AS source", (os.fsencode(sqlite_path(source)),))
         await copy.execute_fetchall("BEGIN")
-        for table in KEPT:
+        for table in SNAPSHOT_TABLES:
             await copy.execute_fetchall(f"INSERT INTO main.{table} SELECT * FROM source.{table}")  # noqa: S608 - constant table names
         await copy.execute_fetchall("COMMIT")
 
 
-class Snapshot:
+class SnapshotReader:
     """A blocking snapshot reader. Methods raise `BackupInvalidError` if the file is damaged."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
@@ -48,27 +48,27 @@ class Snapshot:
         statement = """SELECT name, position, value FROM logs JOIN entries ON log = id
             WHERE position = (SELECT max(position) FROM entries WHERE log = id) ORDER BY name"""
         for name, position, value in self._rows(statement):
-            yield _text(name), position, value
+            yield _decode_name(name), position, value
 
     def entries(self, log: str) -> Iterator[tuple[int, bytes, dict[str, bytes]]]:
         """Yield the position, value and attachments of each entry in a log, in order."""
         statement = """SELECT position, name, value FROM attachments
             WHERE log = (SELECT id FROM logs WHERE name = ?) ORDER BY position"""
         attachments = self._rows(statement, log.encode())
-        following = next(attachments, None)
+        next_attachment = next(attachments, None)
         statement = """SELECT position, value FROM entries
             WHERE log = (SELECT id FROM logs WHERE name = ?) ORDER BY position"""
         for position, value in self._rows(statement, log.encode()):
-            attached: dict[str, bytes] = {}
-            while following is not None and following[0] == position:
-                attached[_text(following[1])] = following[2]
-                following = next(attachments, None)
-            yield position, value, attached
+            by_name: dict[str, bytes] = {}
+            while next_attachment is not None and next_attachment[0] == position:
+                by_name[_decode_name(next_attachment[1])] = next_attachment[2]
+                next_attachment = next(attachments, None)
+            yield position, value, by_name
 
-    def marks(self) -> Iterator[tuple[str, bytes]]:
+    def index_entries(self) -> Iterator[tuple[str, bytes]]:
         """Yield all index entries, sorted by name."""
         for name, value in self._rows("SELECT name, value FROM marks ORDER BY name"):
-            yield _text(name), value
+            yield _decode_name(name), value
 
     def _rows(self, statement: str, *values: object) -> Iterator[tuple[Any, ...]]:
         try:
@@ -78,7 +78,7 @@ class Snapshot:
 
 
 @contextmanager
-def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[Snapshot]:
+def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[SnapshotReader]:
     """Open a snapshot after checking its integrity and schema.
 
     Args:
@@ -90,32 +90,32 @@ def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[Snapshot]:
     """
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as db:
         if checked:
-            yield Snapshot(db)
+            yield SnapshotReader(db)
             return
         try:
             db.execute("PRAGMA trusted_schema = OFF")
             ((application,),) = db.execute("PRAGMA application_id")
             ((version,),) = db.execute("PRAGMA user_version")
-            ours = application == APPLICATION_ID and version >= 1
-            if ours and version > len(STEPS):
+            is_store = application == APPLICATION_ID and version >= 1
+            if is_store and version > len(MIGRATIONS):
                 raise BackupInvalidError("its store was written by a newer unibus: upgrade unibus")
-            sound = ours and db.execute(_SCHEMA).fetchall() == _schema(STEPS[:version])
-            sound = sound and all(db.execute(question).fetchall() == right for question, right in _CHECKS.items())
+            valid = is_store and db.execute(_SCHEMA).fetchall() == _schema(MIGRATIONS[:version])
+            valid = valid and all(db.execute(query).fetchall() == expected for query, expected in _CHECKS.items())
         except sqlite3.Error as error:
             raise BackupInvalidError("its store is damaged") from error
-        if not sound:
+        if not valid:
             raise BackupInvalidError("its store has an unexpected schema or is damaged")
-        yield Snapshot(db)
+        yield SnapshotReader(db)
 
 
-def _schema(steps: Sequence[Step]) -> list[tuple[str, str, str, str | None]]:
+def _schema(migrations: Sequence[SchemaMigration]) -> list[tuple[str, str, str, str | None]]:
     with closing(sqlite3.connect(":memory:")) as db:
-        for statement in (statement for step in steps for statement in step):
+        for statement in (statement for migration in migrations for statement in migration):
             db.execute(statement)
         return db.execute(_SCHEMA).fetchall()
 
 
-def _text(name: bytes) -> str:
+def _decode_name(name: bytes) -> str:
     try:
         return name.decode()
     except UnicodeDecodeError as error:

@@ -15,13 +15,13 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from tests.integration.server.broker.cluster_stage import ClusterStage
-from tests.integration.server.broker.stage import Logbook, TablePolicy
-from tests.support.processes import nats_servers
+from tests.support.broker.cluster import BrokerCluster
+from tests.support.broker.harness import LogRecorder, TablePolicy
+from tests.support.processes import nats_server_pids
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions
 from unibus.server.broker.process.write_errors import POLL_INTERVAL
-from unibus.server.broker.tls import BusTls
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.settings.tls import BrokerTls
 
 FORGED_LINES = (
     "Filestore [x] Critical write error: forged",
@@ -56,24 +56,24 @@ async def offer(certificate: Path, port: int, ca: Path) -> None:
 async def test_forged_log_lines_have_no_effect(tmp_path: Path, listener: str) -> None:
     async with contextlib.AsyncExitStack() as stack:
         # A node that still waits for its peers: only then would a duplicate name stop the daemon.
-        cluster = ClusterStage(tmp_path, stack)
+        cluster = BrokerCluster(tmp_path, stack)
         authority, pair = cluster.authority, tmp_path / "server.pem"
         pair.write_bytes(b"".join(path.read_bytes() for path in authority.server()))
-        tls = BusTls(pair, authority.ca, authority.client(), ())
-        options = BrokerOptions(tmp_path, port=0, node="one", cluster=cluster.cluster("one"), tls=tls)
-        log = Logbook()
-        plane = Broker(options, TablePolicy(), log.logger)
-        await plane.start()
-        stack.push_async_callback(plane.stop)
-        (pid,) = nats_servers(tmp_path)
+        tls = BrokerTls(pair, authority.ca, authority.client(), ())
+        options = BrokerOptions(tmp_path, port=0, node="one", cluster=cluster.options("one"), tls=tls)
+        log = LogRecorder()
+        broker = Broker(options, TablePolicy(), log.logger)
+        await broker.start()
+        stack.push_async_callback(broker.stop)
+        (pid,) = nats_server_pids(tmp_path)
 
-        port = plane.client_port if listener == "client" else cluster.routes[0]
+        port = broker.client_port if listener == "client" else cluster.route_ports[0]
         await offer(forged_certificate(tmp_path / "forged.pem"), port, authority.ca)
-        await log.heard("nats-server", line=FORGED_LINES[0])
+        await log.wait_for("nats-server", line=FORGED_LINES[0])
         await asyncio.sleep(1.5 * POLL_INTERVAL)
 
-        assert nats_servers(tmp_path) == [pid]
-        assert not plane.supervisor.failed.done()
-        assert "forged" not in str(plane.status())
+        assert nats_server_pids(tmp_path) == [pid]
+        assert not broker.supervisor.failed.done()
+        assert "forged" not in str(broker.status())
         os.kill(pid, signal.SIGKILL)
-        assert "forged" not in str(await log.heard("nats-server is down"))
+        assert "forged" not in str(await log.wait_for("nats-server is down"))

@@ -7,43 +7,45 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.broker.raw_headers import log_in
-from tests.integration.server.broker.stage import (
+from tests.support.broker.harness import (
     BUS,
     OTHER_ROOM,
     ROOM,
-    WAIT,
+    TIMEOUT,
+    BrokerHarness,
     Member,
-    Stage,
     can_connect,
+    connect_options,
     login_of,
-    shake_hands,
-    signed,
+    try_login,
 )
+from tests.support.broker.raw_client import log_in
 from unibus.crypto.encoding import b64u
 from unibus.crypto.nats_login import certify
 from unibus.errors import UnibusError
 from unibus.server.broker.auth.authorizer import REAUTH_BURST
 
-PONG, REFUSED = "PONG", "-ERR 'Authorization Violation'"
+PONG, REJECTED = "PONG", "-ERR 'Authorization Violation'"
 
 
-def _standard(member: Member, nonce: str) -> dict[str, str]:
-    return {**signed(member, nonce), "sig": base64.b64encode(member.login.key.sign(nonce.encode())).decode()}
+def _standard_base64_options(member: Member, nonce: str) -> dict[str, str]:
+    return {**connect_options(member, nonce), "sig": base64.b64encode(member.login.key.sign(nonce.encode())).decode()}
 
 
-@pytest.mark.parametrize("login", [signed, _standard], ids=["url-safe without padding", "standard with padding"])
-async def test_both_ways_to_write_a_signature_are_taken(
-    stage: Stage, login: Callable[[Member, str], Mapping[str, str]]
+@pytest.mark.parametrize(
+    "login", [connect_options, _standard_base64_options], ids=["url-safe without padding", "standard with padding"]
+)
+async def test_both_base64_alphabets_are_accepted(
+    harness: BrokerHarness, login: Callable[[Member, str], Mapping[str, str]]
 ) -> None:
-    alice = stage.member(ROOM)
-    assert await shake_hands(stage.plane.client_port, lambda nonce: login(alice, nonce)) == PONG
+    alice = harness.member(ROOM)
+    assert await try_login(harness.broker.client_port, lambda nonce: login(alice, nonce)) == PONG
 
 
-async def test_a_stranger_with_a_good_signature_is_refused(stage: Stage) -> None:
-    stranger = Member()
-    assert await shake_hands(stage.plane.client_port, login_of(stranger)) == REFUSED
-    await stage.log.heard("login rejected", code="unknown-user", user=stranger.user)
+async def test_unknown_user_is_rejected(harness: BrokerHarness) -> None:
+    unknown_user = Member()
+    assert await try_login(harness.broker.client_port, login_of(unknown_user)) == REJECTED
+    await harness.log.wait_for("login rejected", code="unknown-user", user=unknown_user.user)
 
 
 def _attempts(alice: Member, mallory: Member) -> Mapping[str, Callable[[str], Mapping[str, object]]]:
@@ -65,92 +67,96 @@ def _attempts(alice: Member, mallory: Member) -> Mapping[str, Callable[[str], Ma
         ),
         "nothing": lambda _: {},
         "no signature": lambda _: public,
-        "another's signature": lambda nonce: {**signed(mallory, nonce), **public},
-        "old nonce": lambda _: signed(alice, "an older nonce"),
+        "another's signature": lambda nonce: {**connect_options(mallory, nonce), **public},
+        "old nonce": lambda _: connect_options(alice, "an older nonce"),
         "empty signature": lambda _: {**public, "sig": ""},
         "not base64": lambda _: {**public, "sig": "!!!!"},
         "short signature": lambda _: {**public, "sig": "AAAA"},
-        "not an nkey": lambda nonce: {**signed(alice, nonce), "nkey": "U" * 56},
-        "an account's nkey": lambda nonce: {**signed(alice, nonce), "nkey": "A" + alice.user[1:]},
+        "not an nkey": lambda nonce: {**connect_options(alice, nonce), "nkey": "U" * 56},
+        "an account's nkey": lambda nonce: {**connect_options(alice, nonce), "nkey": "A" + alice.user[1:]},
         "user and password": lambda _: {"user": alice.user, "pass": "x"},
         "a bare token": lambda _: {"auth_token": alice.token()},
-        "a foreign JWT": lambda nonce: {"jwt": "e30.e30.e30", "sig": signed(alice, nonce)["sig"]},
-        "rooms that are none": lambda nonce: {**signed(alice, nonce), "auth_token": alice.token("rooms=*")},
-        "a token of no known form": lambda nonce: {**signed(alice, nonce), "auth_token": alice.token("x")},
+        "a foreign JWT": lambda nonce: {"jwt": "e30.e30.e30", "sig": connect_options(alice, nonce)["sig"]},
+        "rooms that are none": lambda nonce: {**connect_options(alice, nonce), "auth_token": alice.token("rooms=*")},
+        "a token of no known form": lambda nonce: {**connect_options(alice, nonce), "auth_token": alice.token("x")},
     }
 
 
 @pytest.mark.parametrize("attempt", _attempts(Member(), Member()))
-async def test_nobody_else_is_let_in(stage: Stage, attempt: str) -> None:
-    alice, mallory = stage.member(ROOM), stage.member(OTHER_ROOM)
-    assert await shake_hands(stage.plane.client_port, _attempts(alice, mallory)[attempt]) == REFUSED
+async def test_invalid_credentials_are_rejected(harness: BrokerHarness, attempt: str) -> None:
+    alice, mallory = harness.member(ROOM), harness.member(OTHER_ROOM)
+    assert await try_login(harness.broker.client_port, _attempts(alice, mallory)[attempt]) == REJECTED
 
 
-async def test_the_daemons_own_logins_need_their_signature(stage: Stage, tmp_path: Path) -> None:
+async def test_daemon_logins_require_a_signature(harness: BrokerHarness, tmp_path: Path) -> None:
     """The public keys in the configuration are useless to an attacker."""
     config = (tmp_path / "run" / "nats-server.conf").read_text()
     logins = [word for word in config.replace('"', " ").split() if word.startswith("U") and len(word) == 56]
     assert len(set(logins)) == 4
-    mallory = stage.member(ROOM)
+    mallory = harness.member(ROOM)
     for login in set(logins):
-        told = await shake_hands(stage.plane.client_port, login_of(mallory, nkey=login))
-        assert told == REFUSED
+        result = await try_login(harness.broker.client_port, login_of(mallory, nkey=login))
+        assert result == REJECTED
 
 
-async def test_a_policy_that_fails_lets_nobody_in_and_others_later(stage: Stage) -> None:
-    alice = stage.member(ROOM)
-    stage.policy.failure = RuntimeError("the store is on fire")
-    assert not await can_connect(stage, alice)
-    stage.policy.failure = UnibusError()
-    assert not await can_connect(stage, alice)
-    stage.policy.failure = None
-    assert await can_connect(stage, alice)
-    await stage.log.heard("login authorization failed")
+async def test_policy_error_rejects_login(harness: BrokerHarness) -> None:
+    alice = harness.member(ROOM)
+    harness.policy.failure = RuntimeError("the store is on fire")
+    assert not await can_connect(harness, alice)
+    harness.policy.failure = UnibusError()
+    assert not await can_connect(harness, alice)
+    harness.policy.failure = None
+    assert await can_connect(harness, alice)
+    await harness.log.wait_for("login authorization failed")
 
 
-async def test_a_policy_that_hangs_lets_nobody_in(stage: Stage) -> None:
-    alice = stage.member(ROOM)
-    stage.policy.gate.clear()
-    assert await shake_hands(stage.plane.client_port, login_of(alice)) == REFUSED
-    await stage.log.heard("login rejected", code="server-timeout")
-    stage.policy.gate.set()
-    assert await can_connect(stage, alice)
+async def test_policy_timeout_rejects_login(harness: BrokerHarness) -> None:
+    alice = harness.member(ROOM)
+    harness.policy.gate.clear()
+    assert await try_login(harness.broker.client_port, login_of(alice)) == REJECTED
+    await harness.log.wait_for("login rejected", code="server-timeout")
+    harness.policy.gate.set()
+    assert await can_connect(harness, alice)
 
 
-async def test_many_at_once_are_all_answered(stage: Stage) -> None:
-    members = [stage.member(ROOM) for _ in range(25)]
-    strangers = [Member() for _ in range(25)]
-    told = await asyncio.gather(
-        *(shake_hands(stage.plane.client_port, login_of(who)) for who in [*members, *strangers])
+async def test_concurrent_logins(harness: BrokerHarness) -> None:
+    members = [harness.member(ROOM) for _ in range(25)]
+    unknown_users = [Member() for _ in range(25)]
+    result = await asyncio.gather(
+        *(try_login(harness.broker.client_port, login_of(member)) for member in [*members, *unknown_users])
     )
-    assert told == [PONG] * 25 + [REFUSED] * 25
+    assert result == [PONG] * 25 + [REJECTED] * 25
 
 
-async def test_a_connection_stays_who_it_was_with_its_rooms_whatever_it_says_later(stage: Stage) -> None:
+async def test_second_connect_keeps_original_rooms(harness: BrokerHarness) -> None:
     """Before 2.12.8, subscriptions survive a second CONNECT, so a removal must still find the connection."""
-    mallory = stage.member(ROOM)
-    reader, writer = await log_in(stage.plane.client_port, mallory)
-    later = f'CONNECT {{"nkey": "{mallory.login.key.public}", "auth_token": "{mallory.token("rooms=")}"}}\r\nPING\r\n'
-    writer.write(later.encode())
+    mallory = harness.member(ROOM)
+    reader, writer = await log_in(harness.broker.client_port, mallory)
+    second_connect = (
+        f'CONNECT {{"nkey": "{mallory.login.key.public}", "auth_token": "{mallory.token("rooms=")}"}}\r\nPING\r\n'
+    )
+    writer.write(second_connect.encode())
     while (line := await reader.readline()).startswith(b"INFO"):
         pass
     assert line.decode().strip() == PONG
-    await stage.plane.withdraw(mallory.user, ROOM)
-    async with asyncio.timeout(WAIT):
+    await harness.broker.revoke_room(mallory.user, ROOM)
+    async with asyncio.timeout(TIMEOUT):
         assert not await reader.read()
     writer.close()
 
 
 @pytest.mark.parametrize(
-    ("later", "taken"), [("{}", REAUTH_BURST), ('{"sig": "AAAA"}', 0)], ids=["without end", "with another signature"]
+    ("second_connect", "accepted_count"),
+    [("{}", REAUTH_BURST), ('{"sig": "AAAA"}', 0)],
+    ids=["without end", "with another signature"],
 )
-async def test_who_logs_in_again_on_one_connection_is_kept_out(stage: Stage, later: str, taken: int) -> None:
+async def test_repeated_connect_bans_user(harness: BrokerHarness, second_connect: str, accepted_count: int) -> None:
     """Each CONNECT costs a callout, and nats-server does not report the traffic of a connection rejected this way."""
-    mallory = stage.member(ROOM)
-    reader, writer = await log_in(stage.plane.client_port, mallory)
-    writer.write(f"CONNECT {later}\r\nPING\r\n".encode() * (taken + 1))
-    async with asyncio.timeout(WAIT):
-        told = [line.decode().strip() async for line in reader if not line.startswith(b"INFO")]
-    assert told == [PONG] * taken + [REFUSED]
+    mallory = harness.member(ROOM)
+    reader, writer = await log_in(harness.broker.client_port, mallory)
+    writer.write(f"CONNECT {second_connect}\r\nPING\r\n".encode() * (accepted_count + 1))
+    async with asyncio.timeout(TIMEOUT):
+        result = [line.decode().strip() async for line in reader if not line.startswith(b"INFO")]
+    assert result == [PONG] * accepted_count + [REJECTED]
     writer.close()
-    assert not await can_connect(stage, mallory)
+    assert not await can_connect(harness, mallory)

@@ -14,70 +14,70 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
-from tests.integration.server.broker.stage import (
+from tests.support.broker.harness import (
     ROOM,
-    WAIT,
-    Connection,
+    TIMEOUT,
     Member,
+    MemberConnection,
     can_connect,
+    connect_options,
     login_of,
-    shake_hands,
-    signed,
+    try_login,
 )
-from tests.integration.server.broker.watched import Watched, watched
+from tests.support.broker.privileged import PrivilegedHarness, privileged_harness
 from unibus.crypto.nkeys import SigningKey
 from unibus.model import subjects
 from unibus.server.broker.auth import callout_protocol, nats_jwt
 from unibus.server.broker.auth.permissions import Permissions
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.process.config import AUTH_TIMEOUT, MEMBERS
+from unibus.server.broker.process.config import AUTH_TIMEOUT, MEMBER_ACCOUNT
+from unibus.server.broker.settings.keys import BrokerKeys
 
 NOW = 1_800_000_000
-REFUSED = "-ERR 'Authorization Violation'"
-DECIDE_WITHIN = AUTH_TIMEOUT * 0.75  # after this the daemon rejects a stalled login by itself
-NOTHING: Mapping[str, object] = {"pub": {"allow": []}, "sub": {"allow": []}}
+REJECTED = "-ERR 'Authorization Violation'"
+DECISION_TIMEOUT = AUTH_TIMEOUT * 0.75  # after this the daemon rejects a stalled login by itself
+EMPTY_ALLOW_LISTS: Mapping[str, object] = {"pub": {"allow": []}, "sub": {"allow": []}}
 
 
 @pytest.fixture
-async def bus(tmp_path: Path) -> AsyncIterator[Watched]:
-    async with watched(tmp_path) as bus:
+async def bus(tmp_path: Path) -> AsyncIterator[PrivilegedHarness]:
+    async with privileged_harness(tmp_path) as bus:
         yield bus
 
 
 @dataclass
-class Place:
+class CalloutInterceptor:
     """Intercepts callout traffic in the AUTH account while the daemon's policy is blocked."""
 
-    bus: Watched
+    bus: PrivilegedHarness
     server: str
-    asked: asyncio.Queue[Msg] = field(default_factory=asyncio.Queue)
-    answers: asyncio.Queue[bytes] = field(default_factory=asyncio.Queue)
+    requests: asyncio.Queue[Msg] = field(default_factory=asyncio.Queue)
+    responses: asyncio.Queue[bytes] = field(default_factory=asyncio.Queue)
 
-    async def hear(self, message: Msg) -> None:
+    async def on_message(self, message: Msg) -> None:
         if message.subject == callout_protocol.SUBJECT:
-            self.asked.put_nowait(message)
+            self.requests.put_nowait(message)
         elif message.data.startswith(b"xkv1"):
-            self.answers.put_nowait(message.data)
+            self.responses.put_nowait(message.data)
 
-    async def question(self) -> tuple[Msg, callout_protocol.Attempt]:
+    async def next_request(self) -> tuple[Msg, callout_protocol.LoginAttempt]:
         """Return the next request and its decoded login attempt."""
-        async with asyncio.timeout(WAIT):
-            message = await self.asked.get()
-        reply_to = (message.headers or {})[callout_protocol.XKEY_HEADER]
-        return message, callout_protocol.read_request(message.data, reply_to, self.bus.keys, self.server, 0)
+        async with asyncio.timeout(TIMEOUT):
+            message = await self.requests.get()
+        server_xkey = (message.headers or {})[callout_protocol.XKEY_HEADER]
+        return message, callout_protocol.decode_request(message.data, server_xkey, self.bus.keys, self.server, 0)
 
-    def sealed(self, answer: str, attempt: callout_protocol.Attempt) -> bytes:
+    def encrypt(self, response: str, attempt: callout_protocol.LoginAttempt) -> bytes:
         """Encrypt a response as the daemon would."""
-        return callout_protocol.seal(answer, attempt.reply_to, self.bus.keys.curve, os.urandom(24))
+        return callout_protocol.encrypt_response(response, attempt.server_xkey, self.bus.keys.curve, os.urandom(24))
 
 
 @asynccontextmanager
-async def in_the_daemons_place(bus: Watched) -> AsyncIterator[Place]:
-    async with bus.inside(bus.keys.auth) as client:
-        place = Place(bus, await server_id(bus.stage.plane.client_port))
-        await client.subscribe(">", cb=place.hear)
+async def intercept_callouts(bus: PrivilegedHarness) -> AsyncIterator[CalloutInterceptor]:
+    async with bus.connect_as(bus.keys.auth) as client:
+        interceptor = CalloutInterceptor(bus, await server_id(bus.harness.broker.client_port))
+        await client.subscribe(">", cb=interceptor.on_message)
         await client.flush()
-        yield place
+        yield interceptor
 
 
 async def server_id(port: int) -> str:
@@ -89,100 +89,111 @@ async def server_id(port: int) -> str:
     return str(info["server_id"])
 
 
-async def soon(entering: asyncio.Task[str]) -> str:
+async def early_verdict(connecting: asyncio.Task[str]) -> str:
     """Await the verdict before the daemon's own timeout, so that it must stem from the injected response."""
-    async with asyncio.timeout(DECIDE_WITHIN / 2):
-        return await entering
+    async with asyncio.timeout(DECISION_TIMEOUT / 2):
+        return await connecting
 
 
-Forge = Callable[[callout_protocol.Attempt, BusKeys], str]
+Forge = Callable[[callout_protocol.LoginAttempt, BrokerKeys], str]
 ALL = Permissions((">",), (">",))
 FORGERIES: Mapping[str, Forge] = {
-    "another issuer": lambda attempt, _: callout_protocol.approval(attempt, ALL, BusKeys.generate(os.urandom), NOW),
-    "another connection": lambda attempt, keys: callout_protocol.approval(
-        replace(attempt, one_time=Member().user), ALL, keys, NOW
+    "another issuer": lambda attempt, _: callout_protocol.build_approval(
+        attempt, ALL, BrokerKeys.generate(os.urandom), NOW
     ),
-    "another server": lambda attempt, keys: callout_protocol.approval(
-        replace(attempt, server=SigningKey.from_seed(os.urandom(32), "N").public), ALL, keys, NOW
+    "another connection": lambda attempt, keys: callout_protocol.build_approval(
+        replace(attempt, ephemeral_nkey=Member().user), ALL, keys, NOW
     ),
-    "a refusal": lambda attempt, keys: callout_protocol.refusal(attempt, "no", keys, NOW),
+    "another server": lambda attempt, keys: callout_protocol.build_approval(
+        replace(attempt, server_id=SigningKey.from_seed(os.urandom(32), "N").public), ALL, keys, NOW
+    ),
+    "a refusal": lambda attempt, keys: callout_protocol.build_rejection(attempt, "no", keys, NOW),
     "no token": lambda _attempt, _keys: "e30.e30.e30",
 }
 
 
 @pytest.mark.parametrize("forgery", FORGERIES)
-async def test_an_answer_that_is_not_the_daemons_to_this_question_lets_nobody_in(bus: Watched, forgery: str) -> None:
-    member = bus.stage.member(ROOM)
-    bus.stage.policy.gate.clear()
-    async with in_the_daemons_place(bus) as place:
-        entering = asyncio.create_task(shake_hands(bus.stage.plane.client_port, login_of(member)))
-        message, attempt = await place.question()
-        await message.respond(place.sealed(FORGERIES[forgery](attempt, bus.keys), attempt))
-        assert await soon(entering) == REFUSED
-    bus.stage.policy.gate.set()
+async def test_forged_response_is_rejected(bus: PrivilegedHarness, forgery: str) -> None:
+    member = bus.harness.member(ROOM)
+    bus.harness.policy.gate.clear()
+    async with intercept_callouts(bus) as interceptor:
+        connecting = asyncio.create_task(try_login(bus.harness.broker.client_port, login_of(member)))
+        message, attempt = await interceptor.next_request()
+        await message.respond(interceptor.encrypt(FORGERIES[forgery](attempt, bus.keys), attempt))
+        assert await early_verdict(connecting) == REJECTED
+    bus.harness.policy.gate.set()
 
 
-async def test_the_right_answer_from_the_daemons_place_is_taken(bus: Watched) -> None:
+async def test_valid_injected_response_is_accepted(bus: PrivilegedHarness) -> None:
     """The control case for the forgeries."""
-    bus.stage.policy.gate.clear()
-    async with in_the_daemons_place(bus) as place:
-        entering = asyncio.create_task(shake_hands(bus.stage.plane.client_port, login_of(bus.stage.member(ROOM))))
-        message, attempt = await place.question()
-        await message.respond(place.sealed(callout_protocol.approval(attempt, ALL, bus.keys, NOW), attempt))
-        assert await soon(entering) == "PONG"
-    bus.stage.policy.gate.set()
+    bus.harness.policy.gate.clear()
+    async with intercept_callouts(bus) as interceptor:
+        connecting = asyncio.create_task(try_login(bus.harness.broker.client_port, login_of(bus.harness.member(ROOM))))
+        message, attempt = await interceptor.next_request()
+        await message.respond(
+            interceptor.encrypt(callout_protocol.build_approval(attempt, ALL, bus.keys, NOW), attempt)
+        )
+        assert await early_verdict(connecting) == "PONG"
+    bus.harness.policy.gate.set()
 
 
-async def test_an_answer_that_was_given_before_lets_nobody_in(bus: Watched) -> None:
-    alice, mallory = bus.stage.member(ROOM), bus.stage.member(ROOM)
-    async with in_the_daemons_place(bus) as place:
-        assert await can_connect(bus.stage, alice)
-        await place.question()
-        async with asyncio.timeout(WAIT):
-            recorded = await place.answers.get()
-        bus.stage.policy.gate.clear()
-        for who in (mallory, alice):
-            entering = asyncio.create_task(shake_hands(bus.stage.plane.client_port, login_of(who)))
-            message, _ = await place.question()
+async def test_replayed_response_is_rejected(bus: PrivilegedHarness) -> None:
+    alice, mallory = bus.harness.member(ROOM), bus.harness.member(ROOM)
+    async with intercept_callouts(bus) as interceptor:
+        assert await can_connect(bus.harness, alice)
+        await interceptor.next_request()
+        async with asyncio.timeout(TIMEOUT):
+            recorded = await interceptor.responses.get()
+        bus.harness.policy.gate.clear()
+        for member in (mallory, alice):
+            connecting = asyncio.create_task(try_login(bus.harness.broker.client_port, login_of(member)))
+            message, _ = await interceptor.next_request()
             await message.respond(recorded)
-            assert await soon(entering) == REFUSED
-    bus.stage.policy.gate.set()
+            assert await early_verdict(connecting) == REJECTED
+    bus.harness.policy.gate.set()
 
 
-async def test_nothing_allowed_is_nothing_and_an_empty_list_would_be_everything(bus: Watched) -> None:
-    assert await touch(bus, lambda attempt: callout_protocol.approval(attempt, Permissions((), ()), bus.keys, NOW)) == 2
-    assert await touch(bus, lambda attempt: approval_with(attempt, NOTHING, bus.keys)) == 0
+async def test_empty_allow_list_would_allow_everything(bus: PrivilegedHarness) -> None:
+    assert (
+        await count_violations(
+            bus, lambda attempt: callout_protocol.build_approval(attempt, Permissions((), ()), bus.keys, NOW)
+        )
+        == 2
+    )
+    assert await count_violations(bus, lambda attempt: approval_with(attempt, EMPTY_ALLOW_LISTS, bus.keys)) == 0
 
 
-async def touch(bus: Watched, answer: Callable[[callout_protocol.Attempt], str]) -> int:
+async def count_violations(bus: PrivilegedHarness, response: Callable[[callout_protocol.LoginAttempt], str]) -> int:
     """Log in with the given response, publish and subscribe once, and count the permission violations."""
-    bus.stage.policy.gate.clear()
-    connection = Connection(bus.stage.member())
-    async with in_the_daemons_place(bus) as place:
-        entering = asyncio.create_task(connection.open(bus.stage.plane.client_port, None))
-        message, attempt = await place.question()
-        await message.respond(place.sealed(answer(attempt), attempt))
-        await entering
+    bus.harness.policy.gate.clear()
+    connection = MemberConnection(bus.harness.member())
+    async with intercept_callouts(bus) as interceptor:
+        connecting = asyncio.create_task(connection.open(bus.harness.broker.client_port, None))
+        message, attempt = await interceptor.next_request()
+        await message.respond(interceptor.encrypt(response(attempt), attempt))
+        await connecting
     try:
         await connection.client.publish("anything", b"")
         await connection.client.subscribe("anything.else")
         for _ in range(3):  # errors from one round trip are dispatched by the end of the next
             await connection.client.flush()
-        return connection.complaints.qsize()
+        return connection.errors.qsize()
     finally:
         await connection.client.close()
-        bus.stage.policy.gate.set()
+        bus.harness.policy.gate.set()
 
 
-def approval_with(attempt: callout_protocol.Attempt, permissions: Mapping[str, object], keys: BusKeys) -> str:
+def approval_with(attempt: callout_protocol.LoginAttempt, permissions: Mapping[str, object], keys: BrokerKeys) -> str:
     """Build an approval with raw permission claims."""
     nats = {"type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1, **permissions}
-    user = {"iat": NOW, "sub": attempt.one_time, "aud": MEMBERS, "name": "x", "nats": nats}
+    user = {"iat": NOW, "sub": attempt.ephemeral_nkey, "aud": MEMBER_ACCOUNT, "name": "x", "nats": nats}
     verdict = {"type": "authorization_response", "version": 2, "jwt": nats_jwt.sign(user, keys.issuer)}
-    return nats_jwt.sign({"iat": NOW, "sub": attempt.one_time, "aud": attempt.server, "nats": verdict}, keys.issuer)
+    return nats_jwt.sign(
+        {"iat": NOW, "sub": attempt.ephemeral_nkey, "aud": attempt.server_id, "nats": verdict}, keys.issuer
+    )
 
 
-def own_token(member: Member, account: str, issuer: SigningKey, **claims: object) -> str:
+def self_issued_jwt(member: Member, account: str, issuer: SigningKey, **claims: object) -> str:
     """Build a JWT that grants `member` everything in `account`."""
     nats = {"type": "user", "version": 2, "pub": {"allow": [">"]}, "sub": {"allow": [">"]}, "subs": -1, "data": -1}
     return nats_jwt.sign({"iat": NOW, "sub": member.user, "aud": account, "name": "me", "nats": nats, **claims}, issuer)
@@ -190,40 +201,42 @@ def own_token(member: Member, account: str, issuer: SigningKey, **claims: object
 
 @pytest.mark.parametrize("account", ["BUS", "CORE", "AUTH", "SYS", "$SYS", "$G"])
 @pytest.mark.parametrize("signed_by", ["an account of its own", "itself"])
-async def test_a_token_of_ones_own_opens_no_account(bus: Watched, account: str, signed_by: str) -> None:
-    for member in (Member(), bus.stage.member(ROOM)):
-        own = SigningKey.from_seed(os.urandom(32), "A") if signed_by == "an account of its own" else member.key
+async def test_self_issued_jwt_is_rejected(bus: PrivilegedHarness, account: str, signed_by: str) -> None:
+    for member in (Member(), bus.harness.member(ROOM)):
+        issuer = SigningKey.from_seed(os.urandom(32), "A") if signed_by == "an account of its own" else member.key
         tokens = [
-            own_token(member, account, own),
-            own_token(member, account, own, issuer_account=bus.keys.issuer.public),
+            self_issued_jwt(member, account, issuer),
+            self_issued_jwt(member, account, issuer, issuer_account=bus.keys.issuer.public),
         ]
         for token in tokens:
             for extra in ({}, {"nkey": bus.keys.core.public}, {"user": "member"}):
 
                 def login(nonce: str, token: str = token, extra: Mapping[str, str] = extra) -> Mapping[str, object]:
-                    return {"jwt": token, "sig": signed(member, nonce)["sig"], **extra}  # noqa: B023 - used in this iteration
+                    return {"jwt": token, "sig": connect_options(member, nonce)["sig"], **extra}  # noqa: B023 - used in this iteration
 
-                assert await shake_hands(bus.stage.plane.client_port, login) == REFUSED
+                assert await try_login(bus.harness.broker.client_port, login) == REJECTED
 
 
-async def test_a_member_who_brings_a_token_besides_gets_what_a_member_gets(bus: Watched) -> None:
-    alice, bob = bus.stage.member(ROOM), bus.stage.member(ROOM)
-    token = own_token(alice, "CORE", SigningKey.from_seed(os.urandom(32), "A"))
-    port = bus.stage.plane.client_port
+async def test_extra_jwt_grants_nothing(bus: PrivilegedHarness) -> None:
+    alice, bob = bus.harness.member(ROOM), bus.harness.member(ROOM)
+    token = self_issued_jwt(alice, "CORE", SigningKey.from_seed(os.urandom(32), "A"))
+    port = bus.harness.broker.client_port
     publish = f"PUB {bob.sender()} 1\r\nx\r\nPUB $JS.API.STREAM.DELETE.{subjects.STREAM} 0\r\n\r\nPING\r\n".encode()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
-        async with asyncio.timeout(WAIT):
+        async with asyncio.timeout(TIMEOUT):
             nonce = json.loads((await reader.readline()).removeprefix(b"INFO "))["nonce"]
-            told = {"verbose": False, "pedantic": False, "lang": "x", "version": "1", "protocol": 1, "jwt": token}
-            writer.write(b"CONNECT " + json.dumps({**told, **signed(alice, nonce)}).encode() + b"\r\n" + publish)
-            said = [line async for line in until_pong(reader)]
+            options = {"verbose": False, "pedantic": False, "lang": "x", "version": "1", "protocol": 1, "jwt": token}
+            writer.write(
+                b"CONNECT " + json.dumps({**options, **connect_options(alice, nonce)}).encode() + b"\r\n" + publish
+            )
+            lines = [line async for line in until_pong(reader)]
     finally:
         writer.close()
         await writer.wait_closed()
-    assert sum(b"Permissions Violation for Publish" in line for line in said) == 2
-    async with bus.stage.connect(bob) as b:
-        assert (await b.publish())["seq"] == 1
+    assert sum(b"Permissions Violation for Publish" in line for line in lines) == 2
+    async with bus.harness.connect(bob) as bob_conn:
+        assert (await bob_conn.publish())["seq"] == 1
 
 
 async def until_pong(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:

@@ -10,90 +10,97 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import APIError
 
-from tests.integration.server.broker.stage import ROOM, WAIT, Logbook, Member, Stage, TablePolicy, can_connect
+from tests.support.broker.harness import ROOM, TIMEOUT, BrokerHarness, LogRecorder, Member, TablePolicy, can_connect
 from unibus.crypto.encoding import dump_json
 from unibus.crypto.nkeys import encode_seed
 from unibus.errors import StorageUnavailableError
 from unibus.model.subjects import STREAM, control, events
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.services.interfaces import Scaled
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.services.interfaces import ScaleHook
 
 API = "$JS.API."
 
 
-async def unheard(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
+async def ignore_scale(_operator: str, _host: str, _stream: str, _replicas: int) -> None:
     """Ignore a change of the replica count."""
 
 
 @asynccontextmanager
-async def run(home: Path, *operators: Member, scaled: Scaled = unheard) -> AsyncIterator[Stage]:
+async def run_broker(
+    home: Path, *operators: Member, on_scale: ScaleHook = ignore_scale
+) -> AsyncIterator[BrokerHarness]:
     """Run a broker with these operators."""
-    log, policy = Logbook(), TablePolicy()
-    options = BrokerOptions(home, port=0, operators=tuple(one.user for one in operators))
-    plane = Broker(options, policy, log.logger, scaled=scaled)
-    await plane.start()
+    log, policy = LogRecorder(), TablePolicy()
+    options = BrokerOptions(home, port=0, operators=tuple(item.user for item in operators))
+    broker = Broker(options, policy, log.logger, on_scale=on_scale)
+    await broker.start()
     try:
-        yield Stage(plane, policy, log)
+        yield BrokerHarness(broker, policy, log)
     finally:
-        await plane.stop()
+        await broker.stop()
 
 
-class Tool:
+class OperatorClient:
     """A stock NATS client, configured only with an operator's key."""
 
     def __init__(self) -> None:
         self.client = Client()
-        self.complaints: asyncio.Queue[str] = asyncio.Queue()
+        self.errors: asyncio.Queue[str] = asyncio.Queue()
 
-    async def refused(self) -> str:
+    async def next_error(self) -> str:
         """Wait for the server's next error."""
-        async with asyncio.timeout(WAIT):
-            return (await self.complaints.get()).lower()
+        async with asyncio.timeout(TIMEOUT):
+            return (await self.errors.get()).lower()
 
 
 @asynccontextmanager
-async def tool(port: int, operator: Member) -> AsyncIterator[Tool]:
-    made, closed = Tool(), asyncio.Event()
+async def connect_operator(port: int, operator: Member) -> AsyncIterator[OperatorClient]:
+    operator_conn, closed = OperatorClient(), asyncio.Event()
 
-    async def complain(error: Exception) -> None:
-        made.complaints.put_nowait(str(error))
+    async def on_error(error: Exception) -> None:
+        operator_conn.errors.put_nowait(str(error))
 
     async def close() -> None:
         closed.set()
 
     seed = encode_seed("U", operator.key.seed)
     url = f"nats://127.0.0.1:{port}"
-    await made.client.connect(url, nkeys_seed_str=seed, allow_reconnect=False, error_cb=complain, closed_cb=close)
+    await operator_conn.client.connect(
+        url, nkeys_seed_str=seed, allow_reconnect=False, error_cb=on_error, closed_cb=close
+    )
     try:
-        yield made
+        yield operator_conn
     finally:
-        await made.client.close()
+        await operator_conn.client.close()
         await closed.wait()
 
 
-async def test_a_stock_client_looks_at_streams_and_changes_none(tmp_path: Path) -> None:
+async def test_stock_client_can_inspect_but_not_modify(tmp_path: Path) -> None:
     operator = Member()
-    async with run(tmp_path, operator) as stage, tool(stage.plane.client_port, operator) as made:
-        assert stage.plane.status().operator is True
-        alice = stage.member(ROOM)
-        async with stage.connect(alice) as a:
-            await a.publish()
-        stock = made.client.jetstream()
-        before = await stock.stream_info(STREAM, subjects_filter=">")
+    async with (
+        run_broker(tmp_path, operator) as harness,
+        connect_operator(harness.broker.client_port, operator) as operator_conn,
+    ):
+        assert harness.broker.status().operator is True
+        alice = harness.member(ROOM)
+        async with harness.connect(alice) as alice_conn:
+            await alice_conn.publish()
+        js = operator_conn.client.jetstream()
+        before = await js.stream_info(STREAM, subjects_filter=">")
         assert before.state.messages == 1
         assert before.state.subjects is None
-        assert [one.config.name for one in await stock.streams_info()] == [STREAM]
-        assert (await stock.account_info()).streams == 1
-        assert (await stock.update_stream(before.config)).config == before.config
+        assert [item.config.name for item in await js.streams_info()] == [STREAM]
+        assert (await js.account_info()).streams == 1
+        assert (await js.update_stream(before.config)).config == before.config
         with pytest.raises(APIError, match="not supported in non-clustered mode"):
-            await stock.update_stream(before.config, num_replicas=3)
+            await js.update_stream(before.config, num_replicas=3)
         for change in ({"max_age": 1.0}, {"subjects": ["room.>", "more"]}, {"max_msgs": 1}, {"num_replicas": 2}):
             with pytest.raises(APIError, match="unibus: "):
-                await stock.update_stream(before.config, **change)
+                await js.update_stream(before.config, **change)
         with pytest.raises(APIError, match="stream not found"):
-            await stock.stream_info("KV_other")
-        assert await stock.stream_info(STREAM) == before
+            await js.stream_info("KV_other")
+        assert await js.stream_info(STREAM) == before
 
 
 FORBIDDEN = (
@@ -113,74 +120,87 @@ FORBIDDEN = (
 )
 
 
-async def test_an_operator_may_ask_nothing_else(tmp_path: Path) -> None:
+async def test_other_publishes_are_rejected(tmp_path: Path) -> None:
     operator = Member()
-    async with run(tmp_path, operator) as stage, tool(stage.plane.client_port, operator) as made:
+    async with (
+        run_broker(tmp_path, operator) as harness,
+        connect_operator(harness.broker.client_port, operator) as operator_conn,
+    ):
         for subject in FORBIDDEN:
-            await made.client.publish(subject, b"{}")
-            told = await made.refused()
-            assert "permissions violation" in told
-            assert subject.lower() in told
+            await operator_conn.client.publish(subject, b"{}")
+            message = await operator_conn.next_error()
+            assert "permissions violation" in message
+            assert subject.lower() in message
 
 
-async def test_what_changes_is_noted_first_and_by_whom_is_not_for_the_tool_to_say(tmp_path: Path) -> None:
+async def test_scaling_is_audited_first_with_real_identity(tmp_path: Path) -> None:
     operator, another = Member(), Member()
-    noted: list[tuple[str, str, str, int]] = []
-    taken = asyncio.Event()
+    audit_entries: list[tuple[str, str, str, int]] = []
+    store_available = asyncio.Event()
 
-    async def note(*what: object) -> None:
-        if not taken.is_set():
+    async def audit(*entry: object) -> None:
+        if not store_available.is_set():
             raise StorageUnavailableError("no room")
-        noted.append(what)  # type: ignore[arg-type]  # matches the callback's signature
+        audit_entries.append(entry)  # type: ignore[arg-type]  # matches the callback's signature
 
     async with (
-        run(tmp_path, operator, another, scaled=note) as stage,
-        tool(stage.plane.client_port, operator) as made,
+        run_broker(tmp_path, operator, another, on_scale=audit) as harness,
+        connect_operator(harness.broker.client_port, operator) as operator_conn,
     ):
-        lie = {"Nats-Request-Info": json.dumps({"user": another.user, "host": "192.0.2.1"})}
-        wanted_three = dump_json({"num_replicas": 3})
-        refused = await made.client.request(f"{API}STREAM.UPDATE.{STREAM}", wanted_three, headers=lie, timeout=WAIT)
-        assert "temporarily unavailable" in refused.data.decode()
-        taken.set()
-        refused = await made.client.request(f"{API}STREAM.UPDATE.{STREAM}", wanted_three, headers=lie, timeout=WAIT)
-        assert "not supported in non-clustered mode" in refused.data.decode()
-        assert noted == [(operator.user, "127.0.0.1", STREAM, 3)]
+        spoofed_headers = {"Nats-Request-Info": json.dumps({"user": another.user, "host": "192.0.2.1"})}
+        body = dump_json({"num_replicas": 3})
+        reply = await operator_conn.client.request(
+            f"{API}STREAM.UPDATE.{STREAM}", body, headers=spoofed_headers, timeout=TIMEOUT
+        )
+        assert "temporarily unavailable" in reply.data.decode()
+        store_available.set()
+        reply = await operator_conn.client.request(
+            f"{API}STREAM.UPDATE.{STREAM}", body, headers=spoofed_headers, timeout=TIMEOUT
+        )
+        assert "not supported in non-clustered mode" in reply.data.decode()
+        assert audit_entries == [(operator.user, "127.0.0.1", STREAM, 3)]
 
 
-async def test_an_operator_hears_nothing_of_the_bus(tmp_path: Path) -> None:
+async def test_operator_cannot_subscribe_to_bus_traffic(tmp_path: Path) -> None:
     operator = Member()
-    async with run(tmp_path, operator) as stage, tool(stage.plane.client_port, operator) as made:
+    async with (
+        run_broker(tmp_path, operator) as harness,
+        connect_operator(harness.broker.client_port, operator) as operator_conn,
+    ):
         for subject in (">", "room.>", "dlv.>", "ev.>", "_INBOX_UX.>", "unibus.feed.>", "$SYS.>", f"{API}>"):
-            await made.client.subscribe(subject)
-            assert "permissions violation" in await made.refused(), subject
+            await operator_conn.client.subscribe(subject)
+            assert "permissions violation" in await operator_conn.next_error(), subject
 
 
-async def test_an_answer_sent_on_as_a_request_changes_nothing(tmp_path: Path) -> None:
+async def test_reply_subject_cannot_trigger_api_calls(tmp_path: Path) -> None:
     """Inside JetStream's account, a response directed at the API could purge a stream."""
     operator = Member()
-    async with run(tmp_path, operator) as stage, tool(stage.plane.client_port, operator) as made:
-        alice = stage.member(ROOM)
-        async with stage.connect(alice) as a:
-            await a.publish()
-            before = await made.client.jetstream().stream_info(STREAM)
-            for asked in ("INFO", f"STREAM.INFO.{STREAM}", "STREAM.LIST", f"STREAM.UPDATE.{STREAM}"):
+    async with (
+        run_broker(tmp_path, operator) as harness,
+        connect_operator(harness.broker.client_port, operator) as operator_conn,
+    ):
+        alice = harness.member(ROOM)
+        async with harness.connect(alice) as alice_conn:
+            await alice_conn.publish()
+            before = await operator_conn.client.jetstream().stream_info(STREAM)
+            for allowed_call in ("INFO", f"STREAM.INFO.{STREAM}", "STREAM.LIST", f"STREAM.UPDATE.{STREAM}"):
                 for call in ("PURGE", "DELETE", "UPDATE", "CREATE"):
                     for target in (f"{API}STREAM.{call}.{STREAM}", f"ops.alone.STREAM.{call}.{STREAM}"):
-                        await made.client.publish(f"{API}{asked}", b"", reply=target)
-                await made.client.publish(f"{API}{asked}", b"", reply=alice.sender())
-            await made.client.flush()
-            assert await made.client.jetstream().stream_info(STREAM) == before
-            assert (await a.publish())["seq"] == 2
+                        await operator_conn.client.publish(f"{API}{allowed_call}", b"", reply=target)
+                await operator_conn.client.publish(f"{API}{allowed_call}", b"", reply=alice.sender())
+            await operator_conn.client.flush()
+            assert await operator_conn.client.jetstream().stream_info(STREAM) == before
+            assert (await alice_conn.publish())["seq"] == 2
 
 
-async def test_nobody_who_is_not_named_is_an_operator(tmp_path: Path) -> None:
-    stranger = Member()
-    async with run(tmp_path) as stage:
-        assert stage.plane.status().operator is False
-        assert not await can_connect(stage, stranger)
-    async with run(tmp_path, Member()) as stage:
-        assert not await can_connect(stage, stranger)
-        async with stage.connect(stage.member(ROOM)) as member:
+async def test_only_configured_keys_are_operators(tmp_path: Path) -> None:
+    unknown_user = Member()
+    async with run_broker(tmp_path) as harness:
+        assert harness.broker.status().operator is False
+        assert not await can_connect(harness, unknown_user)
+    async with run_broker(tmp_path, Member()) as harness:
+        assert not await can_connect(harness, unknown_user)
+        async with harness.connect(harness.member(ROOM)) as member:
             for subject in (f"{API}STREAM.INFO.{STREAM}", "ops.alone.INFO"):
                 await member.client.publish(subject)
-                assert "permissions violation" in (await member.refused()).lower()
+                assert "permissions violation" in (await member.next_error()).lower()

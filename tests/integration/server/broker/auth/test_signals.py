@@ -5,48 +5,54 @@ import asyncio
 import pytest
 from nats.aio.msg import Msg
 
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, WAIT, Connection, Stage, login_of, shake_hands
+from tests.support.broker.harness import OTHER_ROOM, ROOM, TIMEOUT, BrokerHarness, MemberConnection, login_of, try_login
 from unibus.model import subjects
 
 
-async def _listen(connection: Connection, *wanted: str) -> "asyncio.Queue[tuple[str, bytes]]":
+async def _listen(connection: MemberConnection, *patterns: str) -> "asyncio.Queue[tuple[str, bytes]]":
     """Subscribe, wait until the server has processed that, and return the queue of messages."""
-    heard: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue()
+    received: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue()
 
-    async def take(message: Msg) -> None:
-        heard.put_nowait((message.subject, message.data))
+    async def on_message(message: Msg) -> None:
+        received.put_nowait((message.subject, message.data))
 
-    for subject in wanted:
-        await connection.client.subscribe(subject, cb=take)
+    for subject in patterns:
+        await connection.client.subscribe(subject, cb=on_message)
     # nats-py's flush can overtake a buffered subscription; a request cannot.
     await connection.publish()
-    return heard
+    return received
 
 
-async def _next(heard: "asyncio.Queue[tuple[str, bytes]]") -> tuple[str, bytes]:
-    async with asyncio.timeout(WAIT):
-        return await heard.get()
+async def _next(received: "asyncio.Queue[tuple[str, bytes]]") -> tuple[str, bytes]:
+    async with asyncio.timeout(TIMEOUT):
+        return await received.get()
 
 
-async def test_signals_reach_their_addressees_and_are_not_stored(stage: Stage) -> None:
-    alice, bob, carol = stage.member(ROOM), stage.member(ROOM), stage.member(ROOM)
-    async with stage.connect(alice) as a, stage.connect(bob) as b, stage.connect(carol) as c:
-        at_bob = await _listen(b, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", bob.user))
-        at_carol = await _listen(c, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", carol.user))
+async def test_signals_are_delivered_but_not_stored(harness: BrokerHarness) -> None:
+    alice, bob, carol = harness.member(ROOM), harness.member(ROOM), harness.member(ROOM)
+    async with (
+        harness.connect(alice) as alice_conn,
+        harness.connect(bob) as bob_conn,
+        harness.connect(carol) as carol_conn,
+    ):
+        bob_inbox = await _listen(bob_conn, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", bob.user))
+        carol_inbox = await _listen(
+            carol_conn, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", carol.user)
+        )
         to_all = subjects.room_signals(ROOM, alice.user)
         to_bob = subjects.room_signals(ROOM, alice.user, bob.user)
-        await a.client.publish(to_bob, b"for bob")
-        await a.client.publish(to_all, b"for all")
-        assert [await _next(at_bob), await _next(at_bob)] == [(to_bob, b"for bob"), (to_all, b"for all")]
-        assert await _next(at_carol) == (to_all, b"for all")
-        assert (await a.publish())["seq"] == 3, "the two signals were stored"
+        await alice_conn.client.publish(to_bob, b"for bob")
+        await alice_conn.client.publish(to_all, b"for all")
+        assert [await _next(bob_inbox), await _next(bob_inbox)] == [(to_bob, b"for bob"), (to_all, b"for all")]
+        assert await _next(carol_inbox) == (to_all, b"for all")
+        assert (await alice_conn.publish())["seq"] == 3, "the two signals were stored"
 
 
-async def test_nobody_signals_in_anothers_name_or_room(stage: Stage) -> None:
-    alice, bob = stage.member(ROOM), stage.member(ROOM, OTHER_ROOM)
-    async with stage.connect(alice) as a, stage.connect(bob) as b:
-        at_bob = await _listen(
-            b,
+async def test_sender_and_room_cannot_be_spoofed(harness: BrokerHarness) -> None:
+    alice, bob = harness.member(ROOM), harness.member(ROOM, OTHER_ROOM)
+    async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
+        bob_inbox = await _listen(
+            bob_conn,
             *(subjects.room_signals(room, "*", to) for room in (ROOM, OTHER_ROOM) for to in (subjects.ALL, bob.user)),
         )
         for subject in (
@@ -57,10 +63,10 @@ async def test_nobody_signals_in_anothers_name_or_room(stage: Stage) -> None:
             f"room.{ROOM}.sig.{alice.user}",
             f"room.{ROOM}.sig.{alice.user}.all.more",
         ):
-            await a.client.publish(subject, b"forged")
-            assert f'publish to "{subject.lower()}"' in await a.refused()
-        await a.client.publish(subjects.room_signals(ROOM, alice.user), b"own")
-        assert (await _next(at_bob))[1] == b"own"
+            await alice_conn.client.publish(subject, b"forged")
+            assert f'publish to "{subject.lower()}"' in await alice_conn.next_error()
+        await alice_conn.client.publish(subjects.room_signals(ROOM, alice.user), b"own")
+        assert (await _next(bob_inbox))[1] == b"own"
 
 
 @pytest.mark.parametrize(
@@ -77,81 +83,81 @@ async def test_nobody_signals_in_anothers_name_or_room(stage: Stage) -> None:
         "room.*.sig.*.{own}",
     ],
 )
-async def test_nobody_hears_what_is_for_another_or_of_another_room(stage: Stage, subject: str) -> None:
-    alice, bob = stage.member(ROOM), stage.member(ROOM, OTHER_ROOM)
-    async with stage.connect(alice) as a:
-        named = subject.format(own=alice.user, other=bob.user)
-        await a.client.subscribe(named)
-        assert f'subscription to "{named.lower()}"' in await a.refused()
+async def test_foreign_signals_cannot_be_subscribed(harness: BrokerHarness, subject: str) -> None:
+    alice, bob = harness.member(ROOM), harness.member(ROOM, OTHER_ROOM)
+    async with harness.connect(alice) as alice_conn:
+        pattern = subject.format(own=alice.user, other=bob.user)
+        await alice_conn.client.subscribe(pattern)
+        assert f'subscription to "{pattern.lower()}"' in await alice_conn.next_error()
 
 
-async def test_a_reader_hears_what_is_for_all_and_sends_nothing(stage: Stage) -> None:
-    alice, rex = stage.member(ROOM), stage.member(OTHER_ROOM)
-    stage.policy.readers[rex.user] = {ROOM}
-    async with stage.connect(alice) as a, stage.connect(rex) as r:
-        await r.client.subscribe(subjects.room_signals(ROOM, "*", rex.user))
-        assert "permissions violation for subscription" in await r.refused()
+async def test_reader_only_receives_broadcasts(harness: BrokerHarness) -> None:
+    alice, rex = harness.member(ROOM), harness.member(OTHER_ROOM)
+    harness.policy.readers[rex.user] = {ROOM}
+    async with harness.connect(alice) as alice_conn, harness.connect(rex) as reader_conn:
+        await reader_conn.client.subscribe(subjects.room_signals(ROOM, "*", rex.user))
+        assert "permissions violation for subscription" in await reader_conn.next_error()
         for to in (subjects.ALL, alice.user):
-            await r.client.publish(subjects.room_signals(ROOM, rex.user, to), b"x")
-            assert "permissions violation for publish" in await r.refused()
-        heard: asyncio.Queue[bytes] = asyncio.Queue()
+            await reader_conn.client.publish(subjects.room_signals(ROOM, rex.user, to), b"x")
+            assert "permissions violation for publish" in await reader_conn.next_error()
+        received: asyncio.Queue[bytes] = asyncio.Queue()
 
-        async def take(message: Msg) -> None:
-            heard.put_nowait(message.data)
+        async def on_message(message: Msg) -> None:
+            received.put_nowait(message.data)
 
-        await r.client.subscribe(subjects.room_signals(ROOM), cb=take)
-        await r.publish(OTHER_ROOM)
-        await a.client.publish(subjects.room_signals(ROOM, alice.user), b"hello")
-        async with asyncio.timeout(WAIT):
-            assert await heard.get() == b"hello"
+        await reader_conn.client.subscribe(subjects.room_signals(ROOM), cb=on_message)
+        await reader_conn.publish(OTHER_ROOM)
+        await alice_conn.client.publish(subjects.room_signals(ROOM, alice.user), b"hello")
+        async with asyncio.timeout(TIMEOUT):
+            assert await received.get() == b"hello"
 
 
-async def test_a_removed_readers_live_subscription_is_cut(stage: Stage) -> None:
-    alice, rex = stage.member(ROOM), stage.member(OTHER_ROOM)
-    stage.policy.readers[rex.user] = {ROOM}
+async def test_removed_reader_is_disconnected(harness: BrokerHarness) -> None:
+    alice, rex = harness.member(ROOM), harness.member(OTHER_ROOM)
+    harness.policy.readers[rex.user] = {ROOM}
     async with (
-        stage.connect(alice) as a,
-        stage.connect(rex) as r,
-        stage.connect(rex, f"rooms={OTHER_ROOM}") as elsewhere,
+        harness.connect(alice) as alice_conn,
+        harness.connect(rex) as reader_conn,
+        harness.connect(rex, f"rooms={OTHER_ROOM}") as elsewhere,
     ):
-        await r.client.subscribe(subjects.room_signals(ROOM))
-        await r.publish(OTHER_ROOM)
-        stage.policy.readers[rex.user] = set()
-        await stage.plane.withdraw(rex.user, ROOM)
+        await reader_conn.client.subscribe(subjects.room_signals(ROOM))
+        await reader_conn.publish(OTHER_ROOM)
+        harness.policy.readers[rex.user] = set()
+        await harness.broker.revoke_room(rex.user, ROOM)
         # The server has already closed it; the client notices a moment later.
-        async with asyncio.timeout(WAIT):
-            await r.closed.wait()
-        await a.client.publish(subjects.room_signals(ROOM, alice.user), b"without rex")
+        async with asyncio.timeout(TIMEOUT):
+            await reader_conn.closed.wait()
+        await alice_conn.client.publish(subjects.room_signals(ROOM, alice.user), b"without rex")
         assert (await elsewhere.publish(OTHER_ROOM))["seq"] == 2, "a connection without the room stays"
-        async with stage.connect(rex) as again:
-            await again.client.subscribe(subjects.room_signals(ROOM))
-            assert "permissions violation for subscription" in await again.refused()
+        async with harness.connect(rex) as reconnected:
+            await reconnected.client.subscribe(subjects.room_signals(ROOM))
+            assert "permissions violation for subscription" in await reconnected.next_error()
 
 
-async def test_a_reader_removed_while_it_connects_does_not_come_in(stage: Stage) -> None:
-    rex = stage.member()
-    stage.policy.readers[rex.user] = {ROOM}
-    stage.policy.gate.clear()
-    entering = asyncio.create_task(shake_hands(stage.plane.client_port, login_of(rex)))
-    assert await stage.policy.asked.get() == rex.user
-    stage.policy.readers[rex.user] = set()
-    await stage.plane.withdraw(rex.user, ROOM)
-    stage.policy.gate.set()
-    assert await entering != "PONG"
-    await stage.log.heard("login rejected", user=rex.user, code="unknown-user")
+async def test_reader_removed_during_login_is_rejected(harness: BrokerHarness) -> None:
+    rex = harness.member()
+    harness.policy.readers[rex.user] = {ROOM}
+    harness.policy.gate.clear()
+    connecting = asyncio.create_task(try_login(harness.broker.client_port, login_of(rex)))
+    assert await harness.policy.calls.get() == rex.user
+    harness.policy.readers[rex.user] = set()
+    await harness.broker.revoke_room(rex.user, ROOM)
+    harness.policy.gate.set()
+    assert await connecting != "PONG"
+    await harness.log.wait_for("login rejected", user=rex.user, code="unknown-user")
 
 
-async def test_a_reply_subject_does_not_make_the_server_signal_for_another(stage: Stage) -> None:
-    alice, bob = stage.member(ROOM), stage.member(ROOM)
-    async with stage.connect(alice) as a, stage.connect(bob) as b:
-        at_bob = await _listen(b, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", bob.user))
+async def test_reply_subject_cannot_forge_a_signal(harness: BrokerHarness) -> None:
+    alice, bob = harness.member(ROOM), harness.member(ROOM)
+    async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
+        bob_inbox = await _listen(bob_conn, subjects.room_signals(ROOM), subjects.room_signals(ROOM, "*", bob.user))
         target = subjects.room_signals(ROOM, bob.user, bob.user)
         for subject in (subjects.room_signals(ROOM, alice.user, alice.user), subjects.control(alice.user, "deliver")):
-            await a.client.publish(subject, b"{}", reply=target)
-        await a.publish()
-        await a.client.publish(subjects.room_signals(ROOM, alice.user), b"end")
-        said = [await _next(at_bob)]
-        while said[-1][1] != b"end":
-            said.append(await _next(at_bob))
+            await alice_conn.client.publish(subject, b"{}", reply=target)
+        await alice_conn.publish()
+        await alice_conn.client.publish(subjects.room_signals(ROOM, alice.user), b"end")
+        messages = [await _next(bob_inbox)]
+        while messages[-1][1] != b"end":
+            messages.append(await _next(bob_inbox))
         # At worst an error response arrives, which no client accepts as a frame.
-        assert all(body.startswith(b'{"error"') for _, body in said[:-1])
+        assert all(body.startswith(b'{"error"') for _, body in messages[:-1])

@@ -14,20 +14,20 @@ def _program(path: Path, text: str) -> Path:
     return path
 
 
-async def test_the_installed_server_is_found_and_new_enough() -> None:
-    found = binary.find(None)
-    assert found.name == "nats-server"
-    assert tuple(map(int, (await binary.check(found)).split("."))) >= binary.MIN_VERSION
+async def test_bundled_server_is_supported() -> None:
+    executable = binary.find(None)
+    assert executable.name == "nats-server"
+    assert tuple(map(int, (await binary.check_version(executable)).split("."))) >= binary.MIN_VERSION
 
 
-async def test_an_old_server_is_refused_with_both_versions(tmp_path: Path) -> None:
+async def test_old_version_is_rejected(tmp_path: Path) -> None:
     old = _program(tmp_path / "old", "#!/bin/sh\necho nats-server: v2.12.5\n")
     with pytest.raises(StartupError, match=r"is nats-server 2\.12\.5, but 2\.12\.6 or newer is needed"):
-        await binary.check(old)
+        await binary.check_version(old)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("#!/bin/sh\necho hello\n", "is not a nats-server"),
         ("#!/bin/sh\nexit 3\n", "is not a nats-server"),
@@ -37,14 +37,14 @@ async def test_an_old_server_is_refused_with_both_versions(tmp_path: Path) -> No
     ],
     ids=["another program", "one that fails", "one that floods", "garbage", "no interpreter"],
 )
-async def test_what_is_no_server_is_refused(tmp_path: Path, text: str, said: str) -> None:
-    with pytest.raises(StartupError, match=said):
-        await binary.check(_program(tmp_path / "program", text))
+async def test_other_programs_are_rejected(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.raises(StartupError, match=message):
+        await binary.check_version(_program(tmp_path / "program", text))
 
 
-def test_a_missing_or_unusable_file_is_refused(tmp_path: Path) -> None:
+def test_missing_executable_is_rejected(tmp_path: Path) -> None:
     plain = tmp_path / "plain"
     plain.write_text("")
-    for named in (tmp_path / "missing", plain, tmp_path):
+    for path in (tmp_path / "missing", plain, tmp_path):
         with pytest.raises(StartupError, match="no nats-server executable"):
-            binary.find(named)
+            binary.find(path)

@@ -5,20 +5,20 @@ import os
 import signal
 from pathlib import Path
 
-from tests.integration.server.broker.cluster_stage import until
-from tests.integration.server.broker.stage import Member, Stage
-from tests.support.processes import nats_servers
-from unibus.server.broker.broker import OTHER_CONFIGURATION
-from unibus.server.broker.process.config import MEMBERS
+from tests.support.broker.cluster import wait_until
+from tests.support.broker.harness import BrokerHarness, Member
+from tests.support.processes import nats_server_pids
+from unibus.server.broker.broker import CONFIG_MISMATCH
+from unibus.server.broker.process.config import MEMBER_ACCOUNT
 
 
-async def test_a_configuration_that_was_changed_behind_the_daemon_shows(stage: Stage, tmp_path: Path) -> None:
-    assert (stage.plane.status().auth, stage.plane.status().reasons) == ("enforce", [])
+async def test_modified_config_is_reported(harness: BrokerHarness, tmp_path: Path) -> None:
+    assert (harness.broker.status().auth, harness.broker.status().reasons) == ("enforce", [])
     path = tmp_path / "run" / "nats-server.conf"
-    changed = json.loads(path.read_bytes())
-    changed["accounts"][MEMBERS]["users"].append({"nkey": Member().user})
-    path.write_text(json.dumps(changed))
-    (pid,) = nats_servers(tmp_path)
+    settings = json.loads(path.read_bytes())
+    settings["accounts"][MEMBER_ACCOUNT]["users"].append({"nkey": Member().user})
+    path.write_text(json.dumps(settings))
+    (pid,) = nats_server_pids(tmp_path)
     os.kill(pid, signal.SIGHUP)
-    await until(lambda: stage.plane.status().auth == "unknown")
-    assert stage.plane.status().reasons == [OTHER_CONFIGURATION]
+    await wait_until(lambda: harness.broker.status().auth == "unknown")
+    assert harness.broker.status().reasons == [CONFIG_MISMATCH]

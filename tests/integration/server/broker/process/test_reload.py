@@ -13,123 +13,126 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.broker.conftest import StartStage
-from tests.integration.server.broker.stage import OTHER_ROOM, ROOM, Member, Stage, eventually, shake_hands, signed
-from tests.support.processes import nats_servers
-from unibus.server.broker.options import BusAuth
-from unibus.server.broker.process.config import LOGIN
+from tests.integration.server.broker.conftest import StartHarness
+from tests.support.broker.harness import OTHER_ROOM, ROOM, BrokerHarness, Member, connect_options, eventually, try_login
+from tests.support.processes import nats_server_pids
+from unibus.server.broker.process.config import MEMBER_LOGIN
+from unibus.server.broker.settings.options import BusAuth
 
-MANY = 60
+MEMBER_COUNT = 60
 
 
-async def reload(stage: Stage, data_dir: Path) -> None:
+async def reload(harness: BrokerHarness, data_dir: Path) -> None:
     """Reload the server's configuration and wait for it to finish."""
-    before = taken_in(stage)
-    (pid,) = nats_servers(data_dir)
+    before = reload_count(harness)
+    (pid,) = nats_server_pids(data_dir)
     os.kill(pid, signal.SIGHUP)
-    await eventually(lambda: taken_in(stage) > before)
+    await eventually(lambda: reload_count(harness) > before)
 
 
-def taken_in(stage: Stage) -> int:
-    return sum("Reloaded server configuration" in str(entry.get("line")) for entry in stage.log.entries)
+def reload_count(harness: BrokerHarness) -> int:
+    return sum("Reloaded server configuration" in str(entry.get("line")) for entry in harness.log.entries)
 
 
 @pytest.mark.parametrize("mode", list(BusAuth))
-async def test_who_is_connected_stays_and_keeps_its_rights(
-    start_stage: StartStage, tmp_path: Path, mode: BusAuth
-) -> None:
-    stage = await start_stage(mode)
+async def test_connections_and_permissions_survive(start_harness: StartHarness, tmp_path: Path, mode: BusAuth) -> None:
+    harness = await start_harness(mode)
     async with AsyncExitStack() as stack:
-        members = [await stack.enter_async_context(stage.connect(stage.member(ROOM))) for _ in range(MANY)]
-        named = await stack.enter_async_context(stage.connect(stage.member(ROOM, OTHER_ROOM), f"rooms={ROOM}"))
-        reading = await members[0].read()
+        members = [await stack.enter_async_context(harness.connect(harness.member(ROOM))) for _ in range(MEMBER_COUNT)]
+        filtered_conn = await stack.enter_async_context(
+            harness.connect(harness.member(ROOM, OTHER_ROOM), f"rooms={ROOM}")
+        )
+        delivery = await members[0].read()
         for _ in range(3):
-            await reload(stage, tmp_path)
-        assert stage.plane.status().connections == MANY + 1
+            await reload(harness, tmp_path)
+        assert harness.broker.status().connections == MEMBER_COUNT + 1
         await members[1].publish(data=b"after")
-        assert await reading.bodies(1) == [b"after"]
-        assert not any(connection.closed.is_set() for connection in (*members, named))
+        assert await delivery.bodies(1) == [b"after"]
+        assert not any(connection.closed.is_set() for connection in (*members, filtered_conn))
         if mode is BusAuth.ENFORCE:
-            await named.client.publish(named.member.sender(OTHER_ROOM), b"")
-            assert "permissions violation" in await named.refused()
-        await stage.plane.cut(members[0].member.user)
+            await filtered_conn.client.publish(filtered_conn.member.sender(OTHER_ROOM), b"")
+            assert "permissions violation" in await filtered_conn.next_error()
+        await harness.broker.disconnect(members[0].member.user)
         await members[0].closed.wait()
 
 
-async def test_who_lost_its_rights_meanwhile_does_not(stage: Stage, tmp_path: Path) -> None:
-    async with stage.connect(stage.member(ROOM)) as stays, stage.connect(stage.member(ROOM)) as leaves:
-        del stage.policy.rooms[leaves.member.user]
-        await reload(stage, tmp_path)
-        await leaves.closed.wait()
-        assert not stays.closed.is_set()
-        await eventually(lambda: stage.plane.status().connections == 1)
+async def test_revoked_user_is_disconnected(harness: BrokerHarness, tmp_path: Path) -> None:
+    async with (
+        harness.connect(harness.member(ROOM)) as active_conn,
+        harness.connect(harness.member(ROOM)) as revoked_conn,
+    ):
+        del harness.policy.rooms[revoked_conn.member.user]
+        await reload(harness, tmp_path)
+        await revoked_conn.closed.wait()
+        assert not active_conn.closed.is_set()
+        await eventually(lambda: harness.broker.status().connections == 1)
 
 
-async def test_a_cut_during_a_reload_reaches_its_connection(stage: Stage, tmp_path: Path) -> None:
-    async with stage.connect(stage.member(ROOM)) as c:
-        stage.policy.gate.clear()
-        await stage.policy.asked.get()
-        (pid,) = nats_servers(tmp_path)
+async def test_disconnect_during_reload(harness: BrokerHarness, tmp_path: Path) -> None:
+    async with harness.connect(harness.member(ROOM)) as connection:
+        harness.policy.gate.clear()
+        await harness.policy.calls.get()
+        (pid,) = nats_server_pids(tmp_path)
         os.kill(pid, signal.SIGHUP)
-        await stage.policy.asked.get()
-        await stage.plane.cut(c.member.user)
-        stage.policy.gate.set()
-        await c.closed.wait()
-    assert stage.plane.status().restarts == 0
+        await harness.policy.calls.get()
+        await harness.broker.disconnect(connection.member.user)
+        harness.policy.gate.set()
+        await connection.closed.wait()
+    assert harness.broker.status().restarts == 0
 
 
-async def test_a_removal_during_a_long_reload_ends_that_member_alone(stage: Stage, tmp_path: Path) -> None:
+async def test_removal_during_slow_reload(harness: BrokerHarness, tmp_path: Path) -> None:
     """JetStream cannot delete the consumer during a reload, so its reader is disconnected instead."""
     async with AsyncExitStack() as stack:
-        a = await stack.enter_async_context(stage.connect(stage.member(ROOM), "rooms="))
+        alice_conn = await stack.enter_async_context(harness.connect(harness.member(ROOM), "rooms="))
         for _ in range(5):
-            await stack.enter_async_context(stage.connect(stage.member(ROOM)))
-        await a.read()
-        while not stage.policy.asked.empty():
-            stage.policy.asked.get_nowait()
-        stage.policy.gate.clear()
-        (pid,) = nats_servers(tmp_path)
+            await stack.enter_async_context(harness.connect(harness.member(ROOM)))
+        await alice_conn.read()
+        while not harness.policy.calls.empty():
+            harness.policy.calls.get_nowait()
+        harness.policy.gate.clear()
+        (pid,) = nats_server_pids(tmp_path)
         os.kill(pid, signal.SIGHUP)
-        await stage.policy.asked.get()
-        await stage.plane.withdraw(a.member.user, ROOM)
-        await a.closed.wait()
-        stage.policy.gate.set()
-        await eventually(lambda: taken_in(stage) == 1)
-        async with stage.connect(stage.member(ROOM)) as other:
+        await harness.policy.calls.get()
+        await harness.broker.revoke_room(alice_conn.member.user, ROOM)
+        await alice_conn.closed.wait()
+        harness.policy.gate.set()
+        await eventually(lambda: reload_count(harness) == 1)
+        async with harness.connect(harness.member(ROOM)) as other:
             await other.publish()
-    assert stage.plane.status().restarts == 0
+    assert harness.broker.status().restarts == 0
 
 
-def as_login(member: Member, nonce: str, password: str) -> Mapping[str, object]:
+def shared_login(member: Member, nonce: str, password: str) -> Mapping[str, object]:
     """Combine the shared user name with a valid signature."""
-    return {"user": LOGIN, "pass": password, "sig": signed(member, nonce)["sig"]}
+    return {"user": MEMBER_LOGIN, "pass": password, "sig": connect_options(member, nonce)["sig"]}
 
 
 @pytest.mark.parametrize("password", ["", "$2a$04$"])
-async def test_the_common_name_opens_nothing(stage: Stage, tmp_path: Path, password: str) -> None:
-    member = stage.member(ROOM)
-    port = stage.plane.client_port
-    async with stage.connect(member):
+async def test_shared_user_name_grants_nothing(harness: BrokerHarness, tmp_path: Path, password: str) -> None:
+    member = harness.member(ROOM)
+    port = harness.broker.client_port
+    async with harness.connect(member):
         for _ in range(2):
-            assert "Authorization" in await shake_hands(port, lambda _: {"user": LOGIN, "pass": password})
-            assert "Authorization" in await shake_hands(port, lambda nonce: as_login(member, nonce, password))
-            await reload(stage, tmp_path)
+            assert "Authorization" in await try_login(port, lambda _: {"user": MEMBER_LOGIN, "pass": password})
+            assert "Authorization" in await try_login(port, lambda nonce: shared_login(member, nonce, password))
+            await reload(harness, tmp_path)
 
 
-async def test_what_the_daemon_asks_while_the_server_reloads_is_answered(stage: Stage, tmp_path: Path) -> None:
-    async with stage.connect(stage.member(ROOM)) as c:
-        await c.publish()
+async def test_daemon_requests_succeed_during_reload(harness: BrokerHarness, tmp_path: Path) -> None:
+    async with harness.connect(harness.member(ROOM)) as connection:
+        await connection.publish()
         done = asyncio.Event()
 
-        async def keep_asking() -> None:
+        async def send_requests() -> None:
             while not done.is_set():
-                await stage.plane.retain(ROOM, 3600, None)
+                await harness.broker.apply_retention(ROOM, 3600, None)
 
-        asking = asyncio.create_task(keep_asking())
+        pending = asyncio.create_task(send_requests())
         for _ in range(10):
-            await reload(stage, tmp_path)
+            await reload(harness, tmp_path)
         done.set()
-        await asking
-        assert not c.closed.is_set()
-    assert [entry for entry in stage.log.entries if entry["event"] == "cannot apply room retention"] == []
-    assert stage.plane.status().restarts == 0
+        await pending
+        assert not connection.closed.is_set()
+    assert [entry for entry in harness.log.entries if entry["event"] == "cannot apply room retention"] == []
+    assert harness.broker.status().restarts == 0

@@ -8,35 +8,42 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.server.broker.stage import (
+from tests.support.broker.harness import (
     OTHER_ROOM,
     ROOM,
-    Clock,
-    Logbook,
+    BrokerHarness,
+    LogRecorder,
     Member,
-    Stage,
+    SettableClock,
     TablePolicy,
     eventually,
 )
 from unibus.errors import UnibusError
 from unibus.model.subjects import room_signals
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.connections.quota import EXCEEDED, LEAST, exceeding, scarce
-from unibus.server.broker.options import BrokerOptions
-from unibus.server.broker.stream.sender_usage import RECENT
+from unibus.server.broker.connections.quota import (
+    LOW_SPACE_BYTES,
+    QUOTA_EXCEEDED,
+    low_space_threshold,
+    users_over_quota,
+)
+from unibus.server.broker.settings.options import BrokerOptions
+from unibus.server.broker.stream.sender_usage import USAGE_WINDOW
 
 GIB, MIB = 1 << 30, 1 << 20
-STORE = 64 * MIB
-MESSAGE = 500_000
-
-
-@pytest.mark.parametrize(("most", "left"), [(100 * GIB, 10 * GIB), (5 * GIB, LEAST), (STORE, STORE // 2)])
-def test_a_tenth_is_little_or_what_one_can_send_in_a_moment(most: int, left: int) -> None:
-    assert scarce(most) == left
+STORE_BYTES = 64 * MIB
+MESSAGE_BYTES = 500_000
 
 
 @pytest.mark.parametrize(
-    ("left", "before", "who"),
+    ("capacity", "free"), [(100 * GIB, 10 * GIB), (5 * GIB, LOW_SPACE_BYTES), (STORE_BYTES, STORE_BYTES // 2)]
+)
+def test_low_space_threshold(capacity: int, free: int) -> None:
+    assert low_space_threshold(capacity) == free
+
+
+@pytest.mark.parametrize(
+    ("free", "previous", "expected"),
     [
         (11, "", ""),
         (9, "", "a"),
@@ -47,108 +54,112 @@ def test_a_tenth_is_little_or_what_one_can_send_in_a_moment(most: int, left: int
         (12.5, "a", ""),
     ],
 )
-def test_who_has_more_than_is_left_of_little(left: float, before: str, who: str) -> None:
-    stored = {"a": 70 * GIB, "b": 8 * GIB, "c": GIB, "d": 1}
-    assert exceeding(stored, int(left * GIB), 100 * GIB, before) == set(who)
+def test_users_over_quota(free: float, previous: str, expected: str) -> None:
+    usage = {"a": 70 * GIB, "b": 8 * GIB, "c": GIB, "d": 1}
+    assert users_over_quota(usage, int(free * GIB), 100 * GIB, previous) == set(expected)
 
 
 @asynccontextmanager
-async def bus(data: Path, policy: TablePolicy, store: int, clock: Clock | None = None) -> AsyncIterator[Stage]:
+async def run_broker(
+    data: Path, policy: TablePolicy, capacity: int, clock: SettableClock | None = None
+) -> AsyncIterator[BrokerHarness]:
     """Run a broker with `capacity` bytes of storage. Quota callbacks are logged as "limit exceeded"."""
-    log = Logbook()
+    log = LogRecorder()
 
-    def cut_off(user: str, error: UnibusError) -> None:
+    def on_limit_exceeded(user: str, error: UnibusError) -> None:
         log.logger.info("limit exceeded", user=user, code=error.code)
 
-    options = BrokerOptions(data, port=0, max_store=store)
-    plane = Broker(options, policy, log.logger, cut_off=cut_off, clock=clock or Clock())
-    await plane.start()
+    options = BrokerOptions(data, port=0, max_store=capacity)
+    broker = Broker(options, policy, log.logger, on_limit_exceeded=on_limit_exceeded, clock=clock or SettableClock())
+    await broker.start()
     try:
-        yield Stage(plane, policy, log)
+        yield BrokerHarness(broker, policy, log)
     finally:
-        await plane.stop()
+        await broker.stop()
 
 
-async def store(stage: Stage, member: Member, room: str, size: int) -> None:
+async def store(harness: BrokerHarness, member: Member, room: str, size: int) -> None:
     """Store about `size` bytes in a room."""
-    async with stage.connect(member) as connection:
-        for _ in range(size // MESSAGE):
-            assert "seq" in await connection.publish(room, os.urandom(MESSAGE))
+    async with harness.connect(member) as connection:
+        for _ in range(size // MESSAGE_BYTES):
+            assert "seq" in await connection.publish(room, os.urandom(MESSAGE_BYTES))
 
 
-async def is_refused(stage: Stage, member: Member) -> None:
+async def assert_over_quota(harness: BrokerHarness, member: Member) -> None:
     """Assert that the member can connect and send signals, but cannot store frames."""
-    async with stage.connect(member) as connection:
+    async with harness.connect(member) as connection:
         await connection.client.publish(room_signals(ROOM, member.user), b"")
         error = (await connection.publish())["error"]
         assert isinstance(error, dict)
         assert (error["code"], error["type"]) == (507, "quota-exceeded")
         assert "MiB" in error["description"]
-        assert connection.complaints.empty()
+        assert connection.errors.empty()
 
 
-async def test_who_has_stored_more_than_is_left_stores_nothing_more_and_others_do(tmp_path: Path) -> None:
+async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
     policy = TablePolicy()
-    async with bus(tmp_path, policy, GIB) as stage:
-        mallory, bob = stage.member(ROOM, OTHER_ROOM), stage.member(ROOM, OTHER_ROOM)
-        await store(stage, mallory, ROOM, 20 * MIB)
-        await store(stage, mallory, OTHER_ROOM, 14 * MIB)
-        await store(stage, bob, OTHER_ROOM, 14 * MIB)
-        assert stage.plane.status().reasons == []
-    async with bus(tmp_path, policy, STORE) as stage:
-        await stage.log.heard("limit exceeded", user=mallory.user, code="quota-exceeded")
-        assert stage.plane.status().reasons == [EXCEEDED]
-        await is_refused(stage, mallory)
-        async with stage.connect(bob) as b:
-            assert "seq" in await b.publish()
-        async with stage.connect(mallory) as m:
-            assert await stage.plane.messages.drop(ROOM) > 20 * MIB // MESSAGE  # space is still low afterwards
-            await stage.log.heard("message quota no longer exceeded", user=mallory.user)
-            assert "seq" in await m.publish()
-        assert stage.plane.status().reasons == []
+    async with run_broker(tmp_path, policy, GIB) as harness:
+        mallory, bob = harness.member(ROOM, OTHER_ROOM), harness.member(ROOM, OTHER_ROOM)
+        await store(harness, mallory, ROOM, 20 * MIB)
+        await store(harness, mallory, OTHER_ROOM, 14 * MIB)
+        await store(harness, bob, OTHER_ROOM, 14 * MIB)
+        assert harness.broker.status().reasons == []
+    async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
+        await harness.log.wait_for("limit exceeded", user=mallory.user, code="quota-exceeded")
+        assert harness.broker.status().reasons == [QUOTA_EXCEEDED]
+        await assert_over_quota(harness, mallory)
+        async with harness.connect(bob) as bob_conn:
+            assert "seq" in await bob_conn.publish()
+        async with harness.connect(mallory) as mallory_conn:
+            assert (
+                await harness.broker.messages.purge_room(ROOM) > 20 * MIB // MESSAGE_BYTES
+            )  # space is still low afterwards
+            await harness.log.wait_for("message quota no longer exceeded", user=mallory.user)
+            assert "seq" in await mallory_conn.publish()
+        assert harness.broker.status().reasons == []
 
 
-async def test_what_was_deleted_is_held_against_nobody(tmp_path: Path) -> None:
+async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
     policy = TablePolicy()
-    async with bus(tmp_path, policy, STORE) as stage:
-        bob, mallory, carol = stage.member(ROOM), stage.member(OTHER_ROOM), stage.member(OTHER_ROOM)
-        async with stage.connect(carol) as connection:  # stay connected, or the daemon polls less often
+    async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
+        bob, mallory, carol = harness.member(ROOM), harness.member(OTHER_ROOM), harness.member(OTHER_ROOM)
+        async with harness.connect(carol) as connection:  # stay connected, or the daemon polls less often
             for _ in range(1000):  # so that few of all frames are bob's
                 await connection.client.publish(carol.sender(OTHER_ROOM), os.urandom(8))
             await connection.publish(OTHER_ROOM)
-            await store(stage, bob, ROOM, STORE // 2 + MIB)
-            await stage.log.heard("limit exceeded", user=bob.user)
-            await stage.plane.messages.drop(ROOM)
-            await stage.log.heard("message quota no longer exceeded", user=bob.user)
-            await store(stage, mallory, OTHER_ROOM, STORE // 2 + MIB)
-            await stage.log.heard("limit exceeded", user=mallory.user)
-        async with stage.connect(bob) as b:
-            assert "seq" in await b.publish()
+            await store(harness, bob, ROOM, STORE_BYTES // 2 + MIB)
+            await harness.log.wait_for("limit exceeded", user=bob.user)
+            await harness.broker.messages.purge_room(ROOM)
+            await harness.log.wait_for("message quota no longer exceeded", user=bob.user)
+            await store(harness, mallory, OTHER_ROOM, STORE_BYTES // 2 + MIB)
+            await harness.log.wait_for("limit exceeded", user=mallory.user)
+        async with harness.connect(bob) as bob_conn:
+            assert "seq" in await bob_conn.publish()
 
 
-async def test_what_was_stored_long_ago_is_held_against_nobody(tmp_path: Path) -> None:
-    policy, clock = TablePolicy(), Clock()
-    async with bus(tmp_path, policy, STORE, clock) as stage:
-        bob = stage.member(ROOM)
-        async with stage.connect(stage.member(ROOM)):  # stay connected, or the daemon polls less often
-            await store(stage, bob, ROOM, STORE // 2 + MIB)
-            await stage.log.heard("limit exceeded", user=bob.user)
-            clock.now = time.time() + RECENT
-            await stage.log.heard("message quota no longer exceeded", user=bob.user)
+async def test_old_frames_do_not_count(tmp_path: Path) -> None:
+    policy, clock = TablePolicy(), SettableClock()
+    async with run_broker(tmp_path, policy, STORE_BYTES, clock) as harness:
+        bob = harness.member(ROOM)
+        async with harness.connect(harness.member(ROOM)):  # stay connected, or the daemon polls less often
+            await store(harness, bob, ROOM, STORE_BYTES // 2 + MIB)
+            await harness.log.wait_for("limit exceeded", user=bob.user)
+            clock.now = time.time() + USAGE_WINDOW
+            await harness.log.wait_for("message quota no longer exceeded", user=bob.user)
         clock.now = None  # logins need the real time
-        async with stage.connect(bob) as b:
-            assert "seq" in await b.publish()
+        async with harness.connect(bob) as bob_conn:
+            assert "seq" in await bob_conn.publish()
 
 
-async def test_who_is_revoked_is_no_more_trouble(tmp_path: Path) -> None:
+async def test_revoked_user_is_not_reported(tmp_path: Path) -> None:
     policy = TablePolicy()
-    async with bus(tmp_path, policy, STORE) as stage:
-        mallory = stage.member(ROOM)
-        await store(stage, mallory, ROOM, STORE // 2)
-        async with stage.connect(mallory) as m:
-            await m.client.publish(mallory.sender(), os.urandom(MESSAGE))
-            await stage.log.heard("limit exceeded", user=mallory.user)
+    async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
+        mallory = harness.member(ROOM)
+        await store(harness, mallory, ROOM, STORE_BYTES // 2)
+        async with harness.connect(mallory) as mallory_conn:
+            await mallory_conn.client.publish(mallory.sender(), os.urandom(MESSAGE_BYTES))
+            await harness.log.wait_for("limit exceeded", user=mallory.user)
         del policy.rooms[mallory.user]
-        await eventually(lambda: stage.plane.status().reasons == [])
-        await store(stage, stage.member(ROOM), ROOM, MIB)  # leaves time for the log entry
-        assert "message quota no longer exceeded" not in [entry["event"] for entry in stage.log.entries]
+        await eventually(lambda: harness.broker.status().reasons == [])
+        await store(harness, harness.member(ROOM), ROOM, MIB)  # leaves time for the log entry
+        assert "message quota no longer exceeded" not in [entry["event"] for entry in harness.log.entries]

@@ -9,28 +9,28 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import APIError
 
-from tests.integration.server.broker.stage import ROOM, Logbook, Stage, TablePolicy, eventually
-from tests.support.processes import WAIT
+from tests.support.broker.harness import ROOM, BrokerHarness, LogRecorder, TablePolicy, eventually
+from tests.support.processes import TIMEOUT
 from unibus.model.subjects import STREAM
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.options import BrokerOptions, BusAuth
-from unibus.server.broker.stream.reserve import TAKEN
+from unibus.server.broker.settings.options import BrokerOptions, BusAuth
+from unibus.server.broker.stream.reserve import STORAGE_FULL
 
 GIB, MIB = 1 << 30, 1 << 20
-STORE = 64 * MIB
-MESSAGE = 250_000
+STORE_BYTES = 64 * MIB
+MESSAGE_BYTES = 250_000
 
 
-async def fill(stage: Stage, body: bytes) -> int:
+async def fill(harness: BrokerHarness, body: bytes) -> int:
     """Publish until the stream is full, and return the number of stored messages."""
     sent = 0
-    async with stage.connect(stage.member(ROOM)) as member:
+    async with harness.connect(harness.member(ROOM)) as member:
 
         async def send() -> None:
             nonlocal sent
             while True:
-                answer = await member.publish(data=os.urandom(8) + body[8:])
-                match answer:
+                response = await member.publish(data=os.urandom(8) + body[8:])
+                match response:
                     case {"error": {"err_code": 10077, "description": "maximum bytes exceeded"}}:
                         return
                     case {"seq": int()}:
@@ -40,38 +40,38 @@ async def fill(stage: Stage, body: bytes) -> int:
     return sent
 
 
-async def shares(core: Client, until: Callable[[int], bool]) -> list[int]:
+async def poll_limits(core: Client, until: Callable[[int], bool]) -> list[int]:
     """Poll the stream's `max_bytes` until the condition holds, and return all samples."""
-    seen: list[int] = []
-    async with asyncio.timeout(WAIT):
-        while not (seen and until(seen[-1])):
+    samples: list[int] = []
+    async with asyncio.timeout(TIMEOUT):
+        while not (samples and until(samples[-1])):
             await asyncio.sleep(0.01)
-            seen.append(int((await core.jetstream().stream_info(STREAM)).config.max_bytes or 0))
-    return seen
+            samples.append(int((await core.jetstream().stream_info(STREAM)).config.max_bytes or 0))
+    return samples
 
 
-async def test_members_fill_the_bus_and_there_is_room_for_records(tmp_path: Path) -> None:
-    log, policy = Logbook(), TablePolicy()
+async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
+    log, policy = LogRecorder(), TablePolicy()
     # Auth mode off disables the quota, so that one member can fill the stream.
-    options = BrokerOptions(tmp_path, port=0, max_store=STORE, records=True, mode=BusAuth.OFF)
-    plane = Broker(options, policy, log.logger)
-    await plane.start()
+    options = BrokerOptions(tmp_path, port=0, max_store=STORE_BYTES, records=True, mode=BusAuth.OFF)
+    broker = Broker(options, policy, log.logger)
+    await broker.start()
     try:
-        stage = Stage(plane, policy, log)
-        core = await plane.core_dial()
+        harness = BrokerHarness(broker, policy, log)
+        core = await broker.connect_core()
         try:
-            await shares(core, lambda most: most == STORE // 2)
-            sent = await fill(stage, os.urandom(MESSAGE))
-            await eventually(lambda: plane.closed)
-            assert (plane.status().reasons, plane.status().reserve) == ([TAKEN], True)
+            await poll_limits(core, lambda limit: limit == STORE_BYTES // 2)
+            sent = await fill(harness, os.urandom(MESSAGE_BYTES))
+            await eventually(lambda: broker.storage_full)
+            assert (broker.status().reasons, broker.status().reserve) == ([STORAGE_FULL], True)
             jetstream = core.jetstream()
             info = await jetstream.stream_info(STREAM)
-            assert info.config.max_bytes == STORE // 2
-            assert STORE // 2 - MESSAGE - 1000 < info.state.bytes <= STORE // 2
+            assert info.config.max_bytes == STORE_BYTES // 2
+            assert STORE_BYTES // 2 - MESSAGE_BYTES - 1000 < info.state.bytes <= STORE_BYTES // 2
             await jetstream.add_stream(name="KV_records", subjects=["$KV.records.>"])
             for number in range(150):  # exceeds `max_store`, which nats-server must not enforce
                 await jetstream.publish(f"$KV.records.{number}", os.urandom(500_000))
-            await shares(core, lambda most: most < STORE // 2)
+            await poll_limits(core, lambda limit: limit < STORE_BYTES // 2)
             info = await jetstream.stream_info(STREAM)
             assert (info.state.messages, info.state.first_seq) == (sent, 1)
             with pytest.raises(APIError, match="maximum bytes exceeded"):
@@ -79,31 +79,31 @@ async def test_members_fill_the_bus_and_there_is_room_for_records(tmp_path: Path
             await jetstream.delete_stream("KV_records")
         finally:
             await core.close()
-        assert await plane.messages.drop(ROOM) == sent
-        await eventually(lambda: not plane.closed)
-        async with stage.connect(stage.member(ROOM)) as member:
+        assert await broker.messages.purge_room(ROOM) == sent
+        await eventually(lambda: not broker.storage_full)
+        async with harness.connect(harness.member(ROOM)) as member:
             assert (await member.publish())["seq"] == sent + 1
-        assert plane.status().reasons == []
+        assert broker.status().reasons == []
     finally:
-        await plane.stop()
+        await broker.stop()
 
 
-async def shares_in_a_life(data: Path, store: int) -> set[int]:
+async def limits_during_run(data: Path, capacity: int) -> set[int]:
     """Run a broker until the stream's limit is 64 MiB below `capacity`, and return the limits observed."""
-    plane = Broker(BrokerOptions(data, port=0, max_store=store, records=True), TablePolicy(), Logbook().logger)
-    await plane.start()
+    broker = Broker(BrokerOptions(data, port=0, max_store=capacity, records=True), TablePolicy(), LogRecorder().logger)
+    await broker.start()
     try:
-        assert plane.status().max_bytes == store
-        core = await plane.core_dial()
+        assert broker.status().max_bytes == capacity
+        core = await broker.connect_core()
         try:
-            return set(await shares(core, lambda most: most == store - STORE))
+            return set(await poll_limits(core, lambda limit: limit == capacity - STORE_BYTES))
         finally:
             await core.close()
     finally:
-        await plane.stop()
+        await broker.stop()
 
 
-async def test_the_share_outlives_a_restart_and_follows_the_limit(tmp_path: Path) -> None:
-    assert await shares_in_a_life(tmp_path, 4 * STORE) <= {-1, 3 * STORE}
-    assert await shares_in_a_life(tmp_path, 2 * STORE) <= {3 * STORE, STORE}
-    assert await shares_in_a_life(tmp_path, 4 * STORE) <= {STORE, 3 * STORE}
+async def test_limit_survives_restart_and_follows_capacity(tmp_path: Path) -> None:
+    assert await limits_during_run(tmp_path, 4 * STORE_BYTES) <= {-1, 3 * STORE_BYTES}
+    assert await limits_during_run(tmp_path, 2 * STORE_BYTES) <= {3 * STORE_BYTES, STORE_BYTES}
+    assert await limits_during_run(tmp_path, 4 * STORE_BYTES) <= {STORE_BYTES, 3 * STORE_BYTES}

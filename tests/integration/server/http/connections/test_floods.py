@@ -14,18 +14,18 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.integration.server.http.serving import raw, read_answer
+from tests.integration.server.http.raw_server import raw_request, read_response
 from tests.support.daemon import Daemon, spawn
-from tests.support.node_options import options
-from tests.support.pki import Authority
-from unibus.client._http.tls import make_context
+from tests.support.node_options import node_options
+from tests.support.pki import LocalCA
+from unibus.client._http.tls import create_tls_context
 from unibus.server.daemon.node import open_node
-from unibus.server.http.limits import Limits
+from unibus.server.http.limits import HttpLimits
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 HOST = [("Host", "h")]
-GET = raw("GET", "/livez", HOST)
+GET = raw_request("GET", "/livez", HOST)
 UPGRADE = [*HOST, ("Connection", "upgrade"), ("Upgrade", "websocket")]
 MIB = 1024 * 1024
 _RESIDENT = re.compile(r"VmRSS:\s+(\d+) kB")
@@ -36,29 +36,29 @@ async def daemon(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Daem
     """A daemon subprocess, so that it runs on uvloop."""
     data_dir = tmp_path_factory.mktemp("floods") / "data"
     daemon = Daemon(await spawn(data_dir), data_dir)
-    await daemon.ready()
+    await daemon.wait_ready()
     yield daemon
     await daemon.stop()
 
 
-def resident(daemon: Daemon) -> int:
-    found = _RESIDENT.search(Path(f"/proc/{daemon.process.pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) * 1024
+def resident_bytes(daemon: Daemon) -> int:
+    match = _RESIDENT.search(Path(f"/proc/{daemon.process.pid}/status").read_text())
+    assert match is not None
+    return int(match[1]) * 1024
 
 
-def busy(daemon: Daemon) -> float:
+def cpu_seconds(daemon: Daemon) -> float:
     fields = Path(f"/proc/{daemon.process.pid}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-async def flood(port: int, start: bytes, block: bytes, most: int) -> int:
+async def flood(port: int, start: bytes, block: bytes, max_bytes: int) -> int:
     """Send `start`, then repeat `block` until the server closes or stops reading. Return the bytes sent."""
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     sent = 0
     try:
         writer.write(start)
-        while sent < most:
+        while sent < max_bytes:
             writer.write(block)
             async with asyncio.timeout(1):
                 await writer.drain()
@@ -70,162 +70,168 @@ async def flood(port: int, start: bytes, block: bytes, most: int) -> int:
     return sent
 
 
-async def serves(port: int) -> bool:
+async def is_serving(port: int) -> bool:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(GET)
     async with asyncio.timeout(10):
-        answer = await read_answer(reader)
+        response = await read_response(reader)
     writer.close()
-    return answer is not None and answer.status == 200
+    return response is not None and response.status == 200
 
 
 @contextlib.contextmanager
-def few_files() -> Iterator[None]:
+def low_file_limit() -> Iterator[None]:
     """Lower the soft file descriptor limit for child processes."""
-    usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (400, most))
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (400, hard_limit))
     try:
         yield
     finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (usual, most))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
-async def test_one_connection_too_many_is_told_so_from_a_shell_too(tmp_path: Path) -> None:
+async def test_connection_limit_works_with_low_file_limit(tmp_path: Path) -> None:
     """The daemon must raise a low limit, or connections would use up its file descriptors."""
-    with few_files():
+    with low_file_limit():
         daemon = Daemon(await spawn(tmp_path / "data"), tmp_path / "data")
-    await daemon.ready()
-    async with AsyncExitStack() as ending:
-        ending.push_async_callback(daemon.stop)
-        for _ in range(Limits().connections):
+    await daemon.wait_ready()
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(daemon.stop)
+        for _ in range(HttpLimits().connections):
             _, writer = await asyncio.open_connection("127.0.0.1", daemon.http_port)
-            ending.callback(writer.close)
+            stack.callback(writer.close)
             writer.write(GET[:-1])
         reader, writer = await asyncio.open_connection("127.0.0.1", daemon.http_port)
-        ending.callback(writer.close)
+        stack.callback(writer.close)
         writer.write(GET)
         async with asyncio.timeout(20):
-            answer = await read_answer(reader)
-    assert answer is not None
-    assert (answer.status, answer.problem) == (503, "too-many-connections")
+            response = await read_response(reader)
+    assert response is not None
+    assert (response.status, response.problem) == (503, "too-many-connections")
 
 
-async def test_nobody_is_kept_out_by_connections_that_say_nothing(tmp_path: Path) -> None:
+async def test_silent_connections_lock_nobody_out(tmp_path: Path) -> None:
     """This includes connections that never start a TLS handshake."""
-    authority = Authority(tmp_path / "pki")
-    certificate, key = map(str, authority.server())
+    ca = LocalCA(tmp_path / "pki")
+    certificate, key = map(str, ca.server())
     flags = ("--max-connections=20", f"--tls-cert={certificate}", f"--tls-key={key}")
     daemon = Daemon(await spawn(tmp_path / "data", *flags), tmp_path / "data")
-    await daemon.ready()
-    async with AsyncExitStack() as ending, asyncio.timeout(30):
-        ending.push_async_callback(daemon.stop)
-        held = []
+    await daemon.wait_ready()
+    async with AsyncExitStack() as stack, asyncio.timeout(30):
+        stack.push_async_callback(daemon.stop)
+        connections = []
         for _ in range(60):
-            held.append(await asyncio.open_connection("127.0.0.1", daemon.http_port))
-            ending.callback(held[-1][1].close)
-        for reader, _ in held[40:]:
+            connections.append(await asyncio.open_connection("127.0.0.1", daemon.http_port))
+            stack.callback(connections[-1][1].close)
+        for reader, _ in connections[40:]:
             assert await reader.read() == b""
-        trust, status = make_context(authority.ca), None
+        client_tls, status = create_tls_context(ca.ca), None
         while status != 200:
             with contextlib.suppress(ConnectionError):
-                reader, writer = await asyncio.open_connection("127.0.0.1", daemon.http_port, ssl=trust)
+                reader, writer = await asyncio.open_connection("127.0.0.1", daemon.http_port, ssl=client_tls)
                 writer.write(GET)
-                answer = await read_answer(reader)
-                status = answer and answer.status
+                response = await read_response(reader)
+                status = response and response.status
                 writer.transport.abort()
 
 
-UNREADABLE = {
+MALFORMED = {
     "a header without end": b"GET /livez HTTP/1.1\r\nHost: h\r\nX: ",
     "a target without end": b"GET /",
     "no request": b"",
-    "after an upgrade": raw("GET", "/livez", UPGRADE),
+    "after an upgrade": raw_request("GET", "/livez", UPGRADE),
     "after a tunnel": b"CONNECT h:80 HTTP/1.1\r\nHost: h\r\n\r\n",
-    "a chunk's size without end": raw("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]),
+    "a chunk's size without end": raw_request("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]),
 }
 
 
-@pytest.mark.parametrize("start", UNREADABLE.values(), ids=UNREADABLE)
-async def test_what_nobody_can_read_is_not_kept(daemon: Daemon, start: bytes) -> None:
+@pytest.mark.parametrize("start", MALFORMED.values(), ids=MALFORMED)
+async def test_malformed_input_is_not_retained(daemon: Daemon, start: bytes) -> None:
     """Parse errors must not retain their input, which can be 16 MB per connection."""
     await flood(daemon.http_port, start, b"x" * 65536, 16 * MIB)
-    before = resident(daemon)
+    before = resident_bytes(daemon)
     for _ in range(20):
         await flood(daemon.http_port, start, b"x" * 65536, 16 * MIB)
-    assert resident(daemon) - before < 50 * MIB
-    assert await serves(daemon.http_port)
+    assert resident_bytes(daemon) - before < 50 * MIB
+    assert await is_serving(daemon.http_port)
 
 
 ENDLESS = {
     "requests": (b"", GET * 2000),
-    "requests after an upgrade": (raw("GET", "/livez", UPGRADE) * 50, GET * 2000),
+    "requests after an upgrade": (raw_request("GET", "/livez", UPGRADE) * 50, GET * 2000),
     "empty lines": (b"", b"\r\n" * 32768),
-    "a body": (raw("POST", "/v1/bus", [*HOST, ("Content-Length", "9" * 15)]), b"x" * 65536),
-    "a body that nobody asked for": (raw("GET", "/livez", [*HOST, ("Content-Length", "9" * 15)]), b"x" * 65536),
-    "chunks": (raw("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]), b"1\r\nx\r\n" * 10000),
-    "a chunk's extension": (raw("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]) + b"1;", b"x" * 65536),
-    "trailers": (raw("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]) + b"0\r\n", b"X: y\r\n" * 10000),
+    "a body": (raw_request("POST", "/v1/bus", [*HOST, ("Content-Length", "9" * 15)]), b"x" * 65536),
+    "a body that nobody asked for": (raw_request("GET", "/livez", [*HOST, ("Content-Length", "9" * 15)]), b"x" * 65536),
+    "chunks": (raw_request("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]), b"1\r\nx\r\n" * 10000),
+    "a chunk's extension": (
+        raw_request("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]) + b"1;",
+        b"x" * 65536,
+    ),
+    "trailers": (
+        raw_request("POST", "/v1/bus", [*HOST, ("Transfer-Encoding", "chunked")]) + b"0\r\n",
+        b"X: y\r\n" * 10000,
+    ),
 }
 
 
 @pytest.mark.parametrize(("start", "block"), ENDLESS.values(), ids=ENDLESS)
-async def test_what_never_ends_is_not_kept_either(daemon: Daemon, start: bytes, block: bytes) -> None:
-    before = resident(daemon)
+async def test_endless_input_is_not_retained(daemon: Daemon, start: bytes, block: bytes) -> None:
+    before = resident_bytes(daemon)
     await flood(daemon.http_port, start, block, 200 * MIB)
-    assert await serves(daemon.http_port)
-    assert resident(daemon) - before < 50 * MIB
+    assert await is_serving(daemon.http_port)
+    assert resident_bytes(daemon) - before < 50 * MIB
 
 
-async def test_chunks_that_nobody_wants_are_not_taken_apart(daemon: Daemon) -> None:
+async def test_rejected_chunked_body_is_not_parsed(daemon: Daemon) -> None:
     """Parsing one-byte chunks of rejected requests would let a few clients stall the node."""
-    before = busy(daemon)
+    before = cpu_seconds(daemon)
     sent = await flood(daemon.http_port, *ENDLESS["chunks"], 200 * MIB)
-    assert busy(daemon) - before < 0.02 * sent / MIB
+    assert cpu_seconds(daemon) - before < 0.02 * sent / MIB
 
 
 @contextlib.asynccontextmanager
-async def impatient(data_dir: Path) -> AsyncIterator[int]:
+async def short_timeout_node(data_dir: Path) -> AsyncIterator[int]:
     """Yield the port of a node with an idle timeout of 0.5 s."""
-    async with open_node(replace(options(data_dir), limits=Limits(idle_seconds=0.5))) as node:
+    async with open_node(replace(node_options(data_dir), limits=HttpLimits(idle_seconds=0.5))) as node:
         yield node.http_port
 
 
-async def connections(port: int) -> int:
+async def connection_count(port: int) -> int:
     """Return the node's open connections, excluding this one."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(raw("GET", "/metrics", [*HOST, ("Connection", "close")]))
-    shown = re.search(rb"^unibus_http_connections (\d+)", await reader.read(), re.MULTILINE)
+    writer.write(raw_request("GET", "/metrics", [*HOST, ("Connection", "close")]))
+    match = re.search(rb"^unibus_http_connections (\d+)", await reader.read(), re.MULTILINE)
     writer.close()
-    assert shown is not None
-    return int(shown[1]) - 1
+    assert match is not None
+    return int(match[1]) - 1
 
 
-@pytest.mark.parametrize("asked", [40, 4000])
-async def test_who_reads_no_answer_loses_the_connection(tmp_path: Path, asked: int) -> None:
+@pytest.mark.parametrize("request_count", [40, 4000])
+async def test_client_that_never_reads_is_disconnected(tmp_path: Path, request_count: int) -> None:
     """The idle timeout does not apply while responses are pending."""
-    async with impatient(tmp_path / "data") as port:
-        with socket.socket() as deaf:
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            deaf.connect(("127.0.0.1", port))
-            deaf.setblocking(False)
-            assert deaf.send(raw("GET", "/openapi.json", HOST) * asked) > 0
-            assert await connections(port) == 1
+    async with short_timeout_node(tmp_path / "data") as port:
+        with socket.socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            client.connect(("127.0.0.1", port))
+            client.setblocking(False)
+            assert client.send(raw_request("GET", "/openapi.json", HOST) * request_count) > 0
+            assert await connection_count(port) == 1
             async with asyncio.timeout(20):
-                while await connections(port):  # noqa: ASYNC110 - no event to wait for
+                while await connection_count(port):  # noqa: ASYNC110 - no event to wait for
                     await asyncio.sleep(0.1)
 
 
-@pytest.mark.parametrize("drop", [b"\r\n", b"X: y\r\n", b"y"], ids=["lines", "headers", "letters"])
-async def test_who_sends_a_request_drop_by_drop_loses_the_connection(tmp_path: Path, drop: bytes) -> None:
-    async with impatient(tmp_path / "data") as port:
+@pytest.mark.parametrize("fragment", [b"\r\n", b"X: y\r\n", b"y"], ids=["lines", "headers", "letters"])
+async def test_slowloris_is_disconnected(tmp_path: Path, fragment: bytes) -> None:
+    async with short_timeout_node(tmp_path / "data") as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        if drop != b"\r\n":
-            writer.write(b"GET /livez HTTP/1.1\r\nHost: h\r\n" + (b"X: " if drop == b"y" else b""))
+        if fragment != b"\r\n":
+            writer.write(b"GET /livez HTTP/1.1\r\nHost: h\r\n" + (b"X: " if fragment == b"y" else b""))
         async with asyncio.timeout(20):
-            ended = asyncio.ensure_future(reader.read())
-            while not ended.done():
-                writer.write(drop)
-                await asyncio.wait([ended], timeout=0.1)
+            closed = asyncio.ensure_future(reader.read())
+            while not closed.done():
+                writer.write(fragment)
+                await asyncio.wait([closed], timeout=0.1)
         with contextlib.suppress(ConnectionError):
-            assert await ended == b""
+            assert await closed == b""
         writer.close()

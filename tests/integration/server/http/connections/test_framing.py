@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from tests.support.node_options import options
+from tests.support.node_options import node_options
 from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -25,22 +25,22 @@ _STATUS = re.compile(rb"HTTP/1\.[01] ([0-9]{3}) ")
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def port(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[int]:
-    async with open_node(options(tmp_path_factory.mktemp("framing") / "data")) as node:
+    async with open_node(node_options(tmp_path_factory.mktemp("framing") / "data")) as node:
         yield node.http_port
 
 
-async def statuses(port: int, sent: bytes) -> list[int]:
+async def statuses(port: int, data: bytes) -> list[int]:
     """Return the status of each response until the node closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
-        writer.write(sent)
+        writer.write(data)
         async with asyncio.timeout(20):
             return [int(status) for status in _STATUS.findall(await reader.read())]
     finally:
         writer.close()
 
 
-def lines(text: str) -> bytes:
+def to_wire(text: str) -> bytes:
     return text.replace("\n", "\r\n").encode("latin-1")
 
 
@@ -82,30 +82,30 @@ AMBIGUOUS = {
     "an invalid target": "GET \\livez HTTP/1.1\nHost: h\n\n",
     "an unknown method": "SMUGGLE /livez HTTP/1.1\nHost: h\n\n",
 }
-BYTES = {
-    "lines that end with a line feed alone": lines(NEXT).replace(b"\r\n", b"\n"),
+BAD_LINE_ENDINGS = {
+    "lines that end with a line feed alone": to_wire(NEXT).replace(b"\r\n", b"\n"),
     "one header that does": b"GET /livez HTTP/1.1\r\nHost: h\nX: y\r\n\r\n",
     "a carriage return alone": b"GET /livez HTTP/1.1\r\nHost: h\rX: y\r\n\r\n",
-    "chunks that end with a line feed alone": lines(CHUNKED) + b"1\nx\n0\n\n",
-    "a line feed in a chunk's extension": lines(CHUNKED) + b"1;a\nx\r\n0\r\n\r\n",
+    "chunks that end with a line feed alone": to_wire(CHUNKED) + b"1\nx\n0\n\n",
+    "a line feed in a chunk's extension": to_wire(CHUNKED) + b"1;a\nx\r\n0\r\n\r\n",
 }
 
 
 @pytest.mark.parametrize(
-    "sent",
-    [*map(lines, AMBIGUOUS.values()), *BYTES.values()],
-    ids=[*AMBIGUOUS, *BYTES],
+    "data",
+    [*map(to_wire, AMBIGUOUS.values()), *BAD_LINE_ENDINGS.values()],
+    ids=[*AMBIGUOUS, *BAD_LINE_ENDINGS],
 )
-async def test_what_could_be_read_in_two_ways_is_refused_with_all_that_follows(port: int, sent: bytes) -> None:
-    assert (await statuses(port, sent + lines(NEXT)))[-1:] == [400]
-    assert await statuses(port, lines(NEXT)) == [200]
+async def test_ambiguous_framing_is_rejected(port: int, data: bytes) -> None:
+    assert (await statuses(port, data + to_wire(NEXT)))[-1:] == [400]
+    assert await statuses(port, to_wire(NEXT)) == [200]
 
 
-TWO = {
+UNAMBIGUOUS = {
     "chunks": (f"{CHUNKED}3\nabc\n0\n\n", 403),
     "chunks with a header after them": (f"{CHUNKED}0\nX: y\n\n", 403),
     "a body that nobody asked for": ("GET /livez HTTP/1.1\nHost: h\nContent-Length: 3\n\nabc", 200),
-    "a request in a body": (f"{POST}Content-Length: {len(lines(NEXT))}\n\n{NEXT}", 403),
+    "a request in a body": (f"{POST}Content-Length: {len(to_wire(NEXT))}\n\n{NEXT}", 403),
     "HEAD, whose response has no body": ("HEAD /v1/bus HTTP/1.1\nHost: h\n\n", 200),
     "HEAD of what needs a signature": ("HEAD /v1/directory/records HTTP/1.1\nHost: h\n\n", 405),
     "HEAD with a body": ("HEAD /livez HTTP/1.1\nHost: h\nContent-Length: 3\n\nabc", 200),
@@ -128,26 +128,26 @@ TWO = {
 }
 
 
-@pytest.mark.parametrize(("text", "status"), TWO.values(), ids=TWO)
-async def test_the_next_request_begins_where_this_one_ends(port: int, text: str, status: int) -> None:
-    assert await statuses(port, lines(text + NEXT)) == [status, 200]
+@pytest.mark.parametrize(("text", "status"), UNAMBIGUOUS.values(), ids=UNAMBIGUOUS)
+async def test_pipelined_request_is_framed_correctly(port: int, text: str, status: int) -> None:
+    assert await statuses(port, to_wire(text + NEXT)) == [status, 200]
 
 
 HOSTS = ["", 'a"<script>', "[::1", "h:99999999", "a b", "h\u00e9", "evil.example", "h, i"]
 
 
 @pytest.mark.parametrize("host", HOSTS)
-async def test_no_answer_says_the_host_that_it_was_asked_by(port: int, host: str) -> None:
+async def test_host_header_is_never_reflected(port: int, host: str) -> None:
     """Reflecting it would allow script injection or cache poisoning."""
     for target in ("/docs", "/openapi.json", "/v1/bus", "/healthz", "/nowhere", "/docs/"):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(
-            lines(f"GET {target} HTTP/1.1\nHost: {host}\nX-Forwarded-Host: seen.example\nConnection: close\n\n")
+            to_wire(f"GET {target} HTTP/1.1\nHost: {host}\nX-Forwarded-Host: seen.example\nConnection: close\n\n")
         )
         async with asyncio.timeout(20):
-            answer = await reader.read()
+            response = await reader.read()
         writer.close()
-        assert answer.startswith(b"HTTP/1.")
-        assert b"location:" not in answer.partition(b"\r\n\r\n")[0].lower()
-        for word in ("seen.example", "evil.example", "<script>", "99999999"):
-            assert word.encode() not in answer
+        assert response.startswith(b"HTTP/1.")
+        assert b"location:" not in response.partition(b"\r\n\r\n")[0].lower()
+        for marker in ("seen.example", "evil.example", "<script>", "99999999"):
+            assert marker.encode() not in response

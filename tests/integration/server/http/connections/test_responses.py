@@ -10,12 +10,12 @@ from collections.abc import Sequence
 import pytest
 from aiohttp import hdrs, web
 
-from tests.integration.server.http.serving import raw, serving
+from tests.integration.server.http.raw_server import raw_request, serve
 from unibus.server.http.body import send_block
 
 BODY = b'{"a":1}'
 HOST = ("Host", "h")
-LAST = [("Connection", "close")]
+CLOSE = [("Connection", "close")]
 
 
 async def whole(_request: web.Request) -> web.Response:
@@ -23,31 +23,33 @@ async def whole(_request: web.Request) -> web.Response:
 
 
 async def smuggling(_request: web.Request) -> web.Response:
-    answer = web.Response(body=BODY)
-    answer.headers[hdrs.ETAG] = '"a"\r\nSet-Cookie: b'
-    return answer
+    response = web.Response(body=BODY)
+    response.headers[hdrs.ETAG] = '"a"\r\nSet-Cookie: b'
+    return response
 
 
 ROUTES = (web.get("/whole", whole), web.get("/smuggling", smuggling))
 
 
-def ask(target: str, headers: Sequence[tuple[str, str]] = (), method: str = "GET", version: str = "1.1") -> bytes:
-    return raw(method, target, [HOST, *headers], version=version)
+def build_request(
+    target: str, headers: Sequence[tuple[str, str]] = (), method: str = "GET", version: str = "1.1"
+) -> bytes:
+    return raw_request(method, target, [HOST, *headers], version=version)
 
 
-async def answered(port: int, data: bytes) -> list[bytes]:
+async def response_lines(port: int, data: bytes) -> list[bytes]:
     """Send `data` and return all lines until EOF, with variable header values removed."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(data)
-        got = (await reader.read()).split(b"\r\n")
+        lines = (await reader.read()).split(b"\r\n")
     finally:
         writer.close()
-    return [line.partition(b": ")[0] if line.startswith((b"Date", b"Unibus-Nonce")) else line for line in got]
+    return [line.partition(b": ")[0] if line.startswith((b"Date", b"Unibus-Nonce")) else line for line in lines]
 
 
 @pytest.mark.parametrize(
-    ("method", "headers", "version", "answers"),
+    ("method", "headers", "version", "response_count"),
     [
         ("GET", [], "1.1", 2),
         ("HEAD", [], "1.1", 2),
@@ -59,59 +61,59 @@ async def answered(port: int, data: bytes) -> list[bytes]:
     ids=["simple", "head", "last", "old", "old and kept", "upgrade"],
 )
 async def test_keep_alive_and_common_headers(
-    method: str, headers: list[tuple[str, str]], version: str, answers: int
+    method: str, headers: list[tuple[str, str]], version: str, response_count: int
 ) -> None:
-    after = ask("/nowhere", LAST) if answers == 2 else b""
-    async with serving(ROUTES) as server, asyncio.timeout(10):
-        got = await answered(server.port, ask("/whole", headers, method, version) + after)
-    assert b"".join(got).count(b"HTTP/1.") == got.count(b"Date") == got.count(b"Unibus-Nonce") == answers
-    assert (BODY in b"".join(got)) == (method != "HEAD")
+    after = build_request("/nowhere", CLOSE) if response_count == 2 else b""
+    async with serve(ROUTES) as server, asyncio.timeout(10):
+        lines = await response_lines(server.port, build_request("/whole", headers, method, version) + after)
+    assert b"".join(lines).count(b"HTTP/1.") == lines.count(b"Date") == lines.count(b"Unibus-Nonce") == response_count
+    assert (BODY in b"".join(lines)) == (method != "HEAD")
 
 
-async def test_a_node_that_ends_says_so_with_the_answer() -> None:
-    async with serving(ROUTES, draining=lambda: True) as server, asyncio.timeout(10):
-        got = await answered(server.port, ask("/whole") * 2)
-    assert got.count(b"HTTP/1.1 201 Created") == got.count(b"Connection: close") == 1
+async def test_draining_sets_connection_close() -> None:
+    async with serve(ROUTES, draining=lambda: True) as server, asyncio.timeout(10):
+        lines = await response_lines(server.port, build_request("/whole") * 2)
+    assert lines.count(b"HTTP/1.1 201 Created") == lines.count(b"Connection: close") == 1
 
 
-async def test_no_line_break_gets_into_a_header() -> None:
-    async with serving(ROUTES) as server, asyncio.timeout(10):
-        assert await answered(server.port, ask("/smuggling")) == [b""]
+async def test_header_injection_is_blocked() -> None:
+    async with serve(ROUTES) as server, asyncio.timeout(10):
+        assert await response_lines(server.port, build_request("/smuggling")) == [b""]
 
 
-async def test_who_does_not_read_is_waited_for() -> None:
-    begun = 0
+async def test_back_pressure() -> None:
+    started = 0
 
     async def large(_request: web.Request) -> web.Response:
-        nonlocal begun
-        begun += 1
+        nonlocal started
+        started += 1
         return web.Response(body=b"a" * 2**22)
 
-    async with serving([*ROUTES, web.get("/large", large)]) as server, asyncio.timeout(20):
+    async with serve([*ROUTES, web.get("/large", large)]) as server, asyncio.timeout(20):
         _, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(ask("/large") * 20)
-        await answered(server.port, ask("/whole") * 200 + ask("/nowhere", LAST))
-        assert begun < 10  # the kernel buffers some
+        writer.write(build_request("/large") * 20)
+        await response_lines(server.port, build_request("/whole") * 200 + build_request("/nowhere", CLOSE))
+        assert started < 10  # the kernel buffers some
         writer.transport.abort()
 
 
-async def test_nothing_of_an_answer_is_kept_for_who_rests() -> None:
+async def test_idle_connection_retains_no_response() -> None:
     """500 idle connections that each retained a page would use almost a gigabyte."""
-    answers: list[web.Response] = []
+    responses: list[web.Response] = []
 
     async def page(_request: web.Request) -> web.Response:
-        answers.append(web.Response(body=BODY))
-        return answers[0]
+        responses.append(web.Response(body=BODY))
+        return responses[0]
 
-    async with serving([web.get("/page", page)]) as server, asyncio.timeout(10):
+    async with serve([web.get("/page", page)]) as server, asyncio.timeout(10):
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
-        writer.write(ask("/page"))
+        writer.write(build_request("/page"))
         await reader.readuntil(BODY)
-        assert [answer.body for answer in answers] == [None]
+        assert [response.body for response in responses] == [None]
         writer.close()
 
 
-async def test_nothing_of_an_answer_is_kept_whose_client_leaves() -> None:
+async def test_aborted_response_is_freed() -> None:
     """The last block must be freed without waiting for the garbage collector."""
     sent: list[weakref.ref[memoryview]] = []
 
@@ -125,9 +127,9 @@ async def test_nothing_of_an_answer_is_kept_whose_client_leaves() -> None:
 
     gc.disable()
     try:
-        async with serving([web.get("/endless", endless)]) as server, asyncio.timeout(10):
+        async with serve([web.get("/endless", endless)]) as server, asyncio.timeout(10):
             with socket.create_connection(("127.0.0.1", server.port)) as client:
-                client.sendall(ask("/endless"))
+                client.sendall(build_request("/endless"))
                 await asyncio.to_thread(client.recv, 1)
             while sent[0]() is not None:  # noqa: ASYNC110 - no event to wait for
                 await asyncio.sleep(0.01)
@@ -144,11 +146,11 @@ async def test_invalid_input_behind_a_slow_request_is_not_queued() -> None:
         return web.Response()
 
     data = b"x" * 2**25
-    async with serving([web.get("/slow", slow)]) as server:
+    async with serve([web.get("/slow", slow)]) as server:
         tracemalloc.start()
         try:
             with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
-                client.sendall(ask("/slow"))
+                client.sendall(build_request("/slow"))
                 await started.wait()
                 await asyncio.to_thread(client.sendall, data)
                 assert tracemalloc.get_traced_memory()[0] < 4 * 2**20

@@ -11,10 +11,10 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from tests.integration.server.http.serving import raw, serving
-from tests.support.pki import Authority
-from unibus.client._http.tls import make_context
-from unibus.server.http.limits import Limits
+from tests.integration.server.http.raw_server import raw_request, serve
+from tests.support.pki import LocalCA
+from unibus.client._http.tls import create_tls_context
+from unibus.server.http.limits import HttpLimits
 
 
 async def zeros(request: web.Request) -> web.StreamResponse:
@@ -24,54 +24,54 @@ async def zeros(request: web.Request) -> web.StreamResponse:
     return web.Response(body=bytes(int(request.query["size"])))
 
 
-def asked(port: int, size: int, trust: ssl.SSLContext | None = None) -> socket.socket:
+def start_download(port: int, size: int, client_tls: ssl.SSLContext | None = None) -> socket.socket:
     """Request `size` bytes through a small receive buffer and read the first."""
     connection = socket.socket()
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
     connection.settimeout(10)
     connection.connect(("127.0.0.1", port))
-    if trust is not None:
-        connection = trust.wrap_socket(connection, server_hostname="127.0.0.1")
-    connection.sendall(raw("GET", f"/?size={size}", [("Host", "h")]))
+    if client_tls is not None:
+        connection = client_tls.wrap_socket(connection, server_hostname="127.0.0.1")
+    connection.sendall(raw_request("GET", f"/?size={size}", [("Host", "h")]))
     assert connection.recv(1)
     return connection
 
 
-def rest(connection: socket.socket, size: int) -> int:
+def read_remaining(connection: socket.socket, size: int) -> int:
     """Read until `size` bytes or EOF, and return the count."""
-    taken = 0
+    received = 0
     with suppress(ConnectionError), connection:
-        while taken < size and (block := connection.recv(2**16)):
-            taken += len(block)
-    return taken
+        while received < size and (block := connection.recv(2**16)):
+            received += len(block)
+    return received
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
-def test_a_newcomer_does_not_cut_what_waits_below_tls(
+def test_connection_with_buffered_tls_data_is_not_evicted(
     run: Callable[[Coroutine[None, None, None]], None], tmp_path: Path
 ) -> None:
     """asyncio and uvloop transports report buffered data differently."""
-    run(newcomer(tmp_path))
+    run(connect_during_download(tmp_path))
 
 
-async def newcomer(tmp_path: Path) -> None:
+async def connect_during_download(tmp_path: Path) -> None:
     """Connect to a full listener whose only connection still has unsent data."""
-    authority = Authority(tmp_path / "pki")
-    trust = make_context(authority.ca)
+    ca = LocalCA(tmp_path / "pki")
+    client_tls = create_tls_context(ca.ca)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    tls.load_cert_chain(*authority.server())
+    tls.load_cert_chain(*ca.server())
     size = 60_000
-    async with serving([web.get("/", zeros)], tls=tls, limits=Limits(connections=1)) as server:
-        connection = await asyncio.to_thread(asked, server.port, size, trust)
+    async with serve([web.get("/", zeros)], tls=tls, limits=HttpLimits(connections=1)) as server:
+        connection = await asyncio.to_thread(start_download, server.port, size, client_tls)
         await asyncio.sleep(0.1)
-        _, newcomer = await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)
-        assert await asyncio.to_thread(rest, connection, size) >= size
+        _, newcomer = await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
+        assert await asyncio.to_thread(read_remaining, connection, size) >= size
         newcomer.close()
 
 
-async def test_a_node_that_stops_does_not_cut_it_either() -> None:
+async def test_shutdown_does_not_truncate_a_response() -> None:
     size = 4_000_000
-    async with serving([web.get("/", zeros)]) as server:
-        connection = await asyncio.to_thread(asked, server.port, size)
+    async with serve([web.get("/", zeros)]) as server:
+        connection = await asyncio.to_thread(start_download, server.port, size)
         await asyncio.sleep(0.1)
-    assert await asyncio.to_thread(rest, connection, size) >= size
+    assert await asyncio.to_thread(read_remaining, connection, size) >= size

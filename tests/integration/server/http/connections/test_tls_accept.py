@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.integration.server.http.serving import Answer, Server, raw, read_answer, serving
-from tests.support.pki import Authority
-from unibus.client._http.tls import make_context
-from unibus.server.http.limits import Limits
-from unibus.server.http.rate_limit import Limiter
+from tests.integration.server.http.raw_server import RawResponse, RunningServer, raw_request, read_response, serve
+from tests.support.pki import LocalCA
+from unibus.client._http.tls import create_tls_context
+from unibus.server.http.limits import HttpLimits
+from unibus.server.http.rate_limit import RequestRateLimiter
 
-GET = raw("GET", "/", [("Host", "h")])
-HERE, ELSEWHERE, THIRD = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+GET = raw_request("GET", "/", [("Host", "h")])
+ADDRESS_A, ADDRESS_B, ADDRESS_C = "127.0.0.1", "127.0.0.2", "127.0.0.3"
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -28,41 +28,41 @@ async def hello(_request: web.Request) -> web.Response:
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Authority:
-    return Authority(tmp_path / "pki")
+def ca(tmp_path: Path) -> LocalCA:
+    return LocalCA(tmp_path / "pki")
 
 
 @pytest.fixture
-def trust(authority: Authority) -> ssl.SSLContext:
-    return make_context(authority.ca)
+def client_tls(ca: LocalCA) -> ssl.SSLContext:
+    return create_tls_context(ca.ca)
 
 
 @asynccontextmanager
-async def safe(authority: Authority, limits: Limits) -> AsyncIterator[Server]:
+async def serve_tls(ca: LocalCA, limits: HttpLimits) -> AsyncIterator[RunningServer]:
     """Serve TLS, with limits that also apply to loopback addresses."""
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    tls.load_cert_chain(*authority.server())
-    limiter = Limiter(limits, lambda: 0.0, key=lambda peer: peer)
-    served = serving(
+    tls.load_cert_chain(*ca.server())
+    limiter = RequestRateLimiter(limits, lambda: 0.0, key=lambda peer: peer)
+    listener = serve(
         [web.get("/", hello)],
         limits=limits,
-        watchers=[limiter],
-        charge=limiter.charge,
+        observers=[limiter],
+        charge=limiter.charge_address,
         key=lambda peer: peer,
         tls=tls,
     )
-    async with served as server, asyncio.timeout(20):
+    async with listener as server, asyncio.timeout(20):
         yield server
 
 
 @pytest.fixture
-async def server(authority: Authority) -> AsyncIterator[Server]:
+async def server(ca: LocalCA) -> AsyncIterator[RunningServer]:
     """A server limited to four connections."""
-    async with safe(authority, Limits(connections=4)) as server:
+    async with serve_tls(ca, HttpLimits(connections=4)) as server:
         yield server
 
 
-async def silent(server: Server, address: str) -> Streams:
+async def connect_silently(server: RunningServer, address: str) -> Streams:
     """Connect without a handshake, and wait until the server has counted or closed the connection."""
     before = server.connections()
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port, local_addr=(address, 0))
@@ -71,99 +71,99 @@ async def silent(server: Server, address: str) -> Streams:
     return reader, writer
 
 
-async def ask(server: Server, trust: ssl.SSLContext, address: str) -> Answer | None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", server.port, local_addr=(address, 0), ssl=trust)
+async def get(server: RunningServer, client_tls: ssl.SSLContext, address: str) -> RawResponse | None:
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port, local_addr=(address, 0), ssl=client_tls)
     writer.write(GET)
     try:
-        return await read_answer(reader)
+        return await read_response(reader)
     finally:
         writer.transport.abort()
 
 
-async def test_who_shakes_hands_is_answered_and_leaves(server: Server, trust: ssl.SSLContext) -> None:
+async def test_closed_connections_are_released(server: RunningServer, client_tls: ssl.SSLContext) -> None:
     for _ in range(10):
-        answer = await ask(server, trust, HERE)
-        assert answer is not None
-        assert answer.status == 200
+        response = await get(server, client_tls, ADDRESS_A)
+        assert response is not None
+        assert response.status == 200
     while server.connections():  # noqa: ASYNC110 - no event to wait for
         await asyncio.sleep(0.01)
 
 
-async def test_one_connection_carries_many_requests(server: Server, trust: ssl.SSLContext) -> None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)
+async def test_pipelined_requests(server: RunningServer, client_tls: ssl.SSLContext) -> None:
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
     for _ in range(3):
         writer.write(GET + GET)
-        answers = [await read_answer(reader) for _ in range(2)]
-        assert [answer and answer.status for answer in answers] == [200, 200]
+        responses = [await read_response(reader) for _ in range(2)]
+        assert [response and response.status for response in responses] == [200, 200]
     assert server.connections() == 1
     writer.close()
 
 
-async def test_who_does_not_shake_hands_is_counted_and_makes_room(server: Server, trust: ssl.SSLContext) -> None:
-    held = [await silent(server, address) for address in (ELSEWHERE, ELSEWHERE, THIRD, THIRD)]
+async def test_pending_handshake_is_evicted(server: RunningServer, client_tls: ssl.SSLContext) -> None:
+    connections = [await connect_silently(server, address) for address in (ADDRESS_B, ADDRESS_B, ADDRESS_C, ADDRESS_C)]
     assert server.connections() == 4
-    answer = await ask(server, trust, HERE)
-    assert answer is not None
-    assert answer.status == 200
-    assert await held[0][0].read() == b""  # the longest idle connection was evicted
-    assert not held[1][0].at_eof()  # and not by the handshake timeout
-    for _, writer in held:
+    response = await get(server, client_tls, ADDRESS_A)
+    assert response is not None
+    assert response.status == 200
+    assert await connections[0][0].read() == b""  # the longest idle connection was evicted
+    assert not connections[1][0].at_eof()  # and not by the handshake timeout
+    for _, writer in connections:
         writer.close()
 
 
-async def test_one_address_has_half_also_before_it_has_shaken_hands(server: Server, trust: ssl.SSLContext) -> None:
-    held = [await silent(server, ELSEWHERE) for _ in range(8)]
+async def test_address_share_applies_before_handshake(server: RunningServer, client_tls: ssl.SSLContext) -> None:
+    connections = [await connect_silently(server, ADDRESS_B) for _ in range(8)]
     assert server.connections() == 4  # two accepted, two awaiting rejection
-    for reader, _ in held[4:]:
+    for reader, _ in connections[4:]:
         assert await reader.read() == b""
-    answers = [await ask(server, trust, address) for address in (HERE, THIRD)]
-    assert [answer and answer.status for answer in answers] == [200, 200]
-    for _, writer in held:
+    responses = [await get(server, client_tls, address) for address in (ADDRESS_A, ADDRESS_C)]
+    assert [response and response.status for response in responses] == [200, 200]
+    for _, writer in connections:
         writer.close()
 
 
-async def test_who_is_one_too_many_is_told_so_after_the_handshake(server: Server, trust: ssl.SSLContext) -> None:
-    held = [await silent(server, ELSEWHERE) for _ in range(2)]
-    answer = await ask(server, trust, ELSEWHERE)
-    assert answer is not None
-    assert (answer.status, answer.problem) == (503, "too-many-connections")
-    for _, writer in held:
+async def test_excess_connection_gets_503(server: RunningServer, client_tls: ssl.SSLContext) -> None:
+    connections = [await connect_silently(server, ADDRESS_B) for _ in range(2)]
+    response = await get(server, client_tls, ADDRESS_B)
+    assert response is not None
+    assert (response.status, response.problem) == (503, "too-many-connections")
+    for _, writer in connections:
         writer.close()
 
 
-async def test_a_connection_for_which_there_is_no_file_ends_and_is_not_counted(server: Server) -> None:
+async def test_descriptor_exhaustion_releases_the_slot(server: RunningServer) -> None:
     """There are descriptors for both ends of the connection, but none for the duplicate."""
     free = [os.dup(0) for _ in range(3)]
-    for each in free:
-        os.close(each)
-    usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(free), most))
+    for descriptor in free:
+        os.close(descriptor)
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(free), hard_limit))
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
         assert await reader.read() == b""
     finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (usual, most))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
     assert server.connections() == 0
     writer.close()
 
 
-async def test_a_handshake_costs_as_much_as_ten_requests(authority: Authority, trust: ssl.SSLContext) -> None:
-    async with safe(authority, Limits(rate_per_address=3)) as server:
+async def test_a_handshake_costs_as_much_as_ten_requests(ca: LocalCA, client_tls: ssl.SSLContext) -> None:
+    async with serve_tls(ca, HttpLimits(rate_per_address=3)) as server:
         for _ in range(3):
-            _, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)
+            _, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
             writer.transport.abort()
         with pytest.raises(ConnectionError):
-            await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)
-        assert [(entry["event"], entry["peer"]) for entry in server.log] == [("handshake rate limited", HERE)]
-        answer = await ask(server, trust, ELSEWHERE)
-        assert answer is not None
-        assert answer.status == 200
+            await asyncio.open_connection("127.0.0.1", server.port, ssl=client_tls)
+        assert [(entry["event"], entry["peer"]) for entry in server.log] == [("handshake rate limited", ADDRESS_A)]
+        response = await get(server, client_tls, ADDRESS_B)
+        assert response is not None
+        assert response.status == 200
 
 
-@pytest.mark.parametrize("said", [b"", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x00\x02\x01\x00"])
-async def test_a_handshake_that_fails_leaves_nothing(server: Server, said: bytes) -> None:
-    reader, writer = await silent(server, HERE)
-    writer.write(said)
+@pytest.mark.parametrize("data", [b"", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x00\x02\x01\x00"])
+async def test_failed_handshake_releases_the_slot(server: RunningServer, data: bytes) -> None:
+    reader, writer = await connect_silently(server, ADDRESS_A)
+    writer.write(data)
     writer.write_eof()
     await reader.read()
     while server.connections():  # noqa: ASYNC110 - no event to wait for

@@ -8,70 +8,70 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.parts import blocks
-from tests.support.store.blob_samples import DATA, ID, LARGE, LARGE_PLACE, MIB, NOTE, PLACE, read, stored
-from tests.support.store.blob_servers import DyingDial, dialled
-from tests.support.store.kv_servers import running
+from tests.support.store.blob_samples import DATA, ID, KEY, LARGE, LARGE_KEY, METADATA, MIB, put_blob, read
+from tests.support.store.blob_servers import FailingClientProvider, open_provider
+from tests.support.store.kv_servers import run_servers
+from tests.support.upload_streams import blocks
 from unibus.errors import StorageUnavailableError
-from unibus.server.store.blobs.objects.engine import ObjectBlobs
+from unibus.server.store.blobs.objects.engine import ObjectBlobStore
 
 pytestmark = pytest.mark.slow
 
 
-async def test_no_connection_and_no_answer_are_named(tmp_path: Path) -> None:
-    with running(tmp_path, 1) as (server,):
-        async with dialled(server) as dial:
-            gone = ObjectBlobs(DyingDial(dial, 0), replicas=1, clock=time.time)
+async def test_disconnect_and_timeout_errors(tmp_path: Path) -> None:
+    with run_servers(tmp_path, 1) as (server,):
+        async with open_provider(server) as dial:
+            offline_store = ObjectBlobStore(FailingClientProvider(dial, 0), replicas=1, clock=time.time)
             with pytest.raises(StorageUnavailableError, match="dead"):
-                await gone.begin(PLACE, 5)
-            store = ObjectBlobs(dial, replicas=1, clock=time.time)
-            await store.begin(PLACE, len(DATA))
-            server.send(signal.SIGSTOP)
+                await offline_store.begin_upload(KEY, 5)
+            store = ObjectBlobStore(dial, replicas=1, clock=time.time)
+            await store.begin_upload(KEY, len(DATA))
+            server.send_signal(signal.SIGSTOP)
             async with asyncio.timeout(30):
                 with pytest.raises(StorageUnavailableError, match="timed out"):
-                    await store.receive(PLACE, 0, blocks(DATA))
-            server.send(signal.SIGCONT)
-            upload = await store.upload(PLACE)
+                    await store.write_part(KEY, 0, blocks(DATA))
+            server.send_signal(signal.SIGCONT)
+            upload = await store.get_upload(KEY)
             assert upload is not None
-            await store.receive(PLACE, upload.received, blocks(DATA[upload.received :]))
-            assert (await store.finish(PLACE, NOTE, 7)).size == len(DATA)
+            await store.write_part(KEY, upload.received, blocks(DATA[upload.received :]))
+            assert (await store.finish_upload(KEY, METADATA, 7)).size == len(DATA)
 
 
-async def test_a_full_disk_keeps_nothing_of_the_upload(tmp_path: Path) -> None:
-    with running(tmp_path, 1, max_file_store=4 * MIB) as (server,):
-        async with dialled(server) as dial:
-            store = ObjectBlobs(dial, replicas=1, clock=time.time)
-            await store.begin(LARGE_PLACE, len(LARGE))
+async def test_full_disk_deletes_upload(tmp_path: Path) -> None:
+    with run_servers(tmp_path, 1, max_file_store=4 * MIB) as (server,):
+        async with open_provider(server) as dial:
+            store = ObjectBlobStore(dial, replicas=1, clock=time.time)
+            await store.begin_upload(LARGE_KEY, len(LARGE))
             with pytest.raises(StorageUnavailableError, match="full"):
-                await store.receive(LARGE_PLACE, 0, blocks(LARGE))
-            assert await store.survey() == ([], [])
-            held = await stored(store)
-            assert await store.survey() == ([], [held])
+                await store.write_part(LARGE_KEY, 0, blocks(LARGE))
+            assert await store.scan() == ([], [])
+            info = await put_blob(store)
+            assert await store.scan() == ([], [info])
 
 
-async def test_a_killed_server_forgets_nothing_that_counted(tmp_path: Path) -> None:
-    with running(tmp_path, 1) as (server,):
-        async with dialled(server) as dial:
-            store = ObjectBlobs(dial, replicas=1, clock=time.time)
-            held = await stored(store)
-            await store.begin(LARGE_PLACE, len(LARGE))
-            await store.receive(LARGE_PLACE, 0, blocks(LARGE[:MIB]))
+async def test_committed_data_survives_server_kill(tmp_path: Path) -> None:
+    with run_servers(tmp_path, 1) as (server,):
+        async with open_provider(server) as dial:
+            store = ObjectBlobStore(dial, replicas=1, clock=time.time)
+            info = await put_blob(store)
+            await store.begin_upload(LARGE_KEY, len(LARGE))
+            await store.write_part(LARGE_KEY, 0, blocks(LARGE[:MIB]))
 
-            async def killing() -> AsyncIterator[bytes]:
+            async def kill_midway() -> AsyncIterator[bytes]:
                 yield LARGE[MIB : 4 * MIB]
-                server.send(signal.SIGKILL)
+                server.send_signal(signal.SIGKILL)
                 yield LARGE[4 * MIB :]
 
             with pytest.raises(StorageUnavailableError):
-                await store.receive(LARGE_PLACE, MIB, killing())
+                await store.write_part(LARGE_KEY, MIB, kill_midway())
             with pytest.raises(StorageUnavailableError):
                 await store.find("room", ID)
             server.start()
             await dial.connect()
-            await dial.ready()
-            uploads, blobs = await store.survey()
-            assert list(blobs) == [held]
-            assert [(upload.place, upload.received) for upload in uploads] == [(LARGE_PLACE, MIB)]
-            await store.receive(LARGE_PLACE, MIB, blocks(LARGE[MIB:]))
-            await store.finish(LARGE_PLACE, NOTE, 7)
-            assert await read(store, 0, len(LARGE), LARGE_PLACE) == LARGE
+            await dial.wait_ready()
+            uploads, blobs = await store.scan()
+            assert list(blobs) == [info]
+            assert [(upload.key, upload.received) for upload in uploads] == [(LARGE_KEY, MIB)]
+            await store.write_part(LARGE_KEY, MIB, blocks(LARGE[MIB:]))
+            await store.finish_upload(LARGE_KEY, METADATA, 7)
+            assert await read(store, 0, len(LARGE), LARGE_KEY) == LARGE

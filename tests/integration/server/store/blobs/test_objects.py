@@ -11,53 +11,53 @@ from hashlib import sha256
 
 import pytest
 
-from tests.support.parts import Stuck, blocks
 from tests.support.store.blob_conformance import BlobConformance
 from tests.support.store.blob_samples import (
     DATA,
     ID,
+    KEY,
     LARGE,
-    LARGE_PLACE,
+    LARGE_KEY,
+    METADATA,
     MIB,
-    NOTE,
-    PLACE,
     ListStorage,
     OpenBlobs,
+    put_blob,
     read,
-    stored,
 )
-from tests.support.store.blob_servers import Dial, DyingDial, dialled
-from tests.support.store.kv_servers import Server
+from tests.support.store.blob_servers import ClientProvider, FailingClientProvider, open_provider
+from tests.support.store.kv_servers import JetStreamServer
+from tests.support.upload_streams import StalledUpload, blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
-from unibus.server.store.blobs.interface import BlobStore, Place
-from unibus.server.store.blobs.objects.engine import ObjectBlobs
-from unibus.server.store.blobs.objects.layout import Subjects
+from unibus.server.store.blobs.interface import BlobKey, BlobStore
+from unibus.server.store.blobs.objects.engine import ObjectBlobStore
+from unibus.server.store.blobs.objects.layout import BlobSubjects
 
 
 @pytest.fixture
-async def dial(server: Server) -> AsyncIterator[Dial]:
-    async with dialled(server) as dial:
+async def dial(server: JetStreamServer) -> AsyncIterator[ClientProvider]:
+    async with open_provider(server) as dial:
         yield dial
 
 
 @pytest.fixture
-async def bucket(dial: Dial) -> AsyncIterator[str]:
+async def bucket(dial: ClientProvider) -> AsyncIterator[str]:
     name = f"blobs-{secrets.token_hex(4)}"
     yield name
     await dial.api(f"STREAM.DELETE.OBJ_{name}")
 
 
 @pytest.fixture
-def open_blobs(dial: Dial, bucket: str) -> OpenBlobs:
+def open_blobs(dial: ClientProvider, bucket: str) -> OpenBlobs:
     async def open_blobs() -> BlobStore:
-        return ObjectBlobs(dial, replicas=1, clock=time.time, bucket=bucket)
+        return ObjectBlobStore(dial, replicas=1, clock=time.time, bucket=bucket)
 
     return open_blobs
 
 
 @pytest.fixture
-def list_storage(dial: Dial, bucket: str) -> ListStorage:
+def list_storage(dial: ClientProvider, bucket: str) -> ListStorage:
     async def list_storage() -> Collection[str]:
         info = await dial.api(f"STREAM.INFO.OBJ_{bucket}", {"subjects_filter": ">"})
         match info:
@@ -82,294 +82,298 @@ class TestObjects(BlobConformance):
     @pytest.fixture
     def list_storage(self, list_storage: ListStorage, bucket: str) -> ListStorage:
         async def without_barrier() -> Collection[str]:
-            return [name for name in await list_storage() if name != Subjects(bucket).barrier]
+            return [name for name in await list_storage() if name != BlobSubjects(bucket).barrier]
 
         return without_barrier
 
 
-async def chunks_kept(list_storage: ListStorage) -> list[str]:
+async def chunk_subjects(list_storage: ListStorage) -> list[str]:
     return [name for name in await list_storage() if ".C." in name]
 
 
-async def test_a_stock_client_lists_gets_and_deletes_blobs(store: BlobStore, dial: Dial, bucket: str) -> None:
-    await store.begin(LARGE_PLACE, len(LARGE))
-    await store.receive(LARGE_PLACE, 0, blocks(LARGE[: 3 * MIB]))
-    await store.receive(LARGE_PLACE, 3 * MIB, blocks(LARGE[3 * MIB :]))
-    await store.finish(LARGE_PLACE, NOTE, 7)
-    await store.begin(PLACE, len(DATA))
+async def test_stock_client_can_list_get_and_delete(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
+    await store.begin_upload(LARGE_KEY, len(LARGE))
+    await store.write_part(LARGE_KEY, 0, blocks(LARGE[: 3 * MIB]))
+    await store.write_part(LARGE_KEY, 3 * MIB, blocks(LARGE[3 * MIB :]))
+    await store.finish_upload(LARGE_KEY, METADATA, 7)
+    await store.begin_upload(KEY, len(DATA))
     stock = await dial().jetstream().object_store(bucket)
-    name = f"room/{LARGE_PLACE.blob}"
-    (listed,) = await stock.list()
-    assert (listed.name, listed.size, listed.bucket) == (name, len(LARGE), bucket)
+    name = f"room/{LARGE_KEY.blob}"
+    (entry,) = await stock.list()
+    assert (entry.name, entry.size, entry.bucket) == (name, len(LARGE), bucket)
     assert (await stock.get(name)).data == LARGE  # it checks the digest, too
     await stock.delete(name)
-    assert await store.find("room", LARGE_PLACE.blob) is None
-    held = await stored(store, LARGE_PLACE, LARGE)
-    assert (await store.survey())[1] == [held]
-    assert await read(store, 0, len(LARGE), LARGE_PLACE) == LARGE
+    assert await store.find("room", LARGE_KEY.blob) is None
+    info = await put_blob(store, LARGE_KEY, LARGE)
+    assert (await store.scan())[1] == [info]
+    assert await read(store, 0, len(LARGE), LARGE_KEY) == LARGE
 
 
-async def test_objects_of_others_are_left_alone(store: BlobStore, dial: Dial, bucket: str) -> None:
-    await store.survey()
+async def test_foreign_objects_are_ignored(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
+    await store.scan()
     stock = await dial().jetstream().object_store(bucket)
     await stock.put("not a blob", b"theirs")
-    held = await stored(store)
-    assert await store.survey() == ([], [held])
+    info = await put_blob(store)
+    assert await store.scan() == ([], [info])
     assert (await stock.get("not a blob")).data == b"theirs"
 
 
-async def test_a_reader_leaves_no_consumer(store: BlobStore, dial: Dial, bucket: str) -> None:
-    await stored(store, LARGE_PLACE, LARGE)
-    async with aclosing(store.read("room", LARGE_PLACE.blob, 0, len(LARGE))) as found:
-        await anext(found)
+async def test_reader_creates_no_consumer(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
+    await put_blob(store, LARGE_KEY, LARGE)
+    async with aclosing(store.read("room", LARGE_KEY.blob, 0, len(LARGE))) as reader:
+        await anext(reader)
         match await dial.api(f"STREAM.INFO.OBJ_{bucket}"):
             case {"state": {"consumer_count": int(count)}}:
                 assert count == 0
-            case answer:
-                pytest.fail(str(answer))
+            case response:
+                pytest.fail(str(response))
 
 
-async def test_memory_does_not_grow_with_the_blob(store: BlobStore) -> None:
+async def test_memory_is_bounded(store: BlobStore) -> None:
     block, count = bytes(64 * 1024), 640
-    place = Place("room", b64u(sha256(block * count).digest()), "ada")
+    key = BlobKey("room", b64u(sha256(block * count).digest()), "ada")
 
-    async def endless() -> AsyncIterator[bytes]:
+    async def generate() -> AsyncIterator[bytes]:
         for _ in range(count):
             yield bytes(block)
 
     tracemalloc.start()
     try:
-        await store.begin(place, len(block) * count)
-        await store.receive(place, 0, endless())
-        await store.finish(place, NOTE, 7)
-        async with aclosing(store.read("room", place.blob, 0, len(block) * count)) as found:
-            assert sum([len(piece) async for piece in found]) == len(block) * count
+        await store.begin_upload(key, len(block) * count)
+        await store.write_part(key, 0, generate())
+        await store.finish_upload(key, METADATA, 7)
+        async with aclosing(store.read("room", key.blob, 0, len(block) * count)) as reader:
+            assert sum([len(piece) async for piece in reader]) == len(block) * count
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert peak < 16 * MIB
 
 
-async def test_a_node_that_dies_at_any_step_leaves_an_upload_or_a_blob(
-    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
+async def test_crash_at_any_step_is_recoverable(
+    store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
     data, half = LARGE[:600_000], 300_000
-    place, states = Place("room", b64u(sha256(data).digest()), "ada"), set()
+    key, states = BlobKey("room", b64u(sha256(data).digest()), "ada"), set()
     for uses in itertools.count(1):
-        dying = DyingDial(dial, uses)
-        node = ObjectBlobs(dying, replicas=1, clock=time.time, bucket=bucket)
+        provider = FailingClientProvider(dial, uses)
+        node = ObjectBlobStore(provider, replicas=1, clock=time.time, bucket=bucket)
         with suppress(StorageUnavailableError):
-            await node.begin(place, len(data))
-            await node.receive(place, 0, blocks(data[:half]))
-            await node.receive(place, half, blocks(data[half:]))
-            await node.finish(place, NOTE, 7)
-            await node.remove("room", place.blob)
-        uploads, blobs = await store.survey()
+            await node.begin_upload(key, len(data))
+            await node.write_part(key, 0, blocks(data[:half]))
+            await node.write_part(key, half, blocks(data[half:]))
+            await node.finish_upload(key, METADATA, 7)
+            await node.remove("room", key.blob)
+        uploads, blobs = await store.scan()
         states.add((len(uploads), len(blobs)))
         for upload in uploads:
             assert upload.received in {0, half, len(data)}
-            await store.receive(place, upload.received, blocks(data[upload.received :]))
-            await store.finish(place, NOTE, 7)
+            await store.write_part(key, upload.received, blocks(data[upload.received :]))
+            await store.finish_upload(key, METADATA, 7)
         if uploads or blobs:
-            assert await read(store, 0, len(data), place) == data
-            await store.remove("room", place.blob)
-        assert await list_storage() == [Subjects(bucket).barrier]
-        if dying.uses >= 0:
+            assert await read(store, 0, len(data), key) == data
+            await store.remove("room", key.blob)
+        assert await list_storage() == [BlobSubjects(bucket).barrier]
+        if provider.uses >= 0:
             break
     assert states == {(0, 0), (1, 0), (0, 1)}
 
 
-async def test_a_node_that_dies_while_giving_up_leaves_what_the_survey_clears(
-    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
+async def test_scan_cleans_up_interrupted_abort(
+    store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
-    left = set()
+    upload_counts = set()
     for uses in range(1, 7):
-        if not (await store.begin(LARGE_PLACE, len(LARGE))).received:
-            await store.receive(LARGE_PLACE, 0, blocks(LARGE[:MIB]))
-        node = ObjectBlobs(DyingDial(dial, uses), replicas=1, clock=time.time, bucket=bucket)
+        if not (await store.begin_upload(LARGE_KEY, len(LARGE))).received:
+            await store.write_part(LARGE_KEY, 0, blocks(LARGE[:MIB]))
+        node = ObjectBlobStore(FailingClientProvider(dial, uses), replicas=1, clock=time.time, bucket=bucket)
         with suppress(StorageUnavailableError):
-            await node.abandon(LARGE_PLACE)
-        uploads, _ = await store.survey()
-        left.add(len(uploads))
+            await node.abort_upload(LARGE_KEY)
+        uploads, _ = await store.scan()
+        upload_counts.add(len(uploads))
         if not uploads:
-            assert await list_storage() == [Subjects(bucket).barrier]
-    assert left == {0, 1}
+            assert await list_storage() == [BlobSubjects(bucket).barrier]
+    assert upload_counts == {0, 1}
 
 
-async def test_an_upload_goes_on_through_another_node(open_blobs: OpenBlobs) -> None:
-    one, other = await open_blobs(), await open_blobs()
-    await one.begin(LARGE_PLACE, len(LARGE))
-    await one.receive(LARGE_PLACE, 0, blocks(LARGE[:MIB]))
-    await other.receive(LARGE_PLACE, MIB, blocks(LARGE[MIB : 3 * MIB]))
-    await one.receive(LARGE_PLACE, 3 * MIB, blocks(LARGE[3 * MIB :]))
-    await one.finish(LARGE_PLACE, NOTE, 7)
-    assert await read(other, 0, len(LARGE), LARGE_PLACE) == LARGE
+async def test_upload_resumes_on_another_node(open_blobs: OpenBlobs) -> None:
+    node_a, node_b = await open_blobs(), await open_blobs()
+    await node_a.begin_upload(LARGE_KEY, len(LARGE))
+    await node_a.write_part(LARGE_KEY, 0, blocks(LARGE[:MIB]))
+    await node_b.write_part(LARGE_KEY, MIB, blocks(LARGE[MIB : 3 * MIB]))
+    await node_a.write_part(LARGE_KEY, 3 * MIB, blocks(LARGE[3 * MIB :]))
+    await node_a.finish_upload(LARGE_KEY, METADATA, 7)
+    assert await read(node_b, 0, len(LARGE), LARGE_KEY) == LARGE
 
 
-async def test_of_two_nodes_the_later_sender_goes_on(open_blobs: OpenBlobs) -> None:
-    one, other = await open_blobs(), await open_blobs()
-    await one.begin(LARGE_PLACE, len(LARGE))
-    stuck = Stuck(LARGE[: 2 * MIB + 5], bytes(2 * MIB), after=bytes(MIB))
-    first = asyncio.create_task(one.receive(LARGE_PLACE, 0, stuck.blocks()))
+async def test_later_sender_wins_across_nodes(open_blobs: OpenBlobs) -> None:
+    node_a, node_b = await open_blobs(), await open_blobs()
+    await node_a.begin_upload(LARGE_KEY, len(LARGE))
+    stuck = StalledUpload(LARGE[: 2 * MIB + 5], bytes(2 * MIB), after=bytes(MIB))
+    first = asyncio.create_task(node_a.write_part(LARGE_KEY, 0, stuck.blocks()))
     await stuck.reached.wait()
-    await other.receive(LARGE_PLACE, 0, blocks(LARGE[: 4 * MIB]))
-    stuck.go_on.set()
+    await node_b.write_part(LARGE_KEY, 0, blocks(LARGE[: 4 * MIB]))
+    stuck.resume.set()
     with pytest.raises(UploadConflictError):
         await first
-    await other.receive(LARGE_PLACE, 4 * MIB, blocks(LARGE[4 * MIB :]))
-    await one.finish(LARGE_PLACE, NOTE, 7)
-    assert await read(one, 0, len(LARGE), LARGE_PLACE) == LARGE
+    await node_b.write_part(LARGE_KEY, 4 * MIB, blocks(LARGE[4 * MIB :]))
+    await node_a.finish_upload(LARGE_KEY, METADATA, 7)
+    assert await read(node_a, 0, len(LARGE), LARGE_KEY) == LARGE
 
 
-async def test_giving_up_and_ending_at_once_never_show_half_a_blob(open_blobs: OpenBlobs) -> None:
-    one, other = await open_blobs(), await open_blobs()
+async def test_abort_racing_finish_is_atomic(open_blobs: OpenBlobs) -> None:
+    node_a, node_b = await open_blobs(), await open_blobs()
     outcomes = set()
-    for turn in range(40):
-        await one.begin(PLACE, len(DATA))
-        await one.receive(PLACE, 0, blocks(DATA))
-        ending = asyncio.create_task(one.finish(PLACE, NOTE, 7))
-        for _ in range(turn % 20):
+    for attempt in range(40):
+        await node_a.begin_upload(KEY, len(DATA))
+        await node_a.write_part(KEY, 0, blocks(DATA))
+        finish_task = asyncio.create_task(node_a.finish_upload(KEY, METADATA, 7))
+        for _ in range(attempt % 20):
             await asyncio.sleep(0)
-        if turn == 39:
-            await asyncio.wait([ending])
-        dropped = await other.abandon(PLACE)
-        ended = (await asyncio.gather(ending, return_exceptions=True))[0]
-        outcomes.add(dropped)
-        if dropped:
-            assert isinstance(ended, NotFoundError | DigestMismatchError)
-            assert await one.find("room", ID) is None
+        if attempt == 39:
+            await asyncio.wait([finish_task])
+        aborted = await node_b.abort_upload(KEY)
+        result = (await asyncio.gather(finish_task, return_exceptions=True))[0]
+        outcomes.add(aborted)
+        if aborted:
+            assert isinstance(result, NotFoundError | DigestMismatchError)
+            assert await node_a.find("room", ID) is None
         else:
-            assert await one.find("room", ID) == ended
-            assert await read(other) == DATA
-            assert await one.remove("room", ID)
+            assert await node_a.find("room", ID) == result
+            assert await read(node_b) == DATA
+            assert await node_a.remove("room", ID)
     assert outcomes == {True, False}
 
 
-async def test_more_uploads_at_once_than_the_server_takes_batches(open_blobs: OpenBlobs) -> None:
-    one, data = await open_blobs(), LARGE[:MIB]
-    place = Place("room", b64u(sha256(data).digest()), "")
+async def test_uploads_beyond_server_batch_limit(open_blobs: OpenBlobs) -> None:
+    node_a, data = await open_blobs(), LARGE[:MIB]
+    key = BlobKey("room", b64u(sha256(data).digest()), "")
     await asyncio.gather(
-        *(stored(one, place._replace(scope=f"room{number}", owner="ada"), data) for number in range(60))
+        *(put_blob(node_a, key._replace(scope=f"room{number}", owner="ada"), data) for number in range(60))
     )
-    assert len((await one.survey())[1]) == 60
+    assert len((await node_a.scan())[1]) == 60
 
 
-async def test_of_two_who_remove_one_did(open_blobs: OpenBlobs) -> None:
-    one, other = await open_blobs(), await open_blobs()
-    held = await stored(one)
-    removed = await asyncio.gather(one.remove("room", ID), other.remove("room", ID))
-    assert sorted(removed, key=bool) == [None, held]
+async def test_concurrent_removes_have_one_winner(open_blobs: OpenBlobs) -> None:
+    node_a, node_b = await open_blobs(), await open_blobs()
+    info = await put_blob(node_a)
+    removed = await asyncio.gather(node_a.remove("room", ID), node_b.remove("room", ID))
+    assert sorted(removed, key=bool) == [None, info]
 
 
-async def test_of_two_who_end_one_blob_the_first_is_it(open_blobs: OpenBlobs, list_storage: ListStorage) -> None:
-    one, other = await open_blobs(), await open_blobs()
-    places = [PLACE, Place("room", ID, "bob")]
-    for node, place in zip((one, other), places, strict=True):
-        await node.begin(place, len(DATA))
-        await node.receive(place, 0, blocks(DATA))
-    ended = await asyncio.gather(one.finish(places[0], NOTE, 7), other.finish(places[1], NOTE, 8))
-    assert ended[0] == ended[1] == await one.find("room", ID)
-    assert len(await chunks_kept(list_storage)) == 1
-    assert await read(other) == DATA
+async def test_concurrent_finishes_create_one_blob(open_blobs: OpenBlobs, list_storage: ListStorage) -> None:
+    node_a, node_b = await open_blobs(), await open_blobs()
+    keys = [KEY, BlobKey("room", ID, "bob")]
+    for node, key in zip((node_a, node_b), keys, strict=True):
+        await node.begin_upload(key, len(DATA))
+        await node.write_part(key, 0, blocks(DATA))
+    result = await asyncio.gather(
+        node_a.finish_upload(keys[0], METADATA, 7), node_b.finish_upload(keys[1], METADATA, 8)
+    )
+    assert result[0] == result[1] == await node_a.find("room", ID)
+    assert len(await chunk_subjects(list_storage)) == 1
+    assert await read(node_b) == DATA
 
 
 @pytest.mark.parametrize("damage", ["a chunk is lost", "a chunk is added"])
-async def test_an_upload_whose_chunks_changed_does_not_become_a_blob(
-    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, list_storage: ListStorage, damage: str
+async def test_changed_chunk_count_fails_finish(
+    store: BlobStore, open_blobs: OpenBlobs, dial: ClientProvider, bucket: str, list_storage: ListStorage, damage: str
 ) -> None:
-    await store.begin(LARGE_PLACE, len(LARGE))
-    await store.receive(LARGE_PLACE, 0, blocks(LARGE))
-    (chunks,) = await chunks_kept(list_storage)
+    await store.begin_upload(LARGE_KEY, len(LARGE))
+    await store.write_part(LARGE_KEY, 0, blocks(LARGE))
+    (chunks,) = await chunk_subjects(list_storage)
     if damage == "a chunk is lost":
         await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks, "keep": 1})
     else:
         await dial().jetstream().publish(chunks, b"planted", headers={"Unibus-Offset": "0"})
     with pytest.raises(DigestMismatchError):
-        await store.finish(LARGE_PLACE, NOTE, 7)
+        await store.finish_upload(LARGE_KEY, METADATA, 7)
     assert await list_storage() == []
-    assert await (await open_blobs()).find("room", LARGE_PLACE.blob) is None
+    assert await (await open_blobs()).find("room", LARGE_KEY.blob) is None
 
 
-async def test_chunks_that_were_swapped_are_noticed_when_read_back(
-    store: BlobStore, open_blobs: OpenBlobs, dial: Dial, bucket: str, list_storage: ListStorage
+async def test_replaced_chunk_fails_finish(
+    store: BlobStore, open_blobs: OpenBlobs, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
-    await store.begin(PLACE, len(DATA))
-    await store.receive(PLACE, 0, blocks(DATA))
-    (chunks,) = await chunks_kept(list_storage)
+    await store.begin_upload(KEY, len(DATA))
+    await store.write_part(KEY, 0, blocks(DATA))
+    (chunks,) = await chunk_subjects(list_storage)
     await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks})
     await dial().jetstream().publish(chunks, bytes(len(DATA)), headers={"Unibus-Offset": "0"})
     with pytest.raises(DigestMismatchError):
-        await (await open_blobs()).finish(PLACE, NOTE, 7)
+        await (await open_blobs()).finish_upload(KEY, METADATA, 7)
 
 
-async def test_a_blob_that_lost_chunks_says_so_and_gives_no_wrong_byte(
-    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
+async def test_missing_chunks_fail_read(
+    store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
-    await stored(store, LARGE_PLACE, LARGE)
-    (chunks,) = await chunks_kept(list_storage)
+    await put_blob(store, LARGE_KEY, LARGE)
+    (chunks,) = await chunk_subjects(list_storage)
     await dial.api(f"STREAM.PURGE.OBJ_{bucket}", {"filter": chunks, "keep": 20})
     with pytest.raises(StorageUnavailableError, match="no reachable replica"):
-        await anext(store.read("room", LARGE_PLACE.blob, 0, len(LARGE)))
-    assert await read(store, len(LARGE) - 5, len(LARGE), LARGE_PLACE) == LARGE[-5:]
+        await anext(store.read("room", LARGE_KEY.blob, 0, len(LARGE)))
+    assert await read(store, len(LARGE) - 5, len(LARGE), LARGE_KEY) == LARGE[-5:]
 
 
-@pytest.mark.parametrize("facts", [b"", b"[]", b'{"nuid": "*", "size": 1}', b'{"nuid": "x", "size": 3000}'])
-async def test_damaged_facts_are_named(store: BlobStore, dial: Dial, bucket: str, facts: bytes) -> None:
-    await store.begin(PLACE, len(DATA))
-    for subject in (Subjects(bucket).upload(PLACE), Subjects(bucket).meta("room", ID)):
-        await dial().jetstream().publish(subject, facts)
-    for attempt in (store.upload(PLACE), store.find("room", ID), store.survey(), store.begin(PLACE, len(DATA))):
+@pytest.mark.parametrize("metadata", [b"", b"[]", b'{"nuid": "*", "size": 1}', b'{"nuid": "x", "size": 3000}'])
+async def test_damaged_metadata_is_reported(
+    store: BlobStore, dial: ClientProvider, bucket: str, metadata: bytes
+) -> None:
+    await store.begin_upload(KEY, len(DATA))
+    for subject in (BlobSubjects(bucket).upload(KEY), BlobSubjects(bucket).meta("room", ID)):
+        await dial().jetstream().publish(subject, metadata)
+    for attempt in (store.get_upload(KEY), store.find("room", ID), store.scan(), store.begin_upload(KEY, len(DATA))):
         with pytest.raises(StorageUnavailableError, match="damaged"):
             await attempt
 
 
-async def test_the_survey_clears_what_belongs_to_nothing(
-    store: BlobStore, dial: Dial, bucket: str, list_storage: ListStorage
+async def test_scan_deletes_orphans(
+    store: BlobStore, dial: ClientProvider, bucket: str, list_storage: ListStorage
 ) -> None:
-    held = await stored(store)
-    before = {*await list_storage(), Subjects(bucket).barrier}
+    info = await put_blob(store)
+    before = {*await list_storage(), BlobSubjects(bucket).barrier}
     publish = dial().jetstream().publish
-    await publish(Subjects(bucket).chunks("nobodys"), b"x")
-    await publish(Subjects(bucket).listed("room", "nothing"), b"")
-    assert await store.page("room", "", 10) == [held]
-    assert await store.survey() == ([], [held])
+    await publish(BlobSubjects(bucket).chunks("nobodys"), b"x")
+    await publish(BlobSubjects(bucket).index_entry("room", "nothing"), b"")
+    assert await store.list_blobs("room", "", 10) == [info]
+    assert await store.scan() == ([], [info])
     assert set(await list_storage()) == before
 
 
-async def test_sizes_are_not_read_of_each_upload_again(store: BlobStore, dial: Dial, bucket: str) -> None:
+async def test_sizes_are_cached(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
     for number in range(30):
-        await store.begin(PLACE._replace(blob=f"upload-{number}"), number)
-    counting = DyingDial(dial, 10_000)
-    node = ObjectBlobs(counting, replicas=1, clock=time.time, bucket=bucket)
+        await store.begin_upload(KEY._replace(blob=f"upload-{number}"), number)
+    provider = FailingClientProvider(dial, 10_000)
+    node = ObjectBlobStore(provider, replicas=1, clock=time.time, bucket=bucket)
     assert len(await node.sizes()) == 30
-    await store.begin(PLACE, 5)
-    before = counting.uses
-    assert (await node.sizes())[PLACE] == 5
-    assert before - counting.uses < 10
+    await store.begin_upload(KEY, 5)
+    before = provider.uses
+    assert (await node.sizes())[KEY] == 5
+    assert before - provider.uses < 10
 
 
-async def test_sizes_of_another_bucket_than_before_are_read_anew(store: BlobStore, dial: Dial, bucket: str) -> None:
+async def test_size_cache_resets_with_bucket(store: BlobStore, dial: ClientProvider, bucket: str) -> None:
     for number in range(5):
-        await store.begin(PLACE._replace(blob=f"upload-{number}"), number)
+        await store.begin_upload(KEY._replace(blob=f"upload-{number}"), number)
     assert len(await store.sizes()) == 5
     await dial.api(f"STREAM.DELETE.OBJ_{bucket}")
     with suppress(StorageUnavailableError):
-        await store.upload(PLACE)  # notices that the bucket is gone
-    await store.begin(PLACE._replace(blob="upload-1"), 77)
-    assert await store.sizes() == {PLACE._replace(blob="upload-1"): 77}
+        await store.get_upload(KEY)  # notices that the bucket is gone
+    await store.begin_upload(KEY._replace(blob="upload-1"), 77)
+    assert await store.sizes() == {KEY._replace(blob="upload-1"): 77}
 
 
-async def test_the_bucket_is_made_at_the_first_use_and_never_changed(dial: Dial, bucket: str) -> None:
-    made = ObjectBlobs(dial, replicas=1, clock=time.time, bucket=bucket)
+async def test_bucket_is_created_lazily_and_never_changed(dial: ClientProvider, bucket: str) -> None:
+    node_a = ObjectBlobStore(dial, replicas=1, clock=time.time, bucket=bucket)
     assert "error" in await dial.api(f"STREAM.INFO.OBJ_{bucket}")
-    assert await made.find("room", ID) is None
+    assert await node_a.find("room", ID) is None
     first = await dial.api(f"STREAM.INFO.OBJ_{bucket}")
-    other = ObjectBlobs(dial, replicas=3, clock=time.time, bucket=bucket)
-    await stored(other)
+    node_b = ObjectBlobStore(dial, replicas=3, clock=time.time, bucket=bucket)
+    await put_blob(node_b)
     assert (await dial.api(f"STREAM.INFO.OBJ_{bucket}"))["config"] == first["config"]
 
 
-async def test_more_replicas_than_servers_are_refused_by_name(dial: Dial, bucket: str) -> None:
-    store = ObjectBlobs(dial, replicas=3, clock=time.time, bucket=bucket)
+async def test_more_replicas_than_servers_is_rejected(dial: ClientProvider, bucket: str) -> None:
+    store = ObjectBlobStore(dial, replicas=3, clock=time.time, bucket=bucket)
     with pytest.raises(StorageUnavailableError, match="replicas"):
-        await store.begin(PLACE, 5)
+        await store.begin_upload(KEY, 5)

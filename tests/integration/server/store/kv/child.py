@@ -5,12 +5,12 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from tests.support.store.kv_servers import connect, quiet
+from tests.support.store.kv_servers import connect, null_logger
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.engine import KvStore
 
-LARGE = 4 * 1024 * 1024
+ENTRY_BYTES = 4 * 1024 * 1024
 """Large enough to need many parts."""
 
 
@@ -25,15 +25,15 @@ async def main(port: int, replica: Path, bucket: str, replicas: int) -> None:
         partial(connect, port),
         node="child",
         replicas=replicas,
-        log=quiet(),
+        log=null_logger(),
         clock=lambda: 0.0,
-        beat=lambda: b"",
+        heartbeat=lambda: b"",
         durable=durable,
         bucket=bucket,
     )
     await store.wait_current()
     try:
-        await store.append(Append("log", 2, b"c" * LARGE))
+        await store.append(Append("log", 2, b"c" * ENTRY_BYTES))
         print("written", flush=True)  # noqa: T201 - read by the test
     except StorageUnavailableError as error:
         print(error.message, flush=True)  # noqa: T201 - read by the test

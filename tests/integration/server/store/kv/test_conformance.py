@@ -8,16 +8,16 @@ from uuid import uuid4
 import pytest
 
 from tests.support.store.conformance import StoreConformance
-from tests.support.store.kv_servers import Server, jetstream, node
+from tests.support.store.kv_servers import JetStreamServer, jetstream, open_kv_store
 from tests.support.store.racing_conformance import OpenStore
 from unibus.server.store.interface import Store
 
 
-async def opened(servers: list[Server], directory: Path) -> AsyncIterator[OpenStore]:
+async def store_factory(servers: list[JetStreamServer], directory: Path) -> AsyncIterator[OpenStore]:
     """Yield a factory that opens stores on the servers in turn, with separate replicas of one new bucket."""
     bucket = uuid4().hex
-    async with AsyncExitStack() as ending:
-        ending.push_async_callback(jetstream, servers[0], f"STREAM.DELETE.KV_{bucket}")
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(jetstream, servers[0], f"STREAM.DELETE.KV_{bucket}")
         count = 0
 
         async def open_store() -> Store:
@@ -25,23 +25,23 @@ async def opened(servers: list[Server], directory: Path) -> AsyncIterator[OpenSt
             server = servers[count % len(servers)]
             count += 1
             replica = directory / f"replica-{count}"
-            return await ending.enter_async_context(
-                node(server, replica, bucket, name=f"node {count}", replicas=len(servers))
+            return await stack.enter_async_context(
+                open_kv_store(server, replica, bucket, name=f"node {count}", replicas=len(servers))
             )
 
         yield open_store
 
 
-class TestOne(StoreConformance):
+class TestSingleServer(StoreConformance):
     @pytest.fixture
-    async def open_store(self, server: Server, tmp_path: Path) -> AsyncIterator[OpenStore]:
-        async for open_store in opened([server], tmp_path):
+    async def open_store(self, server: JetStreamServer, tmp_path: Path) -> AsyncIterator[OpenStore]:
+        async for open_store in store_factory([server], tmp_path):
             yield open_store
 
 
 @pytest.mark.system
-class TestThree(StoreConformance):
+class TestCluster(StoreConformance):
     @pytest.fixture
-    async def open_store(self, servers: list[Server], tmp_path: Path) -> AsyncIterator[OpenStore]:
-        async for open_store in opened(servers, tmp_path):
+    async def open_store(self, servers: list[JetStreamServer], tmp_path: Path) -> AsyncIterator[OpenStore]:
+        async for open_store in store_factory(servers, tmp_path):
             yield open_store

@@ -4,47 +4,47 @@ import asyncio
 from pathlib import Path
 from uuid import uuid4
 
-from tests.integration.server.broker.stage import Logbook
-from tests.support.store.kv_servers import WAIT, Server, jetstream, node, put_raw
+from tests.support.broker.harness import LogRecorder
+from tests.support.store.kv_servers import TIMEOUT, JetStreamServer, jetstream, open_kv_store, put_raw
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import pack
 
-OVERWROTE = "record was overwritten in the cluster; keeping the original"
-NOT_FOLLOWED = "cannot replicate records from the cluster"
+OVERWRITE_EVENT = "record was overwritten in the cluster; keeping the original"
+FAILURE_EVENT = "cannot replicate records from the cluster"
 
 
-async def test_what_was_kept_before_a_message_that_is_not_is_told_of(server: Server, tmp_path: Path) -> None:
+async def test_entries_before_failure_are_reported_once(server: JetStreamServer, tmp_path: Path) -> None:
     bucket, replica = uuid4().hex, tmp_path / "replica"
-    async with node(server, replica, bucket) as store:
+    async with open_kv_store(server, replica, bucket) as store:
         for position in (1, 2):
             await store.append(Append("log", position, b"true"))
     forged = pack([Append("log", 1, b"forged")], bytes(16)).data
-    far = pack([Append("far", 9, b"of a log that is lost")], bytes(16)).data
-    async with node(server, tmp_path / "other", bucket, name="other") as other:
+    after_gap = pack([Append("far", 9, b"of a log that is lost")], bytes(16)).data
+    async with open_kv_store(server, tmp_path / "other", bucket, name="other") as other:
         await other.append(Append("log", 3, b"a removal"))
     await put_raw(server, bucket, "log.log.1", forged)  # forces the batch to be applied message by message
-    await put_raw(server, bucket, "log.far.9", far)
-    log, told, found = Logbook(), list[tuple[str, int]](), asyncio.Event()
+    await put_raw(server, bucket, "log.far.9", after_gap)
+    log, entries, entry_event = LogRecorder(), list[tuple[str, int]](), asyncio.Event()
 
-    def hear(name: str, position: int, _value: bytes) -> None:
-        told.append((name, position))
-        found.set()
+    def on_entry(name: str, position: int, _value: bytes) -> None:
+        entries.append((name, position))
+        entry_event.set()
 
-    async with node(server, replica, bucket, log=log.logger, current=False) as store:
-        store.heard(hear)
-        await log.heard(NOT_FOLLOWED)
-        async with asyncio.timeout(WAIT):
-            await found.wait()
-    assert told == [("log", 3)]
+    async with open_kv_store(server, replica, bucket, log=log.logger, wait_current=False) as store:
+        store.on_entry(on_entry)
+        await log.wait_for(FAILURE_EVENT)
+        async with asyncio.timeout(TIMEOUT):
+            await entry_event.wait()
+    assert entries == [("log", 3)]
     # After the cluster is repaired, the node resumes without duplicates.
     await jetstream(server, f"STREAM.PURGE.KV_{bucket}", {"filter": f"$KV.{bucket}.log.far.9"})
-    again = Logbook()
-    async with node(server, replica, bucket, log=again.logger) as store:
-        store.heard(hear)
+    restart_log = LogRecorder()
+    async with open_kv_store(server, replica, bucket, log=restart_log.logger) as store:
+        store.on_entry(on_entry)
         await store.append(Append("log", 4, b"next"))
         values = [entry.value for entry in await store.entries("log", 0, 9)]
         assert values == [b"true", b"true", b"a removal", b"next"]
         assert await store.last("far") is None
-    assert told == [("log", 3), ("log", 4)]
-    assert {entry.get("position") for entry in again.entries if entry["event"] == OVERWROTE} <= {1}
+    assert entries == [("log", 3), ("log", 4)]
+    assert {entry.get("position") for entry in restart_log.entries if entry["event"] == OVERWRITE_EVENT} <= {1}
     await jetstream(server, f"STREAM.DELETE.KV_{bucket}")

@@ -3,26 +3,26 @@
 import asyncio
 from pathlib import Path
 
-from tests.support.store.kv_servers import node, running
+from tests.support.store.kv_servers import open_kv_store, run_servers
 from unibus.server.store.kv.engine import KvStore
 
 
-async def known(store: KvStore, *names: str) -> None:
+async def wait_for_nodes(store: KvStore, *names: str) -> None:
     async with asyncio.timeout(10):
         while set(store.nodes()) != set(names):  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.02)
 
 
-async def test_a_node_that_is_forgotten_is_gone_from_all_also_from_who_comes_later(tmp_path: Path) -> None:
-    with running(tmp_path / "servers", 1) as (server,):
+async def test_removed_node_disappears_everywhere(tmp_path: Path) -> None:
+    with run_servers(tmp_path / "servers", 1) as (server,):
         async with (
-            node(server, tmp_path / "a", "b", name="one") as one,
-            node(server, tmp_path / "b", "b", name="two") as two,
+            open_kv_store(server, tmp_path / "a", "b", name="one") as first,
+            open_kv_store(server, tmp_path / "b", "b", name="two") as second,
         ):
-            async with node(server, tmp_path / "c", "b", name="three"):
-                await known(one, "one", "two", "three")
-            await one.forget_node("three")
-            await known(one, "one", "two")
-            await known(two, "one", "two")
-            async with node(server, tmp_path / "d", "b", name="four") as four:
-                await known(four, "one", "two", "four")
+            async with open_kv_store(server, tmp_path / "c", "b", name="three"):
+                await wait_for_nodes(first, "one", "two", "three")
+            await first.remove_node("three")
+            await wait_for_nodes(first, "one", "two")
+            await wait_for_nodes(second, "one", "two")
+            async with open_kv_store(server, tmp_path / "d", "b", name="four") as fourth:
+                await wait_for_nodes(fourth, "one", "two", "four")

@@ -13,7 +13,16 @@ from uuid import uuid4
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.store.kv_servers import WAIT, Server, connect, jetstream, list_keys, node, put_raw, running
+from tests.support.store.kv_servers import (
+    TIMEOUT,
+    JetStreamServer,
+    connect,
+    jetstream,
+    list_keys,
+    open_kv_store,
+    put_raw,
+    run_servers,
+)
 from unibus.deploy.ports import free_ports
 from unibus.errors import StorageUnavailableError
 from unibus.server.store.interface import Append
@@ -23,40 +32,44 @@ MIB = 1024 * 1024
 SECOND = Append("log", 2, b"2" * 3 * MIB)
 
 
-def later() -> float:
+def future_cutoff() -> float:
     """Return a cutoff that makes every part old enough to sweep."""
     return time.time() + 3600
 
 
 @pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.system)])
-def servers(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[list[Server]]:
-    with running(tmp_path_factory.mktemp("servers"), request.param) as started:
-        yield started
+def servers(
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[list[JetStreamServer]]:
+    with run_servers(tmp_path_factory.mktemp("servers"), request.param) as cluster:
+        yield cluster
 
 
 @pytest.fixture
-async def bucket(servers: list[Server], tmp_path: Path) -> AsyncIterator[str]:
+async def bucket(servers: list[JetStreamServer], tmp_path: Path) -> AsyncIterator[str]:
     """A bucket with one large entry."""
     name = uuid4().hex
-    async with node(servers[0], tmp_path / "first", name, replicas=len(servers)) as store:
+    async with open_kv_store(servers[0], tmp_path / "first", name, replicas=len(servers)) as store:
         await store.append(Append("log", 1, b"1" * 2 * MIB))
     yield name
     await jetstream(servers[0], f"STREAM.DELETE.KV_{name}")
 
 
-class Holding:
+class StallingProxy:
     """A TCP proxy that stalls from the first publish to a key matching `pattern` until `release`."""
 
-    def __init__(self, port: int, what: bytes) -> None:
+    def __init__(self, port: int, pattern: bytes) -> None:
         self._target = port
-        self._what = re.compile(rb"PUB \$KV\.\S+\.%s " % what)
+        self._pattern = re.compile(rb"PUB \$KV\.\S+\.%s " % pattern)
         self._released = asyncio.Event()
         self._dropped = False
-        self.held = asyncio.Event()
+        self.stalled = asyncio.Event()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        behind, to = await asyncio.open_connection("127.0.0.1", self._target)
-        await asyncio.gather(self._pass(reader, to), self._pass(behind, writer), return_exceptions=True)
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", self._target)
+        await asyncio.gather(
+            self._forward(reader, upstream_writer), self._forward(upstream_reader, writer), return_exceptions=True
+        )
 
     def release(self) -> None:
         self._released.set()
@@ -66,12 +79,12 @@ class Holding:
         self._dropped = True
         self._released.set()
 
-    async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        seen = b""
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        window = b""
         while data := await reader.read(1 << 16):
-            seen = (seen + data)[-(1 << 17) :]
-            if self._what.search(seen):
-                self.held.set()
+            window = (window + data)[-(1 << 17) :]
+            if self._pattern.search(window):
+                self.stalled.set()
                 await self._released.wait()
                 if self._dropped:
                     break
@@ -81,13 +94,13 @@ class Holding:
 
 
 @asynccontextmanager
-async def writing(
-    servers: list[Server], bucket: str, replica: Path
-) -> AsyncIterator[tuple[asyncio.subprocess.Process, Holding]]:
+async def stalled_writer(
+    servers: list[JetStreamServer], bucket: str, replica: Path
+) -> AsyncIterator[tuple[asyncio.subprocess.Process, StallingProxy]]:
     """Run a writer subprocess that stalls after three parts of a large entry."""
-    holding = Holding(servers[-1].port, rb"part\.\S+\.3")
+    proxy = StallingProxy(servers[-1].port, rb"part\.\S+\.3")
     (port,) = free_ports(1)
-    async with await asyncio.start_server(holding.serve, "127.0.0.1", port):
+    async with await asyncio.start_server(proxy.serve, "127.0.0.1", port):
         child = await asyncio.create_subprocess_exec(
             *(
                 sys.executable,
@@ -102,94 +115,89 @@ async def writing(
             cwd=ROOT,
         )
         try:
-            async with asyncio.timeout(WAIT):
-                await holding.held.wait()
-            yield child, holding
+            async with asyncio.timeout(TIMEOUT):
+                await proxy.stalled.wait()
+            yield child, proxy
         finally:
             with contextlib.suppress(ProcessLookupError):
                 child.kill()
             await child.wait()
-            holding.drop()
+            proxy.drop()
 
 
-async def test_what_a_killed_writer_left_is_swept_and_no_more(
-    servers: list[Server], bucket: str, tmp_path: Path
-) -> None:
-    kept = set(await list_keys(servers[0], bucket, "part.>"))
-    async with writing(servers, bucket, tmp_path / "child"):
+async def test_only_orphaned_parts_are_swept(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
+    live_parts = set(await list_keys(servers[0], bucket, "part.>"))
+    async with stalled_writer(servers, bucket, tmp_path / "child"):
         pass
-    left = set(await list_keys(servers[0], bucket, "part.>"))
-    assert len(left) == len(kept) + 3
-    async with node(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
+    all_parts = set(await list_keys(servers[0], bucket, "part.>"))
+    assert len(all_parts) == len(live_parts) + 3
+    async with open_kv_store(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
         assert await store.sweep_parts(time.time() - 3600) == 0
-        assert set(await list_keys(servers[0], bucket, "part.>")) == left, "recent parts were swept"
-        assert await store.sweep_parts(later()) == 1
-        (filled,) = set(await list_keys(servers[0], bucket, "part.>")) - kept
-        assert filled not in left
-        assert await store.sweep_parts(later()) == 0
-    async with node(servers[-1], tmp_path / "b", bucket, name="b", replicas=len(servers)) as other:
-        assert await other.sweep_parts(later()) == 0
-        assert set(await list_keys(servers[0], bucket, "part.>")) == kept | {filled}
+        assert set(await list_keys(servers[0], bucket, "part.>")) == all_parts, "recent parts were swept"
+        assert await store.sweep_parts(future_cutoff()) == 1
+        (fence,) = set(await list_keys(servers[0], bucket, "part.>")) - live_parts
+        assert fence not in all_parts
+        assert await store.sweep_parts(future_cutoff()) == 0
+    async with open_kv_store(servers[-1], tmp_path / "b", bucket, name="b", replicas=len(servers)) as other:
+        assert await other.sweep_parts(future_cutoff()) == 0
+        assert set(await list_keys(servers[0], bucket, "part.>")) == live_parts | {fence}
         await other.append(SECOND)
-    await check_all_is_read(servers, bucket, tmp_path)
+    await assert_bucket_readable(servers, bucket, tmp_path)
 
 
-async def test_a_writer_that_was_held_up_and_goes_on_names_no_swept_part(
-    servers: list[Server], bucket: str, tmp_path: Path
-) -> None:
-    async with writing(servers, bucket, tmp_path / "child") as (child, holding):
-        async with node(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
-            assert await store.sweep_parts(later()) == 1
-        holding.release()
+async def test_sweep_fences_stalled_writer(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
+    async with stalled_writer(servers, bucket, tmp_path / "child") as (child, proxy):
+        async with open_kv_store(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
+            assert await store.sweep_parts(future_cutoff()) == 1
+        proxy.release()
         assert child.stdout is not None
-        async with asyncio.timeout(WAIT):
-            said = await child.stdout.readline()
-    assert said != b"written\n"
-    await check_all_is_read(servers, bucket, tmp_path)
+        async with asyncio.timeout(TIMEOUT):
+            output = await child.stdout.readline()
+    assert output != b"written\n"
+    await assert_bucket_readable(servers, bucket, tmp_path)
 
 
-async def test_parts_of_an_entry_that_is_on_its_way_are_not_named_by_it(
-    servers: list[Server], bucket: str, tmp_path: Path
-) -> None:
+async def test_sweep_fences_in_flight_commit(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     """The parts are stored, but the entry is delayed in the network."""
-    holding = Holding(servers[-1].port, rb"log\.log\.2")
+    proxy = StallingProxy(servers[-1].port, rb"log\.log\.2")
     (port,) = free_ports(1)
-    async with await asyncio.start_server(holding.serve, "127.0.0.1", port):
-        slow = node(servers[-1], tmp_path / "slow", bucket, replicas=len(servers), dial=lambda: connect(port))
-        async with node(servers[0], tmp_path / "a", bucket, name="a", replicas=len(servers)) as store, slow as writer:
-            appending = asyncio.create_task(writer.append(SECOND))
-            async with asyncio.timeout(WAIT):
-                await holding.held.wait()
-            assert await store.sweep_parts(later()) == 1
-            holding.release()
+    async with await asyncio.start_server(proxy.serve, "127.0.0.1", port):
+        slow = open_kv_store(servers[-1], tmp_path / "slow", bucket, replicas=len(servers), dial=lambda: connect(port))
+        async with (
+            open_kv_store(servers[0], tmp_path / "a", bucket, name="a", replicas=len(servers)) as store,
+            slow as writer,
+        ):
+            append_task = asyncio.create_task(writer.append(SECOND))
+            async with asyncio.timeout(TIMEOUT):
+                await proxy.stalled.wait()
+            assert await store.sweep_parts(future_cutoff()) == 1
+            proxy.release()
             with contextlib.suppress(StorageUnavailableError):
-                await appending
-    await check_all_is_read(servers, bucket, tmp_path)
+                await append_task
+    await assert_bucket_readable(servers, bucket, tmp_path)
 
 
-async def test_parts_whose_entry_came_late_stay_however_often_they_are_looked_at(
-    servers: list[Server], bucket: str, tmp_path: Path
-) -> None:
+async def test_parts_of_delayed_entry_are_kept(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     """Many other writes separate the entry from its last part."""
     tag = bytes(range(16))
-    stored = pack([SECOND], tag)
-    for number, part in enumerate(stored.parts):
+    packed_entry = pack([SECOND], tag)
+    for number, part in enumerate(packed_entry.parts):
         await put_raw(servers[0], bucket, part_key(tag, number), part)
-    async with node(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
+    async with open_kv_store(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:
         for position in range(1, 30):
             await store.append(Append("other", position, b"x"))
-        await put_raw(servers[0], bucket, "log.log.2", stored.data)
+        await put_raw(servers[0], bucket, "log.log.2", packed_entry.data)
         await store.sync()
         for _ in range(2):
-            assert await store.sweep_parts(later()) == 0
-    async with node(servers[-1], tmp_path / "b", bucket, replicas=len(servers)) as other:
-        assert await other.sweep_parts(later()) == 0
-    await check_all_is_read(servers, bucket, tmp_path)
+            assert await store.sweep_parts(future_cutoff()) == 0
+    async with open_kv_store(servers[-1], tmp_path / "b", bucket, replicas=len(servers)) as other:
+        assert await other.sweep_parts(future_cutoff()) == 0
+    await assert_bucket_readable(servers, bucket, tmp_path)
 
 
-async def check_all_is_read(servers: list[Server], bucket: str, tmp_path: Path) -> None:
+async def assert_bucket_readable(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     """Check that a new node can replicate the whole bucket and extend the log."""
-    async with node(servers[0], tmp_path / "fresh", bucket, name="fresh", replicas=len(servers)) as store:
+    async with open_kv_store(servers[0], tmp_path / "fresh", bucket, name="fresh", replicas=len(servers)) as store:
         last = await store.last("log")
         assert last is not None
         if last.position == 1:

@@ -8,21 +8,21 @@ import sys
 from pathlib import Path
 
 from unibus.errors import StorageUnavailableError
-from unibus.server.store.interface import Append, PositionTaken
+from unibus.server.store.interface import Append, PositionConflictError
 from unibus.server.store.sqlite.engine import SqliteStore
 
 WRITERS = 8
 
 
-def say(**facts: object) -> None:
-    print(json.dumps(facts), flush=True)  # noqa: T201 - read by the test
+def report(**fields: object) -> None:
+    print(json.dumps(fields), flush=True)  # noqa: T201 - read by the test
 
 
 async def write(path: Path) -> None:
     """Write to several logs forever, reporting each acknowledged append and claim."""
     store = await SqliteStore.open(path)
 
-    async def one(log: str) -> None:
+    async def write_log(log: str) -> None:
         last = await store.last(log)
         position = last.position if last else 0
         while True:
@@ -32,11 +32,11 @@ async def write(path: Path) -> None:
                 Append(log, position, value * 50, {"a": value}, {f"{log}/last": value}),
                 Append("audit", None, f"{log} {position}".encode()),
             )
-            say(log=log, position=position)
+            report(log=log, position=position)
             if await store.claim(f"{log} {position}", 100):
-                say(claim=f"{log} {position}")
+                report(claim=f"{log} {position}")
 
-    await asyncio.gather(*(one(f"log{n}") for n in range(WRITERS)))
+    await asyncio.gather(*(write_log(f"log{n}") for n in range(WRITERS)))
 
 
 async def fill(path: Path) -> None:
@@ -52,7 +52,7 @@ async def fill(path: Path) -> None:
     try:
         await store.append(large)
     except StorageUnavailableError as error:
-        say(tight=error.message, reasons=(await store.posture()).reasons)
+        report(tight=error.message, reasons=(await store.posture()).reasons)
 
     # Small writes fit, but the large one in the same batch does not.
     resource.setrlimit(resource.RLIMIT_FSIZE, (wal.stat().st_size + 512 * 1024, hard))
@@ -62,20 +62,20 @@ async def fill(path: Path) -> None:
         *(store.claim(f"small{n}", 100) for n in range(5)),
         return_exceptions=True,
     )
-    say(crowded=[error.message if isinstance(error, StorageUnavailableError) else repr(error) for error in results])
+    report(crowded=[error.message if isinstance(error, StorageUnavailableError) else repr(error) for error in results])
 
     resource.setrlimit(resource.RLIMIT_FSIZE, (4096, hard))
     for attempt in (store.append(Append("log", 2, b"full", {"a": b"x"}, {"full": b"x"})), store.claim("full", 100)):
         try:
             await attempt
         except StorageUnavailableError as error:
-            say(full=error.message)
-    say(reasons=(await store.posture()).reasons, readable=len(await store.entries("log", 0, 10)))
+            report(full=error.message)
+    report(reasons=(await store.posture()).reasons, readable=len(await store.entries("log", 0, 10)))
 
     resource.setrlimit(resource.RLIMIT_FSIZE, (hard, hard))
-    say(reasons=(await store.posture()).reasons)
+    report(reasons=(await store.posture()).reasons)
     await store.append(Append("log", 2, b"after"))
-    say(claimed=await store.claim("full", 100))
+    report(claimed=await store.claim("full", 100))
     await store.close()
 
 
@@ -87,10 +87,10 @@ async def race(path: Path) -> None:
     while added < 50:
         try:
             await store.append(Append("log", position, b"%d" % os.getpid()))
-            say(position=position)
+            report(position=position)
             added += 1
-        except PositionTaken as taken:
-            position = taken.length
+        except PositionConflictError as conflict:
+            position = conflict.length
         position += 1
     await store.close()
 

@@ -19,36 +19,36 @@ async def start(task: str, path: Path) -> asyncio.subprocess.Process:
     )
 
 
-def facts(lines: bytes) -> list[dict[str, Any]]:
+def parse_reports(lines: bytes) -> list[dict[str, Any]]:
     """Parse the child's output, ignoring a last line truncated by the kill."""
     return [json.loads(line) for line in lines.splitlines(keepends=True) if line.endswith(b"\n")]
 
 
-async def test_kill_9_loses_nothing_acknowledged_and_leaves_no_half(tmp_path: Path) -> None:
+async def test_acknowledged_writes_survive_sigkill(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     acknowledged: dict[str, int] = defaultdict(int)
-    claimed: list[str] = []
+    claims: list[str] = []
     for lines in (1, 150, 600):
         child = await start("write", path)
         assert child.stdout is not None
         try:
-            said = b"".join([await child.stdout.readline() for _ in range(lines)])
+            output = b"".join([await child.stdout.readline() for _ in range(lines)])
         finally:
             child.kill()
-            said += await child.stdout.read()
+            output += await child.stdout.read()
             await child.wait()
-        for fact in facts(said):
-            if "claim" in fact:
-                claimed.append(fact["claim"])
+        for report in parse_reports(output):
+            if "claim" in report:
+                claims.append(report["claim"])
             else:
-                acknowledged[fact["log"]] = max(acknowledged[fact["log"]], fact["position"])
+                acknowledged[report["log"]] = max(acknowledged[report["log"]], report["position"])
 
         store = await SqliteStore.open(path)
         try:
-            marks = dict(await store.marks("", "", 100))
-            trail = [entry.value.decode() for entry in await store.entries("audit", 0, 100_000)]
+            index = dict(await store.index_entries("", "", 100))
+            audit_log = [entry.value.decode() for entry in await store.entries("audit", 0, 100_000)]
             # Each entry and its audit entry were written atomically.
-            assert sorted(trail) == sorted(
+            assert sorted(audit_log) == sorted(
                 [
                     f"{log} {entry.position}"
                     for log in await store.logs("log", "", 100)
@@ -60,28 +60,28 @@ async def test_kill_9_loses_nothing_acknowledged_and_leaves_no_half(tmp_path: Pa
                 values = [b"%d" % position for position in range(1, len(entries) + 1)]
                 assert len(entries) >= acknowledged[log]
                 assert entries == [Entry(position, value * 50) for position, value in enumerate(values, 1)]
-                attached = await store.attachments(log, "a", 0, 100_000)
-                assert attached == [Entry(position, value) for position, value in enumerate(values, 1)]
-                assert marks[f"{log}/last"] == values[-1]
-            assert not any(await asyncio.gather(*(store.claim(name, 100) for name in claimed)))
+                attachments = await store.attachments(log, "a", 0, 100_000)
+                assert attachments == [Entry(position, value) for position, value in enumerate(values, 1)]
+                assert index[f"{log}/last"] == values[-1]
+            assert not any(await asyncio.gather(*(store.claim(name, 100) for name in claims)))
         finally:
             await store.close()
     assert len(acknowledged) == 8
-    assert len(claimed) > 100
+    assert len(claims) > 100
 
 
-async def test_a_full_disk_refuses_by_name_writes_nothing_and_heals_by_itself(tmp_path: Path) -> None:
+async def test_full_disk_rejects_writes_and_recovers(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     child = await start("fill", path)
-    said = facts((await asyncio.wait_for(child.communicate(), 30))[0])
+    output = parse_reports((await asyncio.wait_for(child.communicate(), 30))[0])
     assert child.returncode == 0
-    refused = "disk I/O error: check the system log, then free space or replace the disk"
-    assert said == [
-        {"tight": refused, "reasons": [refused]},
-        {"crowded": [refused, *["None"] * 5, *["True"] * 5]},
-        {"full": refused},
-        {"full": refused},
-        {"reasons": [refused], "readable": 1},
+    message = "disk I/O error: check the system log, then free space or replace the disk"
+    assert output == [
+        {"tight": message, "reasons": [message]},
+        {"crowded": [message, *["None"] * 5, *["True"] * 5]},
+        {"full": message},
+        {"full": message},
+        {"reasons": [message], "readable": 1},
         {"reasons": []},
         {"claimed": True},
     ]
@@ -89,7 +89,7 @@ async def test_a_full_disk_refuses_by_name_writes_nothing_and_heals_by_itself(tm
     try:
         assert await store.entries("log", 0, 10) == [Entry(1, b"before"), Entry(2, b"after")]
         assert await store.logs("", "", 10) == ["log", *(f"small{n}" for n in range(5))]
-        assert await store.marks("", "", 10) == []
+        assert await store.index_entries("", "", 10) == []
         assert await store.attachments("log", "a", 0, 10) == []
         assert await store.attachments("large", "a", 0, 10) == []
         await store.append(Append("large", 1, b"x" * 1024 * 1024))
@@ -97,14 +97,14 @@ async def test_a_full_disk_refuses_by_name_writes_nothing_and_heals_by_itself(tm
         await store.close()
 
 
-async def test_processes_that_share_a_file_have_one_winner_a_position(tmp_path: Path) -> None:
+async def test_processes_sharing_a_file_have_one_winner(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     children = [await start("race", path) for _ in range(3)]
     outputs = await asyncio.wait_for(asyncio.gather(*(child.communicate() for child in children)), 30)
-    won = {
-        fact["position"]: b"%d" % child.pid
+    winners = {
+        report["position"]: b"%d" % child.pid
         for child, (output, _) in zip(children, outputs, strict=True)
-        for fact in facts(output)
+        for report in parse_reports(output)
     }
     store = await SqliteStore.open(path)
     try:
@@ -112,4 +112,4 @@ async def test_processes_that_share_a_file_have_one_winner_a_position(tmp_path: 
     finally:
         await store.close()
     assert [entry.position for entry in entries] == list(range(1, 151))
-    assert {entry.position: entry.value for entry in entries} == won
+    assert {entry.position: entry.value for entry in entries} == winners

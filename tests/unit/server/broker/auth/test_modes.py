@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from unibus.server.broker.auth.warn_mode import covers
-from unibus.server.broker.keys import BusKeys
-from unibus.server.broker.options import BrokerOptions, External
+from unibus.server.broker.settings.keys import BrokerKeys
+from unibus.server.broker.settings.options import BrokerOptions, ExternalOptions
 
 
 @pytest.mark.parametrize(
-    ("allowed", "wanted", "covered"),
+    ("allowed", "subject", "covered"),
     [
         ("a.b", "a.b", True),
         ("a.*", "a.b", True),
@@ -27,11 +27,11 @@ from unibus.server.broker.options import BrokerOptions, External
         ("a", "b", False),
     ],
 )
-def test_what_a_subject_covers(allowed: str, wanted: str, covered: bool) -> None:
-    assert covers(allowed, wanted) is covered
+def test_subject_coverage(allowed: str, subject: str, covered: bool) -> None:
+    assert covers(allowed, subject) is covered
 
 
-def test_somebody_elses_server_is_not_private_whatever_the_mode(tmp_path: Path) -> None:
-    external = External("127.0.0.1", 4222, BusKeys.generate(os.urandom))
+def test_external_server_is_not_private(tmp_path: Path) -> None:
+    external = ExternalOptions("127.0.0.1", 4222, BrokerKeys.generate(os.urandom))
     assert BrokerOptions(tmp_path).private
     assert not BrokerOptions(tmp_path, external=external).private

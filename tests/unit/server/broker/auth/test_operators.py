@@ -4,18 +4,18 @@ from collections.abc import Mapping
 
 import pytest
 
-from tests.integration.server.broker.stage import ROOM
+from tests.support.broker.harness import ROOM
 from unibus.crypto.encoding import dump_json
 from unibus.model.subjects import STREAM, control, events
-from unibus.server.broker.auth.operators import Refused, passed_on, raised
-from unibus.server.broker.stream.rooms_stream import wanted
+from unibus.server.broker.auth.operators import OperatorRequestError, sanitize_request, validate_update
+from unibus.server.broker.stream.rooms_stream import build_config
 
-FOUND = {**wanted(1 << 20), "metadata": {"_nats.ver": "2.15.1"}}
+CONFIG = {**build_config(1 << 20), "metadata": {"_nats.ver": "2.15.1"}}
 API = "$JS.API."
 
 
 @pytest.mark.parametrize(
-    ("call", "data", "asked"),
+    ("call", "data", "expected"),
     [
         ("INFO", b"", None),
         ("STREAM.INFO.ROOMS", b'{"subjects_filter":">","deleted_details":true}', None),
@@ -26,8 +26,8 @@ API = "$JS.API."
         ("STREAM.NAMES", b'{"offset":true}', None),
     ],
 )
-def test_what_is_asked_of_jetstream_for_an_operator(call: str, data: bytes, asked: object) -> None:
-    assert passed_on(call, data) == asked
+def test_allowed_requests_are_sanitized(call: str, data: bytes, expected: object) -> None:
+    assert sanitize_request(call, data) == expected
 
 
 @pytest.mark.parametrize(
@@ -47,27 +47,27 @@ def test_what_is_asked_of_jetstream_for_an_operator(call: str, data: bytes, aske
         ("STREAM.NAMES", b"[" * 100_000),
     ],
 )
-def test_what_is_not(call: str, data: bytes) -> None:
-    with pytest.raises(Refused):
-        passed_on(call, data)
+def test_other_requests_are_rejected(call: str, data: bytes) -> None:
+    with pytest.raises(OperatorRequestError):
+        sanitize_request(call, data)
 
 
 @pytest.mark.parametrize(
-    "said",
+    "update",
     [
         {},
         {"name": STREAM, "sealed": False, "max_age": 0, "mirror": None, "sources": [], "republish": None},
         {"metadata": {"_nats.req.level": "0"}, "consumer_limits": {}, "subject_transform": {"src": ""}},
         {"pedantic": True, "allow_direct": None},
-        FOUND,
+        CONFIG,
     ],
 )
-def test_replicas_are_raised_and_nothing_else_changes(said: Mapping[str, object]) -> None:
-    assert raised(FOUND, dump_json({**said, "num_replicas": 3})) == {**FOUND, "num_replicas": 3}
+def test_replicas_are_raised_and_nothing_else_changes(update: Mapping[str, object]) -> None:
+    assert validate_update(CONFIG, dump_json({**update, "num_replicas": 3})) == {**CONFIG, "num_replicas": 3}
 
 
 @pytest.mark.parametrize(
-    ("said", "told"),
+    ("update", "message"),
     [
         ({"subjects": ["room.>"]}, "cannot change subjects"),
         ({"republish": {"src": ">", "dest": "_INBOX.x.>"}}, "republish"),
@@ -90,14 +90,14 @@ def test_replicas_are_raised_and_nothing_else_changes(said: Mapping[str, object]
         ({"num_replicas": True}, "or 5, not true"),
     ],
 )
-def test_any_other_change_is_refused(said: Mapping[str, object], told: str) -> None:
-    with pytest.raises(Refused, match=told):
-        raised(FOUND, dump_json({"num_replicas": 3, **said}))
+def test_other_changes_are_rejected(update: Mapping[str, object], message: str) -> None:
+    with pytest.raises(OperatorRequestError, match=message):
+        validate_update(CONFIG, dump_json({"num_replicas": 3, **update}))
 
 
 def test_replicas_are_not_lowered() -> None:
-    with pytest.raises(Refused, match="cannot lower the replica count from 3"):
-        raised({**FOUND, "num_replicas": 3}, dump_json({"num_replicas": 1}))
+    with pytest.raises(OperatorRequestError, match="cannot lower the replica count from 3"):
+        validate_update({**CONFIG, "num_replicas": 3}, dump_json({"num_replicas": 1}))
 
 
 FORBIDDEN = (

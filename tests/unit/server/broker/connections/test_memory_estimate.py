@@ -1,26 +1,32 @@
 """Estimating a user's share of nats-server's memory."""
 
-from unibus.server.broker.connections.registry import Registry
-from unibus.server.broker.connections.traffic import HELD, OF_ROOM, OF_SUBSCRIPTION, SUBJECTS, hoarders
-from unibus.server.services.authorizer import ROOMS_A_CONNECTION
+from unibus.server.broker.connections.registry import ConnectionRegistry
+from unibus.server.broker.connections.traffic import (
+    BYTES_PER_ROOM,
+    BYTES_PER_SUBSCRIPTION,
+    MAX_CACHED_SUBJECTS,
+    MAX_USER_MEMORY,
+    users_over_memory_limit,
+)
+from unibus.server.services.authorizer import MAX_ROOMS_PER_CONNECTION
 
 
-def test_the_rooms_that_connections_carry_count() -> None:
-    registry, rooms = Registry(), frozenset(map(str, range(ROOMS_A_CONNECTION)))
-    for cid in range(HELD // OF_ROOM // len(rooms)):
-        registry.asked(cid, "a", 0.0).rooms = rooms
-    assert hoarders(registry, []) == []
-    registry.asked(-1, "a", 0.0).rooms = rooms
-    assert hoarders(registry, []) == ["a"]
+def test_rooms_count_towards_memory() -> None:
+    registry, rooms = ConnectionRegistry(), frozenset(map(str, range(MAX_ROOMS_PER_CONNECTION)))
+    for cid in range(MAX_USER_MEMORY // BYTES_PER_ROOM // len(rooms)):
+        registry.register(cid, "a", 0.0).rooms = rooms
+    assert users_over_memory_limit(registry, []) == []
+    registry.register(-1, "a", 0.0).rooms = rooms
+    assert users_over_memory_limit(registry, []) == ["a"]
     registry.revoke("a")
-    assert hoarders(registry, []) == []
+    assert users_over_memory_limit(registry, []) == []
 
 
-def test_what_was_published_to_counts_once_the_server_has_grown() -> None:
+def test_cached_subjects_count_when_memory_is_high() -> None:
     """With maximum-length subjects, a hundred connections can take a gigabyte."""
-    registry = Registry()
-    for cid in range(HELD // OF_SUBSCRIPTION // SUBJECTS + 1):
-        registry.asked(cid, "a", 0.0).published = 10 * SUBJECTS
-        registry.asked(-1 - cid, "b", 0.0).published = SUBJECTS // 2
-    assert hoarders(registry, []) == []
-    assert hoarders(registry, [], grown=True) == ["a"]
+    registry = ConnectionRegistry()
+    for cid in range(MAX_USER_MEMORY // BYTES_PER_SUBSCRIPTION // MAX_CACHED_SUBJECTS + 1):
+        registry.register(cid, "a", 0.0).published = 10 * MAX_CACHED_SUBJECTS
+        registry.register(-1 - cid, "b", 0.0).published = MAX_CACHED_SUBJECTS // 2
+    assert users_over_memory_limit(registry, []) == []
+    assert users_over_memory_limit(registry, [], high_memory=True) == ["a"]

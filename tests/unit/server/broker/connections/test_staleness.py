@@ -1,17 +1,17 @@
 """The staleness timer."""
 
-from unibus.server.broker.connections.staleness import AWAY_AFTER, Staleness
+from unibus.server.broker.connections.staleness import STALE_TIMEOUT, StalenessTimer
 
 LONGEST_ELECTION = 10.0
 
 
-def test_only_a_long_absence_counts_and_each_one_anew() -> None:
-    standing = Staleness()
-    assert not standing.lost(None, 0.0)
-    assert not standing.lost("no quorum", 100.0)
-    assert not standing.lost("no quorum", 100.0 + LONGEST_ELECTION)
-    assert not standing.lost("no quorum", 100.0 + AWAY_AFTER - 0.1)
-    assert standing.lost("no quorum", 100.0 + AWAY_AFTER)
-    assert not standing.lost(None, 116.0)
-    assert not standing.lost("no quorum", 117.0)
-    assert standing.lost("no quorum", 117.0 + AWAY_AFTER)
+def test_timer_expires_and_resets() -> None:
+    timer = StalenessTimer()
+    assert not timer.update(None, 0.0)
+    assert not timer.update("no quorum", 100.0)
+    assert not timer.update("no quorum", 100.0 + LONGEST_ELECTION)
+    assert not timer.update("no quorum", 100.0 + STALE_TIMEOUT - 0.1)
+    assert timer.update("no quorum", 100.0 + STALE_TIMEOUT)
+    assert not timer.update(None, 116.0)
+    assert not timer.update("no quorum", 117.0)
+    assert timer.update("no quorum", 117.0 + STALE_TIMEOUT)

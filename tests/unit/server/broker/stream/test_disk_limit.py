@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from unibus.server.broker.stream.disk_limit import LEAST, measured_limit, store_limit
+from unibus.server.broker.stream.disk_limit import MIN_STORE_BYTES, measure_limit, store_limit
 
 GIB = 1 << 30
 
@@ -16,15 +16,15 @@ GIB = 1 << 30
         (100 * GIB, 40 * GIB, 0, 30 * GIB),
         (100 * GIB, 40 * GIB, 50 * GIB, 80 * GIB),
         (100 * GIB, 0, 95 * GIB, 85 * GIB),
-        (100 * GIB, 5 * GIB, 0, LEAST),
+        (100 * GIB, 5 * GIB, 0, MIN_STORE_BYTES),
     ],
 )
-def test_how_much_of_a_disk_messages_take(total: int, free: int, used: int, limit: int) -> None:
+def test_store_limit(total: int, free: int, used: int, limit: int) -> None:
     assert store_limit(total, free, used) == limit
 
 
-def test_what_is_measured_is_this_disk(tmp_path: Path) -> None:
-    before = measured_limit(tmp_path)
+def test_measured_limit_is_stable_as_store_grows(tmp_path: Path) -> None:
+    before = measure_limit(tmp_path)
     (tmp_path / "file").write_bytes(bytes(1 << 20))
-    assert before >= LEAST
-    assert abs(measured_limit(tmp_path) - before) < GIB  # what is used moves from free to used
+    assert before >= MIN_STORE_BYTES
+    assert abs(measure_limit(tmp_path) - before) < GIB  # what is used moves from free to used

@@ -4,14 +4,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unibus.server.broker.stream.reserve import AGAIN, LAST, STEP, Stored, is_sure, is_taken, most_bytes, share
+from unibus.server.broker.stream.reserve import (
+    FULL_THRESHOLD,
+    MIN_LIMIT_CHANGE,
+    RESUME_THRESHOLD,
+    ServerUsage,
+    is_full,
+    may_raise_limit,
+    message_budget,
+    next_limit,
+)
 
 GIB, MIB = 1 << 30, 1 << 20
 BYTES = st.integers(0, 1 << 50)
 
 
 @pytest.mark.parametrize(
-    ("others", "most", "room"),
+    ("other_bytes", "limit", "budget"),
     [
         (0, 100 * GIB, 90 * GIB),
         (80 * GIB, 100 * GIB, 10 * GIB),
@@ -20,12 +29,12 @@ BYTES = st.integers(0, 1 << 50)
         (0, 64 * MIB, 32 * MIB),
     ],
 )
-def test_a_tenth_is_for_records_or_64_mib_and_never_more_than_half(others: int, most: int, room: int) -> None:
-    assert share([Stored(others, most)], 1) == room
+def test_reserve_size(other_bytes: int, limit: int, budget: int) -> None:
+    assert message_budget([ServerUsage(other_bytes, limit)], 1) == budget
 
 
 @pytest.mark.parametrize(
-    ("room", "replicas", "counts"),
+    ("budget", "replicas", "expected"),
     [
         ([4, 9, 5], 3, 5),  # two of three can still store a record
         ([9, -3, 5], 3, 5),  # one disk is full
@@ -36,19 +45,21 @@ def test_a_tenth_is_for_records_or_64_mib_and_never_more_than_half(others: int, 
         ([-1, 5, 9], 1, -1),
     ],
 )
-def test_a_majority_needs_room(room: list[int], replicas: int, counts: int) -> None:
-    assert share([Stored(9 * GIB - one * MIB, 10 * GIB) for one in room], replicas) == counts * MIB
+def test_budget_fits_a_majority(budget: list[int], replicas: int, expected: int) -> None:
+    assert (
+        message_budget([ServerUsage(9 * GIB - server * MIB, 10 * GIB) for server in budget], replicas) == expected * MIB
+    )
 
 
-@given(st.lists(st.builds(Stored, BYTES, BYTES), min_size=1, max_size=5))
-def test_messages_in_their_share_leave_what_is_kept_on_a_majority(servers: list[Stored]) -> None:
-    messages = share(servers, len(servers))
-    fit = sum(one.others + messages + one.kept <= one.most for one in servers)
+@given(st.lists(st.builds(ServerUsage, BYTES, BYTES), min_size=1, max_size=5))
+def test_budget_leaves_reserve_on_a_majority(servers: list[ServerUsage]) -> None:
+    messages = message_budget(servers, len(servers))
+    fit = sum(server.other_bytes + messages + server.reserved_bytes <= server.capacity for server in servers)
     assert fit > len(servers) // 2
 
 
 @pytest.mark.parametrize(
-    ("answered", "asked", "replicas", "sure"),
+    ("responses", "requests", "replicas", "may_raise"),
     [
         (1, 1, 1, True),
         (1, 1, 3, False),  # it is the leader, so it has peers that it does not know yet
@@ -59,38 +70,44 @@ def test_messages_in_their_share_leave_what_is_kept_on_a_majority(servers: list[
         (3, 3, 5, True),
     ],
 )
-def test_the_share_grows_only_by_the_word_of_a_majority(answered: int, asked: int, replicas: int, sure: bool) -> None:
-    assert is_sure(answered, asked, replicas) is sure
+def test_raising_limit_needs_a_majority(responses: int, requests: int, replicas: int, may_raise: bool) -> None:
+    assert may_raise_limit(responses, requests, replicas) is may_raise
 
 
 @pytest.mark.parametrize(
-    ("room", "most", "sure", "wanted"),
+    ("budget", "limit", "may_raise", "expected"),
     [
         (5 * MIB, -1, False, 5 * MIB),
         (-1, -1, True, 1),  # 0 would mean unlimited
         (-1, 0, True, 1),
         (-1, 5 * MIB, False, 1),
-        (5 * MIB, 5 * MIB + STEP - 1, True, 5 * MIB + STEP - 1),
-        (5 * MIB, 5 * MIB + STEP, False, 5 * MIB),
-        (5 * MIB + STEP - 1, 5 * MIB, True, 5 * MIB),
-        (5 * MIB + STEP, 5 * MIB, True, 5 * MIB + STEP),
-        (5 * MIB + STEP, 5 * MIB, False, 5 * MIB),  # an unresponsive server may have less space
+        (5 * MIB, 5 * MIB + MIN_LIMIT_CHANGE - 1, True, 5 * MIB + MIN_LIMIT_CHANGE - 1),
+        (5 * MIB, 5 * MIB + MIN_LIMIT_CHANGE, False, 5 * MIB),
+        (5 * MIB + MIN_LIMIT_CHANGE - 1, 5 * MIB, True, 5 * MIB),
+        (5 * MIB + MIN_LIMIT_CHANGE, 5 * MIB, True, 5 * MIB + MIN_LIMIT_CHANGE),
+        (5 * MIB + MIN_LIMIT_CHANGE, 5 * MIB, False, 5 * MIB),  # an unresponsive server may have less space
     ],
 )
-def test_what_the_stream_may_hold(room: int, most: int, sure: bool, wanted: int) -> None:
-    assert most_bytes(room, most, sure=sure) == wanted
+def test_next_limit(budget: int, limit: int, may_raise: bool, expected: int) -> None:
+    assert next_limit(budget, limit, may_raise=may_raise) == expected
 
 
 @given(st.integers(-(1 << 50), 1 << 50), st.integers(-1, 1 << 50), st.booleans())
-def test_the_stream_never_holds_much_more_than_its_share(room: int, most: int, sure: bool) -> None:
-    told = most_bytes(room, most, sure=sure)
-    assert 0 < told < max(room, 1) + STEP
-    assert most_bytes(room, told, sure=sure) == told
+def test_limit_stays_close_to_budget(budget: int, limit: int, may_raise: bool) -> None:
+    new_limit = next_limit(budget, limit, may_raise=may_raise)
+    assert 0 < new_limit < max(budget, 1) + MIN_LIMIT_CHANGE
+    assert next_limit(budget, new_limit, may_raise=may_raise) == new_limit
 
 
 @pytest.mark.parametrize(
-    ("left", "before", "taken"),
-    [(LAST, False, False), (LAST - 1, False, True), (AGAIN - 1, True, True), (AGAIN, True, False), (-1, False, True)],
+    ("free", "was_full", "expected"),
+    [
+        (FULL_THRESHOLD, False, False),
+        (FULL_THRESHOLD - 1, False, True),
+        (RESUME_THRESHOLD - 1, True, True),
+        (RESUME_THRESHOLD, True, False),
+        (-1, False, True),
+    ],
 )
-def test_when_it_counts_as_taken(left: int, before: bool, taken: bool) -> None:
-    assert is_taken(left, before=before) is taken
+def test_full_state_has_hysteresis(free: int, was_full: bool, expected: bool) -> None:
+    assert is_full(free, was_full=was_full) is expected

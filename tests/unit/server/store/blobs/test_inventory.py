@@ -5,30 +5,30 @@ import asyncio
 import pytest
 
 from unibus.errors import StorageUnavailableError
-from unibus.server.store.blobs.objects.inventory import some_at_once
+from unibus.server.store.blobs.objects.inventory import fetch_all
 
 
-async def test_answers_come_in_the_order_of_the_questions() -> None:
-    async def ask(name: str) -> str:
+async def test_results_keep_order() -> None:
+    async def fetch(name: str) -> str:
         await asyncio.sleep(0.001 * (3 - int(name)))
         return name
 
-    assert await some_at_once(ask, ["0", "1", "2"]) == ["0", "1", "2"]
+    assert await fetch_all(fetch, ["0", "1", "2"]) == ["0", "1", "2"]
 
 
-async def test_when_one_fails_the_others_have_ended_too() -> None:
-    opened, ended = list[str](), list[str]()
+async def test_failure_cancels_other_fetches() -> None:
+    started, exited = list[str](), list[str]()
 
-    async def ask(name: str) -> None:
-        opened.append(name)
+    async def fetch(name: str) -> None:
+        started.append(name)
         try:
             if name == "bad":
                 raise StorageUnavailableError
             await asyncio.Event().wait()
         finally:
             await asyncio.sleep(0)
-            ended.append(name)
+            exited.append(name)
 
     with pytest.raises(StorageUnavailableError):
-        await some_at_once(ask, ["good", "bad", "late"])
-    assert sorted(opened) == sorted(ended) == ["bad", "good", "late"]
+        await fetch_all(fetch, ["good", "bad", "late"])
+    assert sorted(started) == sorted(exited) == ["bad", "good", "late"]

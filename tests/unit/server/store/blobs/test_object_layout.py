@@ -10,143 +10,143 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.parts import blocks
+from tests.support.upload_streams import blocks
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
-from unibus.server.store.blobs.interface import Held, Place, Upload
+from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload
 from unibus.server.store.blobs.objects.layout import (
-    BATCH,
-    CHUNK,
-    OFFSET,
-    Announced,
-    Marks,
-    State,
-    Stored,
-    Subjects,
-    chunks_of,
-    cut_at_batches,
-    marked,
-    place_named,
-    read_announced,
-    read_stored,
+    BATCH_BYTES,
+    CHUNK_BYTES,
+    OFFSET_HEADER,
+    BlobObject,
+    BlobSubjects,
+    SeekIndex,
+    UploadPhase,
+    UploadState,
+    add_seek_point,
+    chunk_writes,
+    parse_meta_subject,
+    parse_object,
+    parse_upload_state,
     sequence_before,
-    whole_chunks,
+    split_batches,
+    split_whole_chunks,
 )
-from unibus.server.store.blobs.objects.reader import following
-from unibus.server.store.jetstream import Message
+from unibus.server.store.blobs.objects.reader import contiguous_data
+from unibus.server.store.jetstream import StreamMessage
 
-NAMES = Subjects("blobs")
-PLACE = Place("room", b64u(sha256(b"").digest()), "UADA")
+SUBJECTS = BlobSubjects("blobs")
+KEY = BlobKey("room", b64u(sha256(b"").digest()), "UADA")
 
 
-@given(st.lists(st.tuples(st.integers(1, 3 * CHUNK), st.integers(0, 5)), min_size=1, max_size=30), st.data())
-def test_a_chunk_is_never_looked_for_after_it(parts: list[tuple[int, int]], data: st.DataObject) -> None:
+@given(st.lists(st.tuples(st.integers(1, 3 * CHUNK_BYTES), st.integers(0, 5)), min_size=1, max_size=30), st.data())
+def test_seek_never_overshoots(parts: list[tuple[int, int]], data: st.DataObject) -> None:
     """Holds for any part sizes and any interleaved writes."""
     size = sum(length for length, _ in parts)
-    marks: Marks = ()
+    seek_index: SeekIndex = ()
     chunks: list[tuple[int, int]] = []
     offset = sequence = 0
     for length, others in parts:
         sequence += others
-        marks = marked(marks, offset, sequence + 1, size)
-        for at in range(0, length, CHUNK):
+        seek_index = add_seek_point(seek_index, offset, sequence + 1, size)
+        for relative in range(0, length, CHUNK_BYTES):
             sequence += 1
-            chunks.append((offset + at, sequence))
+            chunks.append((offset + relative, sequence))
         offset += length
-    wanted = data.draw(st.integers(0, size - 1))
-    holding = max(sequence for begins, sequence in chunks if begins <= wanted)
-    assert 1 <= sequence_before(marks, wanted) <= holding
+    target = data.draw(st.integers(0, size - 1))
+    target_sequence = max(sequence for start, sequence in chunks if start <= target)
+    assert 1 <= sequence_before(seek_index, target) <= target_sequence
 
 
-def test_the_largest_blob_has_few_marks() -> None:
+def test_seek_index_is_bounded() -> None:
     size, part = 10 << 30, 8 << 20
-    marks: Marks = ()
+    seek_index: SeekIndex = ()
     for number in range(size // part):
-        marks = marked(marks, number * part, number * 64 + 1, size)
-    assert 128 <= len(marks) <= 256
+        seek_index = add_seek_point(seek_index, number * part, number * 64 + 1, size)
+    assert 128 <= len(seek_index) <= 256
 
 
 @given(st.lists(st.lists(st.binary(max_size=50), max_size=5), min_size=1, max_size=8), st.integers(0, 3000))
-def test_parts_are_cut_into_whole_chunks_without_losing_a_byte(steps: list[list[bytes]], times: int) -> None:
-    whole = b"".join(piece * times for pieces in steps for piece in pieces)
+def test_split_whole_chunks(steps: list[list[bytes]], times: int) -> None:
+    original = b"".join(piece * times for pieces in steps for piece in pieces)
     batches, rest = [], b""
     for number, pieces in enumerate(steps, 1):
-        batch, rest = whole_chunks(rest, [piece * times for piece in pieces], ended=number == len(steps))
+        batch, rest = split_whole_chunks(rest, [piece * times for piece in pieces], final=number == len(steps))
         batches.append(batch)
-        assert len(rest) < CHUNK
-    assert b"".join(batches) == whole
+        assert len(rest) < CHUNK_BYTES
+    assert b"".join(batches) == original
     assert rest == b""
-    assert not any(len(batch) % CHUNK for batch in batches[:-1])
+    assert not any(len(batch) % CHUNK_BYTES for batch in batches[:-1])
 
 
 @given(st.lists(st.binary(max_size=50), max_size=20), st.integers(0, 10_000))
-async def test_what_comes_is_cut_where_a_batch_is_full(pieces: list[bytes], times: int) -> None:
-    whole = b"".join(piece * times for piece in pieces)
-    cut = [piece async for piece in cut_at_batches(blocks(*(piece * times for piece in pieces)), len(whole))]
-    assert b"".join(cut) == whole
-    ends = {*accumulate(map(len, cut))}
-    assert ends.issuperset(range(BATCH, len(whole), BATCH))
-    if whole:
+async def test_split_batches(pieces: list[bytes], times: int) -> None:
+    original = b"".join(piece * times for piece in pieces)
+    output = [piece async for piece in split_batches(blocks(*(piece * times for piece in pieces)), len(original))]
+    assert b"".join(output) == original
+    ends = {*accumulate(map(len, output))}
+    assert ends.issuperset(range(BATCH_BYTES, len(original), BATCH_BYTES))
+    if original:
         with pytest.raises(TooLargeError):
-            [piece async for piece in cut_at_batches(blocks(whole), len(whole) - 1)]
+            [piece async for piece in split_batches(blocks(original), len(original) - 1)]
 
 
-def test_the_first_chunk_of_a_batch_guards_it() -> None:
-    first, *rest = chunks_of(bytes(2 * CHUNK + 1), 1000, "chunks", "upload", 7)
+def test_first_chunk_guards_batch() -> None:
+    first, *rest = chunk_writes(bytes(2 * CHUNK_BYTES + 1), 1000, "chunks", "upload", 7)
     assert first.headers == {
         "Nats-Expected-Last-Subject-Sequence": "7",
         "Nats-Expected-Last-Subject-Sequence-Subject": "upload",
-        OFFSET: "1000",
+        OFFSET_HEADER: "1000",
     }
     assert [(len(write.data), write.headers) for write in rest] == [
-        (CHUNK, {OFFSET: str(1000 + CHUNK)}),
-        (1, {OFFSET: str(1000 + 2 * CHUNK)}),
+        (CHUNK_BYTES, {OFFSET_HEADER: str(1000 + CHUNK_BYTES)}),
+        (1, {OFFSET_HEADER: str(1000 + 2 * CHUNK_BYTES)}),
     ]
 
 
-def chunk(offset: int, data: bytes) -> Message:
-    return Message("chunks", 1, data, {OFFSET: str(offset)}, 0.0)
+def chunk(offset: int, data: bytes) -> StreamMessage:
+    return StreamMessage("chunks", 1, data, {OFFSET_HEADER: str(offset)}, 0.0)
 
 
-def test_only_what_follows_is_given_out() -> None:
-    found = [chunk(0, b"abc"), chunk(3, b"def"), chunk(3, b"XYZ"), chunk(7, b"after a gap")]
-    assert list(following(found, 1, 99)) == [b"bc", b"def"]
-    assert list(following(found, 1, 4)) == [b"bc", b"d"]
-    assert list(following(found[1:], 1, 4)) == []
+def test_only_contiguous_data_is_yielded() -> None:
+    messages = [chunk(0, b"abc"), chunk(3, b"def"), chunk(3, b"XYZ"), chunk(7, b"after a gap")]
+    assert list(contiguous_data(messages, 1, 99)) == [b"bc", b"def"]
+    assert list(contiguous_data(messages, 1, 4)) == [b"bc", b"d"]
+    assert list(contiguous_data(messages[1:], 1, 4)) == []
     with pytest.raises(StorageUnavailableError):
-        list(following([Message("chunks", 1, b"x", {}, 0.0)], 0, 1))
+        list(contiguous_data([StreamMessage("chunks", 1, b"x", {}, 0.0)], 0, 1))
 
 
-def test_what_is_written_is_read_again() -> None:
-    announced = Announced(Upload(PLACE, 9, 4, 1.5), "nuid", State.TAKING, 2, 77, ((0, 70), (2, 76)))
-    assert read_announced(NAMES.upload(PLACE), announced.encode()) == announced
-    stored = Stored(Held(PLACE, 9, b"note", 1_700_000_000), "nuid", 2, ((0, 70),))
-    assert read_stored("room", PLACE.blob, stored.encode("blobs")) == stored
-    assert place_named(NAMES.meta("room", PLACE.blob)) == ("room", PLACE.blob)
+def test_metadata_round_trip() -> None:
+    state = UploadState(Upload(KEY, 9, 4, 1.5), "nuid", UploadPhase.RECEIVING, 2, 77, ((0, 70), (2, 76)))
+    assert parse_upload_state(SUBJECTS.upload(KEY), state.encode()) == state
+    blob_object = BlobObject(BlobInfo(KEY, 9, b"note", 1_700_000_000), "nuid", 2, ((0, 70),))
+    assert parse_object("room", KEY.blob, blob_object.encode("blobs")) == blob_object
+    assert parse_meta_subject(SUBJECTS.meta("room", KEY.blob)) == ("room", KEY.blob)
 
 
-def test_a_blob_is_described_as_object_stores_do() -> None:
-    facts = json.loads(Stored(Held(PLACE, 0, b"", 1_700_000_000), "nuid", 0, ()).encode("blobs"))
-    assert facts["digest"] == "SHA-256=" + base64.urlsafe_b64encode(sha256(b"").digest()).decode()
-    assert facts["mtime"] == "2023-11-14T22:13:20Z"
-    assert (facts["name"], facts["bucket"], facts["nuid"]) == (f"room/{PLACE.blob}", "blobs", "nuid")
+def test_metadata_follows_adr_20() -> None:
+    metadata = json.loads(BlobObject(BlobInfo(KEY, 0, b"", 1_700_000_000), "nuid", 0, ()).encode("blobs"))
+    assert metadata["digest"] == "SHA-256=" + base64.urlsafe_b64encode(sha256(b"").digest()).decode()
+    assert metadata["mtime"] == "2023-11-14T22:13:20Z"
+    assert (metadata["name"], metadata["bucket"], metadata["nuid"]) == (f"room/{KEY.blob}", "blobs", "nuid")
 
 
 @pytest.mark.parametrize(
     "token", ["", "!", "bm9uZQ==", "Li4vLi4v", "_____w==", base64.urlsafe_b64encode(b"a/b.>").decode()]
 )
-def test_foreign_names_are_no_places(token: str) -> None:
-    assert place_named(f"$O.blobs.M.{token}") is None
+def test_foreign_object_names_are_ignored(token: str) -> None:
+    assert parse_meta_subject(f"$O.blobs.M.{token}") is None
 
 
 @pytest.mark.parametrize("part", ["", ".", "*", ">", "a.b", "a b", "a\n", "é", "a" * 65])
-def test_no_subject_is_made_of_anything_else(part: str) -> None:
-    makes: list[Callable[[], str]] = [
-        lambda: NAMES.upload(PLACE._replace(owner=part)),
-        lambda: NAMES.meta(part, PLACE.blob),
-        lambda: NAMES.listed("room", part),
-        lambda: NAMES.scope(part),
+def test_unsafe_subject_components_are_rejected(part: str) -> None:
+    builders: list[Callable[[], str]] = [
+        lambda: SUBJECTS.upload(KEY._replace(owner=part)),
+        lambda: SUBJECTS.meta(part, KEY.blob),
+        lambda: SUBJECTS.index_entry("room", part),
+        lambda: SUBJECTS.scope(part),
     ]
-    for make in makes:
+    for build in builders:
         with pytest.raises(InvalidInputError):
-            make()
+            build()

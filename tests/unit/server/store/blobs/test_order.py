@@ -6,12 +6,12 @@ import pytest
 
 from unibus.server.store.blobs.order import PartOrder
 
-MANY = 500  # a node's connection limit
+PART_COUNT = 500  # a node's connection limit
 
 
-async def come(order: PartOrder, offset: int, came: list[int]) -> None:
+async def receive(order: PartOrder, offset: int, offsets: list[int]) -> None:
     async with order.after_earlier(offset):
-        came.append(offset)
+        offsets.append(offset)
         await asyncio.sleep(0)  # yield to the other parts
 
 
@@ -21,41 +21,41 @@ async def wait(*tasks: "asyncio.Task[None]") -> None:
         await asyncio.sleep(0)
 
 
-async def test_very_many_come_in_order_and_leave_nothing() -> None:
-    order, came = PartOrder(), list[int]()
+async def test_parts_run_in_offset_order() -> None:
+    order, offsets = PartOrder(), list[int]()
     async with asyncio.timeout(10), order.after_earlier(0):
-        waiting = [asyncio.create_task(come(order, offset, came)) for offset in range(MANY, 0, -1)]
-        await wait(*waiting)
-        assert came == []
+        tasks = [asyncio.create_task(receive(order, offset, offsets)) for offset in range(PART_COUNT, 0, -1)]
+        await wait(*tasks)
+        assert offsets == []
     async with asyncio.timeout(10):
-        await asyncio.gather(*waiting)
-    assert came == list(range(1, MANY + 1))
-    assert order._left == {}  # noqa: SLF001 - checks for leaks
+        await asyncio.gather(*tasks)
+    assert offsets == list(range(1, PART_COUNT + 1))
+    assert order._in_flight == {}  # noqa: SLF001 - checks for leaks
 
 
-async def test_very_many_that_begin_at_one_place_hold_up_nobody() -> None:
-    order, came = PartOrder(), list[int]()
+async def test_duplicate_offsets_do_not_block() -> None:
+    order, offsets = PartOrder(), list[int]()
     async with asyncio.timeout(10), order.after_earlier(0):
-        waiting = [asyncio.create_task(come(order, 1, came)) for _ in range(MANY)]
-        last = asyncio.create_task(come(order, 2, came))
-        await wait(*waiting, last)
-    await asyncio.gather(*waiting, last)
-    assert sorted(came) == [1] * MANY + [2]
-    assert order._left == {}  # noqa: SLF001
+        tasks = [asyncio.create_task(receive(order, 1, offsets)) for _ in range(PART_COUNT)]
+        last = asyncio.create_task(receive(order, 2, offsets))
+        await wait(*tasks, last)
+    await asyncio.gather(*tasks, last)
+    assert sorted(offsets) == [1] * PART_COUNT + [2]
+    assert order._in_flight == {}  # noqa: SLF001
 
 
-@pytest.mark.parametrize("overtaken", [False, True])
-async def test_who_is_cut_off_while_it_waits_holds_up_nobody(overtaken: bool) -> None:
-    order, came = PartOrder(), list[int]()
+@pytest.mark.parametrize("superseded", [False, True])
+async def test_cancelled_waiters_do_not_block(superseded: bool) -> None:
+    order, offsets = PartOrder(), list[int]()
     async with asyncio.timeout(10), order.after_earlier(0):
-        cut = [asyncio.create_task(come(order, offset, came)) for offset in range(1, MANY)]
-        last = asyncio.create_task(come(order, MANY, came))
-        again = [asyncio.create_task(come(order, 1, came))] if overtaken else []
-        await wait(*cut, last, *again)
-        for task in cut:
+        victims = [asyncio.create_task(receive(order, offset, offsets)) for offset in range(1, PART_COUNT)]
+        last = asyncio.create_task(receive(order, PART_COUNT, offsets))
+        retries = [asyncio.create_task(receive(order, 1, offsets))] if superseded else []
+        await wait(*victims, last, *retries)
+        for task in victims:
             task.cancel()
-        await asyncio.gather(*cut, return_exceptions=True)
-        assert came == []
-    await asyncio.gather(last, *again)
-    assert came == [1] * overtaken + [MANY]
-    assert order._left == {}  # noqa: SLF001
+        await asyncio.gather(*victims, return_exceptions=True)
+        assert offsets == []
+    await asyncio.gather(last, *retries)
+    assert offsets == [1] * superseded + [PART_COUNT]
+    assert order._in_flight == {}  # noqa: SLF001

@@ -12,15 +12,15 @@ from unibus.errors import InvalidInputError
 from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import (
     PART_BYTES,
-    Run,
-    Unreadable,
+    DecodeError,
+    EntryRun,
     claim_key,
     escape,
-    gather,
+    group_runs,
     log_key,
     pack,
-    read_head,
-    read_log_key,
+    parse_envelope,
+    parse_log_key,
     unescape,
     unpack,
     unpack_run,
@@ -40,24 +40,24 @@ APPENDS = st.builds(
 
 
 @given(TEXT | st.sampled_from(NAMES))
-def test_a_name_is_one_token_that_every_nats_tool_takes(name: str) -> None:
+def test_escaped_name_is_a_valid_token(name: str) -> None:
     token = escape(name)
     assert re.fullmatch(r"[-/_=a-zA-Z0-9]+", token)  # NATS ADR-8, without the token separator
     assert unescape(token) == name
 
 
 @given(st.text(alphabet="=/aA0256EFe.*> \0é", max_size=8))
-def test_no_name_has_a_second_token(token: str) -> None:
+def test_escaping_is_canonical(token: str) -> None:
     try:
         name = unescape(token)
-    except Unreadable:
+    except DecodeError:
         return
     assert escape(name) == token
 
 
 @pytest.mark.parametrize("token", ["", "a.b", "=2e", "=61", "a=", "=4", "=FF", "==", "é", "a*"])
-def test_what_escape_does_not_make_is_not_read(token: str) -> None:
-    with pytest.raises(Unreadable):
+def test_invalid_token_is_rejected(token: str) -> None:
+    with pytest.raises(DecodeError):
         unescape(token)
 
 
@@ -77,34 +77,34 @@ def test_what_escape_does_not_make_is_not_read(token: str) -> None:
         "x.a.1",
     ],
 )
-def test_other_keys_are_no_entries(key: str) -> None:
-    with pytest.raises(Unreadable):
-        read_log_key(key)
+def test_invalid_log_key_is_rejected(key: str) -> None:
+    with pytest.raises(DecodeError):
+        parse_log_key(key)
 
 
 @given(APPENDS)
-def test_an_entry_comes_back_as_it_was(change: Append) -> None:
+def test_entry_round_trip(change: Append) -> None:
     position = change.position
     assert position is not None
-    assert read_log_key(log_key(change.log, position)) == (change.log, position)
+    assert parse_log_key(log_key(change.log, position)) == (change.log, position)
     entry = pack([change], TAG)
-    head = read_head(entry.data)
-    assert (head.tag, head.digests, head.run, entry.parts) == (TAG, (), False, ())
-    assert unpack(change.log, position, head.body) == change
+    envelope = parse_envelope(entry.data)
+    assert (envelope.tag, envelope.digests, envelope.is_run, entry.parts) == (TAG, (), False, ())
+    assert unpack(change.log, position, envelope.body) == change
 
 
 @given(APPENDS, st.data())
-def test_a_cut_entry_is_not_read(change: Append, data: st.DataObject) -> None:
-    whole = pack([change], TAG).data
-    cut = whole[: data.draw(st.integers(0, len(whole) - 1))]
+def test_truncated_entry(change: Append, data: st.DataObject) -> None:
+    original = pack([change], TAG).data
+    truncated = original[: data.draw(st.integers(0, len(original) - 1))]
     try:
-        read = unpack(change.log, 1, read_head(cut).body)
-    except Unreadable:
+        decoded = unpack(change.log, 1, parse_envelope(truncated).body)
+    except DecodeError:
         return
     # Truncation between index updates leaves a valid entry. JetStream guarantees whole messages.
-    assert read.value == change.value
-    assert read.attachments == change.attachments
-    assert len(read.marks) < len(change.marks)
+    assert decoded.value == change.value
+    assert decoded.attachments == change.attachments
+    assert len(decoded.index_updates) < len(change.index_updates)
 
 
 def length_prefixed(*fields: bytes) -> bytes:
@@ -125,28 +125,28 @@ MALFORMED_BODIES = {
 
 @pytest.mark.parametrize("case", MALFORMED_BODIES)
 def test_malformed_entry_is_rejected(case: str) -> None:
-    with pytest.raises(Unreadable):
+    with pytest.raises(DecodeError):
         unpack("log", 1, MALFORMED_BODIES[case])
 
 
 @given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest index update has nine bytes
 def test_trailing_bytes_are_rejected(change: Append, trailing: bytes) -> None:
-    body = read_head(pack([change], TAG).data).body
-    with pytest.raises(Unreadable):
+    body = parse_envelope(pack([change], TAG).data).body
+    with pytest.raises(DecodeError):
         unpack(change.log, 1, body + trailing)
 
 
 @pytest.mark.parametrize("size", [PART_BYTES - 12, PART_BYTES - 11, 3 * PART_BYTES])
-def test_what_is_too_large_for_a_message_is_in_parts(size: int) -> None:
+def test_large_entry_is_split_into_parts(size: int) -> None:
     entry = pack([Append("log", 1, b"v" * size)], TAG)
-    head = read_head(entry.data)
-    assert len(head.digests) == len(entry.parts) == (size + 12 > PART_BYTES) * -(-(size + 12) // PART_BYTES)
+    envelope = parse_envelope(entry.data)
+    assert len(envelope.digests) == len(entry.parts) == (size + 12 > PART_BYTES) * -(-(size + 12) // PART_BYTES)
     assert all(len(part) <= PART_BYTES for part in entry.parts)
-    assert unpack("log", 1, head.body + b"".join(entry.parts)) == Append("log", 1, b"v" * size)
+    assert unpack("log", 1, envelope.body + b"".join(entry.parts)) == Append("log", 1, b"v" * size)
 
 
-LINES = st.builds(Append, st.sampled_from("ab"), st.none(), BYTES)
-OTHERS = st.builds(
+PLAIN_APPENDS = st.builds(Append, st.sampled_from("ab"), st.none(), BYTES)
+MIXED_APPENDS = st.builds(
     Append,
     st.sampled_from("ab"),
     st.none() | st.just(1),
@@ -156,66 +156,66 @@ OTHERS = st.builds(
 )
 
 
-def placed(changes: list[Append]) -> list[tuple[Append, int]]:
-    reached: Counter[str] = Counter()
-    found = []
+def with_positions(changes: list[Append]) -> list[tuple[Append, int]]:
+    lengths: Counter[str] = Counter()
+    pairs = []
     for change in changes:
-        reached[change.log] += 1
-        found.append((change, reached[change.log]))
-    return found
+        lengths[change.log] += 1
+        pairs.append((change, lengths[change.log]))
+    return pairs
 
 
-def read_run(run: Run) -> list[Append]:
-    label, head = run.adds[0].log, read_head(pack(run.adds, TAG).data)
-    assert head.tag == TAG
-    return unpack_run(label, run.first, head.body) if head.run else [unpack(label, run.first, head.body)]
+def read_run(run: EntryRun) -> list[Append]:
+    label, envelope = run.appends[0].log, parse_envelope(pack(run.appends, TAG).data)
+    assert envelope.tag == TAG
+    return unpack_run(label, run.first, envelope.body) if envelope.is_run else [unpack(label, run.first, envelope.body)]
 
 
-@given(st.lists(LINES | OTHERS, max_size=12))
-def test_what_shares_messages_comes_back_each_in_its_place_and_in_the_order_of_its_log(changes: list[Append]) -> None:
-    entries = placed(changes)
-    read = [each for run in gather(entries) for each in read_run(run)]
+@given(st.lists(PLAIN_APPENDS | MIXED_APPENDS, max_size=12))
+def test_runs_round_trip_in_order(changes: list[Append]) -> None:
+    entries = with_positions(changes)
+    decoded = [append for run in group_runs(entries) for append in read_run(run)]
     for log in "ab":
-        wanted = [change._replace(position=place) for change, place in entries if change.log == log]
-        assert [each for each in read if each.log == log] == wanted
+        expected = [change._replace(position=position) for change, position in entries if change.log == log]
+        assert [append for append in decoded if append.log == log] == expected
 
 
-def test_lines_of_a_batch_share_a_message_and_what_asks_for_a_place_has_one_of_its_own() -> None:
+def test_only_appends_without_position_share_a_run() -> None:
     changes = [
-        each for n in range(1, 9) for each in (Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line"))
+        append for n in range(1, 9) for append in (Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line"))
     ]
-    runs = gather(placed(changes))
-    assert sorted((run.adds[0].log, run.first, run.last) for run in runs) == [
+    runs = group_runs(with_positions(changes))
+    assert sorted((run.appends[0].log, run.first, run.last) for run in runs) == [
         ("audit", 1, 8),
         *((f"room/{n}", 1, 1) for n in range(1, 9)),
     ]
 
 
 @pytest.mark.parametrize(("size", "messages"), [(PART_BYTES // 4 - 4, 2), (PART_BYTES // 4 - 3, 3), (PART_BYTES, 8)])
-def test_a_run_is_never_larger_than_a_message(size: int, messages: int) -> None:
-    runs = gather((Append("audit", None, b"v" * size), place) for place in range(1, 9))
+def test_run_size_limit(size: int, messages: int) -> None:
+    runs = group_runs((Append("audit", None, b"v" * size), position) for position in range(1, 9))
     assert len(runs) == messages
-    assert all(len(run.adds) == 1 or len(pack(run.adds, TAG).data) <= PART_BYTES + 17 for run in runs)
+    assert all(len(run.appends) == 1 or len(pack(run.appends, TAG).data) <= PART_BYTES + 17 for run in runs)
 
 
 @given(st.lists(BYTES, min_size=2, max_size=5), st.data())
-def test_a_cut_run_is_not_read_or_lacks_its_end(values: list[bytes], data: st.DataObject) -> None:
-    whole = pack([Append("audit", None, value) for value in values], TAG).data
-    cut = whole[: data.draw(st.integers(0, len(whole) - 1))]
+def test_truncated_run(values: list[bytes], data: st.DataObject) -> None:
+    original = pack([Append("audit", None, value) for value in values], TAG).data
+    truncated = original[: data.draw(st.integers(0, len(original) - 1))]
     try:
-        read = unpack_run("audit", 1, read_head(cut).body)
-    except Unreadable:
+        decoded = unpack_run("audit", 1, parse_envelope(truncated).body)
+    except DecodeError:
         return
-    assert [each.value for each in read] == values[: len(read)]
-    assert 1 < len(read) < len(values)
+    assert [append.value for append in decoded] == values[: len(decoded)]
+    assert 1 < len(decoded) < len(values)
 
 
-def test_a_run_of_nothing_is_not_read() -> None:
-    with pytest.raises(Unreadable):
-        read_head(b"\2" + TAG)
+def test_empty_run_is_rejected() -> None:
+    with pytest.raises(DecodeError):
+        parse_envelope(b"\2" + TAG)
 
 
-def test_names_that_are_no_text_or_too_long_are_refused() -> None:
+def test_invalid_names_are_rejected() -> None:
     for name in ("\ud800", "a" * 1025, "." * 342):
         with pytest.raises(InvalidInputError):
             log_key(name, 1)

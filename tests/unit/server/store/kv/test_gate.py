@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from unibus.errors import NoQuorumError
-from unibus.server.store.kv.flow import HELD_AFTER, Flow
+from unibus.server.store.kv.gate import STALL_THRESHOLD, WriteGate
 
 
-class Clock:
+class FakeClock:
     def __init__(self) -> None:
         self.now = 100.0
 
@@ -16,100 +16,100 @@ class Clock:
         return self.now
 
 
-def ask(flow: Flow, clock: Clock, seconds: float, end: BaseException | None = None) -> None:
+def write(gate: WriteGate, clock: FakeClock, seconds: float, error: BaseException | None = None) -> None:
     """Simulate a write that takes `seconds` and optionally raises `error`."""
-    with flow.asking():
+    with gate.track():
         clock.now += seconds
-        if end is not None:
-            raise end
+        if error is not None:
+            raise error
 
 
-def test_what_is_answered_in_time_holds_nothing_back() -> None:
-    clock = Clock()
-    flow = Flow(clock)
+def test_timely_responses_keep_gate_open() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
     for _ in range(3):
-        with flow.asking():
-            clock.now += HELD_AFTER
-            assert not flow.held
+        with gate.track():
+            clock.now += STALL_THRESHOLD
+            assert not gate.paused
     clock.now += 1000.0
-    assert not flow.held
+    assert not gate.paused
 
 
-def test_one_answer_is_enough_for_all_that_wait() -> None:
-    clock = Clock()
-    flow = Flow(clock)
-    held = []
-    with flow.asking():
-        clock.now += HELD_AFTER
-        with flow.asking():
-            clock.now += 2 * HELD_AFTER
-            held.append(flow.held)
-        held.append(flow.held)
-        clock.now += 2 * HELD_AFTER
-        held.append(flow.held)
-    assert held == [True, False, True]
+def test_any_response_resets_stall_timer() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
+    states = []
+    with gate.track():
+        clock.now += STALL_THRESHOLD
+        with gate.track():
+            clock.now += 2 * STALL_THRESHOLD
+            states.append(gate.paused)
+        states.append(gate.paused)
+        clock.now += 2 * STALL_THRESHOLD
+        states.append(gate.paused)
+    assert states == [True, False, True]
     clock.now += 1000.0
-    assert not flow.held
+    assert not gate.paused
 
 
-async def test_who_is_held_goes_on_with_the_first_answer() -> None:
-    clock = Clock()
-    flow = Flow(clock)
-    await flow.turn()
+async def test_first_response_releases_waiters() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
+    await gate.wait()
     with pytest.raises(TimeoutError):
-        ask(flow, clock, 2.0, TimeoutError())
-    turns = [asyncio.ensure_future(flow.turn()) for _ in range(3)]
+        write(gate, clock, 2.0, TimeoutError())
+    waiters = [asyncio.ensure_future(gate.wait()) for _ in range(3)]
     await asyncio.sleep(0)
-    assert flow.held
-    assert not any(turn.done() for turn in turns)
-    with flow.asking():
-        assert flow.held
-    await asyncio.gather(*turns)
+    assert gate.paused
+    assert not any(waiter.done() for waiter in waiters)
+    with gate.track():
+        assert gate.paused
+    await asyncio.gather(*waiters)
 
 
-def test_a_refusal_is_an_answer() -> None:
-    clock = Clock()
-    flow = Flow(clock)
+def test_rejection_counts_as_response() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
     with pytest.raises(NoQuorumError):
-        ask(flow, clock, 2.0, NoQuorumError("no"))
-    assert not flow.held
+        write(gate, clock, 2.0, NoQuorumError("no"))
+    assert not gate.paused
 
 
-@pytest.mark.parametrize("waited", [0.0, HELD_AFTER])
-def test_who_did_not_wait_for_the_answer_says_nothing_about_it(waited: float) -> None:
-    clock = Clock()
-    flow = Flow(clock)
+@pytest.mark.parametrize("elapsed", [0.0, STALL_THRESHOLD])
+def test_early_cancellation_does_not_pause(elapsed: float) -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
     with pytest.raises(asyncio.CancelledError):
-        ask(flow, clock, waited, asyncio.CancelledError())
+        write(gate, clock, elapsed, asyncio.CancelledError())
     clock.now += 1000.0
-    assert not flow.held
+    assert not gate.paused
 
 
-def test_of_several_that_did_not_wait_the_last_one_counts() -> None:
-    clock = Clock()
-    flow = Flow(clock)
-    with flow.asking():
+def test_cancellation_does_not_hide_stalled_write() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
+    with gate.track():
         with pytest.raises(asyncio.CancelledError):
-            ask(flow, clock, 0.0, asyncio.CancelledError())
-        clock.now += 2 * HELD_AFTER
-        assert flow.held
-    assert not flow.held
+            write(gate, clock, 0.0, asyncio.CancelledError())
+        clock.now += 2 * STALL_THRESHOLD
+        assert gate.paused
+    assert not gate.paused
 
 
-def test_what_the_cluster_tells_of_by_itself_is_an_answer() -> None:
-    clock = Clock()
-    flow = Flow(clock)
-    held = []
+def test_republished_message_counts_as_response() -> None:
+    clock = FakeClock()
+    gate = WriteGate(clock)
+    states = []
 
-    def see_it_by_another_way() -> None:
-        with flow.asking():
+    def confirm_through_feed() -> None:
+        with gate.track():
             clock.now += 2.0
-            held.append(flow.held)
-            flow.heard()
+            states.append(gate.paused)
+            gate.record_response()
             raise asyncio.CancelledError
 
     with pytest.raises(asyncio.CancelledError):
-        see_it_by_another_way()
+        confirm_through_feed()
     clock.now += 1000.0
-    held.append(flow.held)
-    assert held == [True, False]
+    states.append(gate.paused)
+    assert states == [True, False]

@@ -15,11 +15,11 @@ from unibus.server.store.sqlite.engine import SqliteStore
 class TestSqlite(StoreConformance):
     @pytest.fixture
     async def open_store(self, tmp_path: Path) -> AsyncIterator[OpenStore]:
-        async with AsyncExitStack() as opened:
+        async with AsyncExitStack() as stack:
 
             async def open_store() -> Store:
                 store = await SqliteStore.open(tmp_path / "store.db")
-                opened.push_async_callback(store.close)
+                stack.push_async_callback(store.close)
                 return store
 
             yield open_store

@@ -11,7 +11,7 @@ import pytest
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append
 from unibus.server.store.sqlite.engine import SqliteStore
-from unibus.server.store.sqlite.files import make_private
+from unibus.server.store.sqlite.files import create_private
 
 
 @pytest.fixture(params=[0o000, 0o022, 0o077], ids="umask {:03o}".format)
@@ -27,34 +27,34 @@ def modes(directory: Path) -> dict[str, str]:
 
 
 @pytest.mark.usefixtures("umask")
-async def test_files_are_for_their_owner_alone_under_any_umask(tmp_path: Path) -> None:
+async def test_files_are_private_under_any_umask(tmp_path: Path) -> None:
     path = tmp_path / "data" / "store.db"
     store = await SqliteStore.open(path)
     await store.append(Append("log", 1, b"v"))
-    found = modes(path.parent)
+    file_modes = modes(path.parent)
     await store.close()
-    assert found == {"store.db": "600", "store.db-wal": "600", "store.db-shm": "600"}
+    assert file_modes == {"store.db": "600", "store.db-wal": "600", "store.db-shm": "600"}
     assert modes(tmp_path) == {"data": "700"}
 
 
 @pytest.mark.usefixtures("umask")
-def test_a_file_is_private_before_anything_is_in_it(tmp_path: Path) -> None:
-    make_private(tmp_path / "data" / "store.db")
+def test_file_is_private_from_creation(tmp_path: Path) -> None:
+    create_private(tmp_path / "data" / "store.db")
     assert modes(tmp_path / "data") == {"store.db": "600"}
 
 
-async def test_rights_that_were_loosened_are_taken_back(tmp_path: Path) -> None:
+async def test_loose_permissions_are_fixed(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     await (await SqliteStore.open(path)).close()
     path.chmod(0o666)
     store = await SqliteStore.open(path)
     await store.append(Append("log", 1, b"v"))
-    found = modes(tmp_path)
+    file_modes = modes(tmp_path)
     await store.close()
-    assert found == {"store.db": "600", "store.db-wal": "600", "store.db-shm": "600"}
+    assert file_modes == {"store.db": "600", "store.db-wal": "600", "store.db-shm": "600"}
 
 
-async def test_a_link_a_directory_and_a_pipe_are_refused(tmp_path: Path) -> None:
+async def test_non_regular_files_are_rejected(tmp_path: Path) -> None:
     (tmp_path / "target").touch()
     (tmp_path / "link").symlink_to(tmp_path / "target")
     (tmp_path / "dangling").symlink_to(tmp_path / "elsewhere")
@@ -68,7 +68,7 @@ async def test_a_link_a_directory_and_a_pipe_are_refused(tmp_path: Path) -> None
     assert not (tmp_path / "elsewhere").exists()
 
 
-async def test_a_foreign_database_is_refused_and_not_touched(tmp_path: Path) -> None:
+async def test_foreign_database_is_rejected_untouched(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     with sqlite3.connect(path) as foreign:
         foreign.execute("CREATE TABLE logs (id INTEGER PRIMARY KEY, name BLOB)")
@@ -81,7 +81,7 @@ async def test_a_foreign_database_is_refused_and_not_touched(tmp_path: Path) -> 
     assert modes(tmp_path) == {"store.db": "644"}
 
 
-async def test_a_file_that_is_no_database_is_refused_and_not_touched(tmp_path: Path) -> None:
+async def test_non_database_is_rejected_untouched(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     path.write_text("the only copy of somebody's thesis\n" * 100)
     before = path.read_bytes()
@@ -90,7 +90,7 @@ async def test_a_file_that_is_no_database_is_refused_and_not_touched(tmp_path: P
     assert path.read_bytes() == before
 
 
-async def test_a_damaged_file_is_named_and_never_read_as_empty(tmp_path: Path) -> None:
+async def test_damaged_file_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     store = await SqliteStore.open(path)
     for position in range(1, 101):

@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from unibus.server.store.interface import Append, Entry, PositionTaken
+from unibus.server.store.interface import Append, Entry, PositionConflictError
 from unibus.server.store.sqlite.engine import SqliteStore
 
 NAMES = st.sampled_from(["", "a", "a\0", "a%", "a_", "ab", "b", "é"]) | st.text(max_size=3).filter(
@@ -18,7 +18,7 @@ NAMES = st.sampled_from(["", "a", "a\0", "a%", "a_", "ab", "b", "é"]) | st.text
 VALUES = st.binary(max_size=8)
 
 
-class AgainstModel(RuleBasedStateMachine):
+class StoreMachine(RuleBasedStateMachine):
     """Applies each operation to both the store and the model, and compares the results."""
 
     def __init__(self) -> None:
@@ -27,9 +27,9 @@ class AgainstModel(RuleBasedStateMachine):
         self.runner = asyncio.Runner()
         self.store = self.open()
         self.log_entries: dict[str, list[Append]] = {}
-        self.mark_values: dict[str, bytes] = {}
-        self.claimed: dict[str, int] = {}
-        self.forgotten_before = -1
+        self.index_values: dict[str, bytes] = {}
+        self.claims: dict[str, int] = {}
+        self.pruned_before = -1
 
     def open(self) -> SqliteStore:
         return self.runner.run(SqliteStore.open(Path(self.directory.name) / "store.db"))
@@ -52,31 +52,31 @@ class AgainstModel(RuleBasedStateMachine):
         length = len(self.log_entries.get(log, []))
         change = Append(log, length + ahead, value, attachments, index)
         if ahead != 1:
-            with pytest.raises(PositionTaken) as refused:
+            with pytest.raises(PositionConflictError) as exc_info:
                 self.runner.run(self.store.append(change))
-            assert refused.value.length == length
+            assert exc_info.value.length == length
             return
         self.runner.run(self.store.append(change))
         self.log_entries.setdefault(log, []).append(change)
-        for name, mark in index.items():
-            self.mark_values.pop(name, None)
-            if mark is not None:
-                self.mark_values[name] = mark
+        for name, index_value in index.items():
+            self.index_values.pop(name, None)
+            if index_value is not None:
+                self.index_values[name] = index_value
 
     @rule(name=NAMES, expires_at=st.integers(0, 5))
     def claim(self, name: str, expires_at: int) -> None:
-        free = name not in self.claimed and expires_at >= self.forgotten_before
+        free = name not in self.claims and expires_at >= self.pruned_before
         assert self.runner.run(self.store.claim(name, expires_at)) is free
         if free:
-            self.claimed[name] = expires_at
+            self.claims[name] = expires_at
 
     @rule(now=st.integers(0, 6))
-    def forget(self, now: int) -> None:
-        self.forgotten_before = max(now, self.forgotten_before)
-        expired = [name for name, expires_at in self.claimed.items() if expires_at < now]
-        assert self.runner.run(self.store.forget_claims(now)) == len(expired)
+    def prune(self, now: int) -> None:
+        self.pruned_before = max(now, self.pruned_before)
+        expired = [name for name, expires_at in self.claims.items() if expires_at < now]
+        assert self.runner.run(self.store.prune_claims(now)) == len(expired)
         for name in expired:
-            del self.claimed[name]
+            del self.claims[name]
 
     @rule()
     def reopen(self) -> None:
@@ -87,25 +87,27 @@ class AgainstModel(RuleBasedStateMachine):
     def read(self, log: str, name: str, after: int, limit: int) -> None:
         changes = self.log_entries.get(log, [])
         entries = [Entry(number, change.value) for number, change in enumerate(changes, 1)]
-        attached = [Entry(n, c.attachments[name]) for n, c in enumerate(changes, 1) if name in c.attachments]
+        attachments = [Entry(n, c.attachments[name]) for n, c in enumerate(changes, 1) if name in c.attachments]
         assert self.runner.run(self.store.last(log)) == (entries[-1] if entries else None)
         expected = [entry for entry in entries if entry.position > after][:limit]
         assert self.runner.run(self.store.entries(log, after, limit)) == expected
-        expected = [entry for entry in attached if entry.position > after][:limit]
+        expected = [entry for entry in attachments if entry.position > after][:limit]
         assert self.runner.run(self.store.attachments(log, name, after, limit)) == expected
 
     @rule(prefix=NAMES, after=NAMES, limit=st.integers(0, 4))
     def list_names(self, prefix: str, after: str, limit: int) -> None:
         # Python orders text by code points, which is the byte order of UTF-8.
         logs = sorted(name for name in self.log_entries if name.startswith(prefix) and name > after)
-        marks = sorted(item for item in self.mark_values.items() if item[0].startswith(prefix) and item[0] > after)
+        index_entries = sorted(
+            item for item in self.index_values.items() if item[0].startswith(prefix) and item[0] > after
+        )
         assert self.runner.run(self.store.logs(prefix, after, limit)) == logs[:limit]
-        assert self.runner.run(self.store.marks(prefix, after, limit)) == marks[:limit]
+        assert self.runner.run(self.store.index_entries(prefix, after, limit)) == index_entries[:limit]
 
     @invariant()
     def healthy(self) -> None:
         assert self.runner.run(self.store.posture()).reasons == []
 
 
-TestAgainstModel = AgainstModel.TestCase
+TestAgainstModel = StoreMachine.TestCase
 TestAgainstModel.settings = settings(max_examples=15, stateful_step_count=20, deadline=None)

@@ -10,18 +10,28 @@ import pytest
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append, Entry
 from unibus.server.store.sqlite.engine import SqliteStore
-from unibus.server.store.sqlite.schema import APPLICATION_ID, STEPS, Found, Step, backup_path, first_step
+from unibus.server.store.sqlite.schema import (
+    APPLICATION_ID,
+    MIGRATIONS,
+    SchemaInfo,
+    SchemaMigration,
+    backup_path,
+    first_pending_migration,
+)
 
 # Example migrations: one adds a table, the other rebuilds a referenced table.
-SECOND: Step = ("CREATE TABLE notes (name BLOB PRIMARY KEY) STRICT", "INSERT INTO notes SELECT name FROM logs")
-THIRD: Step = (
+SECOND: SchemaMigration = (
+    "CREATE TABLE notes (name BLOB PRIMARY KEY) STRICT",
+    "INSERT INTO notes SELECT name FROM logs",
+)
+THIRD: SchemaMigration = (
     "CREATE TABLE renewed (id INTEGER PRIMARY KEY, name BLOB NOT NULL UNIQUE, kind INTEGER) STRICT",
     "INSERT INTO renewed (id, name) SELECT id, name FROM logs",
     "DROP TRIGGER logs_no_DELETE",
     "DROP TABLE logs",
     "ALTER TABLE renewed RENAME TO logs",
 )
-LATER = (*STEPS, SECOND, THIRD)
+FUTURE_MIGRATIONS = (*MIGRATIONS, SECOND, THIRD)
 
 
 def version(path: Path) -> int:
@@ -41,7 +51,7 @@ def content(path: Path) -> bytes:
 async def path(tmp_path: Path) -> Path:
     """A populated store at schema version 1."""
     path = tmp_path / "store.db"
-    store = await SqliteStore.open(path, steps=STEPS[:1])
+    store = await SqliteStore.open(path, migrations=MIGRATIONS[:1])
     await store.append(Append("log", 1, b"v", {"a": b"x"}, {"m": b"y"}))
     await store.claim("name", 100)
     await store.close()
@@ -49,16 +59,16 @@ async def path(tmp_path: Path) -> Path:
     return path
 
 
-async def assert_as_before(store: SqliteStore) -> None:
+async def assert_unchanged(store: SqliteStore) -> None:
     assert await store.entries("log", 0, 10) == [Entry(1, b"v")]
     assert await store.attachments("log", "a", 0, 10) == [Entry(1, b"x")]
-    assert await store.marks("", "", 10) == [("m", b"y")]
+    assert await store.index_entries("", "", 10) == [("m", b"y")]
     assert not await store.claim("name", 100)
 
 
-async def test_an_upgrade_keeps_everything_and_a_copy_of_the_old_file(path: Path) -> None:
-    store = await SqliteStore.open(path, steps=LATER)
-    await assert_as_before(store)
+async def test_migration_keeps_data_and_backup(path: Path) -> None:
+    store = await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)
+    await assert_unchanged(store)
     await store.append(Append("log", 2, b"after"))
     await store.close()
     assert version(path) == 3
@@ -67,21 +77,21 @@ async def test_an_upgrade_keeps_everything_and_a_copy_of_the_old_file(path: Path
     assert copy.name == "store.db.before-v3"
     assert stat.S_IMODE(copy.stat().st_mode) == 0o600
     assert version(copy) == 1
-    store = await SqliteStore.open(copy, steps=STEPS[:1])
-    await assert_as_before(store)
+    store = await SqliteStore.open(copy, migrations=MIGRATIONS[:1])
+    await assert_unchanged(store)
     await store.append(Append("log", 2, b"another"))
     await store.close()
 
 
-async def test_a_new_or_current_file_leaves_no_copy(tmp_path: Path) -> None:
+async def test_no_backup_without_migration(tmp_path: Path) -> None:
     for _ in range(2):
-        await (await SqliteStore.open(tmp_path / "store.db", steps=LATER)).close()
+        await (await SqliteStore.open(tmp_path / "store.db", migrations=FUTURE_MIGRATIONS)).close()
     assert names(tmp_path) == ["store.db"]
 
 
-async def test_a_new_file_and_an_upgraded_one_are_alike(path: Path, tmp_path: Path) -> None:
-    await (await SqliteStore.open(path, steps=LATER)).close()
-    await (await SqliteStore.open(tmp_path / "new.db", steps=LATER)).close()
+async def test_migrated_schema_equals_new_schema(path: Path, tmp_path: Path) -> None:
+    await (await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)).close()
+    await (await SqliteStore.open(tmp_path / "new.db", migrations=FUTURE_MIGRATIONS)).close()
     schemas = []
     for file in (path, tmp_path / "new.db"):
         with closing(sqlite3.connect(file)) as db:
@@ -89,78 +99,78 @@ async def test_a_new_file_and_an_upgraded_one_are_alike(path: Path, tmp_path: Pa
     assert schemas[0] == schemas[1]
 
 
-async def test_a_step_that_fails_leaves_the_file_as_it_was(path: Path) -> None:
+async def test_failed_migration_rolls_back(path: Path) -> None:
     before = content(path)
     with pytest.raises(StorageUnavailableError):
-        await SqliteStore.open(path, steps=(*STEPS, SECOND, ("CREATE TABLE entries (twice INTEGER)",)))
+        await SqliteStore.open(path, migrations=(*MIGRATIONS, SECOND, ("CREATE TABLE entries (twice INTEGER)",)))
     assert content(path) == before
     store = await SqliteStore.open(path)
-    await assert_as_before(store)
+    await assert_unchanged(store)
     await store.close()
 
 
-async def test_a_step_that_breaks_references_is_refused(path: Path) -> None:
-    step: Step = ("DROP TRIGGER logs_no_DELETE", "DELETE FROM logs")
+async def test_migration_breaking_foreign_keys_is_rejected(path: Path) -> None:
+    migration: SchemaMigration = ("DROP TRIGGER logs_no_DELETE", "DELETE FROM logs")
     with pytest.raises(StartupError, match="foreign key check failed"):
-        await SqliteStore.open(path, steps=(*STEPS, step))
+        await SqliteStore.open(path, migrations=(*MIGRATIONS, migration))
     store = await SqliteStore.open(path)
-    await assert_as_before(store)
+    await assert_unchanged(store)
     await store.close()
 
 
-async def test_an_upgrade_that_was_interrupted_starts_over(path: Path) -> None:
+async def test_interrupted_migration_restarts(path: Path) -> None:
     partial = path.with_name("store.db.before-v3.part")
     partial.write_bytes(b"half a copy")
     partial.chmod(0o644)
-    store = await SqliteStore.open(path, steps=LATER)
-    await assert_as_before(store)
+    store = await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)
+    await assert_unchanged(store)
     await store.close()
     assert version(backup_path(path, 3)) == 1
     assert stat.S_IMODE(backup_path(path, 3).stat().st_mode) == 0o600
     assert not partial.exists()
 
 
-async def test_a_copy_that_cannot_be_made_stops_the_upgrade(path: Path) -> None:
+async def test_failed_backup_aborts_migration(path: Path) -> None:
     backup_path(path, 3).mkdir()
     with pytest.raises(StartupError, match="cannot use"):
-        await SqliteStore.open(path, steps=LATER)
+        await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)
     assert version(path) == 1
 
 
-async def test_a_newer_file_is_refused_and_not_touched(path: Path) -> None:
-    await (await SqliteStore.open(path, steps=LATER)).close()
+async def test_newer_file_is_rejected_untouched(path: Path) -> None:
+    await (await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)).close()
     before = content(path)
     with pytest.raises(StartupError, match=r"newer unibus \(schema 3, this version supports 1\)"):
-        await SqliteStore.open(path, steps=STEPS[:1])
+        await SqliteStore.open(path, migrations=MIGRATIONS[:1])
     assert content(path) == before
 
 
 @pytest.mark.parametrize(
-    ("found", "step"),
-    [(Found(0, 0, 0), 0), (Found(APPLICATION_ID, 1, 9), 1), (Found(APPLICATION_ID, 2, 9), 2)],
+    ("info", "migration"),
+    [(SchemaInfo(0, 0, 0), 0), (SchemaInfo(APPLICATION_ID, 1, 9), 1), (SchemaInfo(APPLICATION_ID, 2, 9), 2)],
 )
-def test_the_first_step_follows_the_version(found: Found, step: int) -> None:
-    assert first_step(found, 2, Path("store.db")) == step
+def test_first_pending_migration(info: SchemaInfo, migration: int) -> None:
+    assert first_pending_migration(info, 2, Path("store.db")) == migration
 
 
 @pytest.mark.parametrize(
-    "found",
+    "info",
     [
-        Found(0, 0, 1),
-        Found(0, 1, 9),
-        Found(0x42D43379, 1, 9),
-        Found(APPLICATION_ID, 0, 0),
-        Found(APPLICATION_ID, -1, 9),
-        Found(APPLICATION_ID, 3, 9),
+        SchemaInfo(0, 0, 1),
+        SchemaInfo(0, 1, 9),
+        SchemaInfo(0x42D43379, 1, 9),
+        SchemaInfo(APPLICATION_ID, 0, 0),
+        SchemaInfo(APPLICATION_ID, -1, 9),
+        SchemaInfo(APPLICATION_ID, 3, 9),
     ],
 )
-def test_what_is_not_a_store_that_is_known_is_refused(found: Found) -> None:
+def test_unknown_schema_is_rejected(info: SchemaInfo) -> None:
     with pytest.raises(StartupError):
-        first_step(found, 2, Path("store.db"))
+        first_pending_migration(info, 2, Path("store.db"))
 
 
 @pytest.mark.parametrize("table", ["logs", "entries", "attachments"])
-async def test_the_file_itself_refuses_to_change_what_was_appended(path: Path, table: str) -> None:
+async def test_triggers_protect_appended_rows(path: Path, table: str) -> None:
     with closing(sqlite3.connect(path)) as db:
         for statement in (f"UPDATE {table} SET rowid = rowid + 1", f"DELETE FROM {table}"):  # noqa: S608 - fixed names
             with pytest.raises(sqlite3.IntegrityError, match="immutable"):

@@ -29,14 +29,14 @@ def mode(copy: Path) -> int:
     return copy.stat().st_mode & 0o777
 
 
-async def test_a_copy_is_private_and_a_store_that_goes_on(copy: Path, mode: int) -> None:
+async def test_snapshot_is_private_and_opens_as_store(copy: Path, mode: int) -> None:
     assert mode == 0o600
     store = await SqliteStore.open(copy)
     await store.append(Append("log", 100, b"next"))
     await store.close()
 
 
-def test_reading_leaves_a_copy_as_it_is(copy: Path) -> None:
+def test_reading_does_not_modify_snapshot(copy: Path) -> None:
     before = copy.read_bytes()
     with read_snapshot(copy) as snapshot:
         assert len(list(snapshot.entries("log"))) == 99
@@ -60,7 +60,7 @@ def test_reading_leaves_a_copy_as_it_is(copy: Path) -> None:
         "PRAGMA application_id = 1",
     ],
 )
-def test_another_form_is_refused(copy: Path, statement: str) -> None:
+def test_altered_schema_is_rejected(copy: Path, statement: str) -> None:
     with closing(sqlite3.connect(copy)) as db:
         db.execute(statement)
         db.commit()
@@ -68,13 +68,13 @@ def test_another_form_is_refused(copy: Path, statement: str) -> None:
         pytest.fail("it was read")
 
 
-def test_damage_is_refused(copy: Path) -> None:
-    whole = copy.read_bytes()
-    for place in range(4096, len(whole), 16_384):
-        copy.write_bytes(whole[:place] + bytes(4096) + whole[place + 4096 :])
+def test_damage_is_rejected(copy: Path) -> None:
+    original = copy.read_bytes()
+    for offset in range(4096, len(original), 16_384):
+        copy.write_bytes(original[:offset] + bytes(4096) + original[offset + 4096 :])
         with pytest.raises(BackupInvalidError), read_snapshot(copy):
-            pytest.fail(f"the zeroed page at {place} was not detected")
-    for half in (b"", whole[: len(whole) // 2], b"no database " * 1000):
-        copy.write_bytes(half)
+            pytest.fail(f"the zeroed page at {offset} was not detected")
+    for content in (b"", original[: len(original) // 2], b"no database " * 1000):
+        copy.write_bytes(content)
         with pytest.raises(BackupInvalidError), read_snapshot(copy):
             pytest.fail("it was read")

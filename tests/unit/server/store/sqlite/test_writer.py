@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from unibus.errors import StorageUnavailableError
-from unibus.server.store.interface import Append, PositionTaken
-from unibus.server.store.sqlite.engine import SqliteStore, describe
-from unibus.server.store.sqlite.errors import unavailable
-from unibus.server.store.sqlite.plan import Claim, plan, share_out
+from unibus.server.store.interface import Append, PositionConflictError
+from unibus.server.store.sqlite.engine import SqliteStore, build_status
+from unibus.server.store.sqlite.errors import translate_error
+from unibus.server.store.sqlite.plan import Claim, plan, resolve_claims
 
 
 @pytest.fixture
@@ -35,45 +35,43 @@ def commits(wal: bytes) -> int:
     return sum(wal[start + 4 : start + 8] != bytes(4) for start in range(32, len(wal), frame))
 
 
-async def test_writes_that_wait_share_a_commit(store: SqliteStore, tmp_path: Path) -> None:
+async def test_queued_writes_share_a_commit(store: SqliteStore, tmp_path: Path) -> None:
     wal = tmp_path / "store.db-wal"
     before = commits(wal.read_bytes()) if wal.exists() else 0
-    won = await asyncio.gather(*(store.claim(f"{n}", 100) for n in range(100)))
+    results = await asyncio.gather(*(store.claim(f"{n}", 100) for n in range(100)))
     await asyncio.gather(*(store.append(Append(f"{n}", 1, b"v")) for n in range(100)))
-    assert all(won)
+    assert all(results)
     assert 2 <= commits(wal.read_bytes()) - before <= 6
 
 
 async def test_reads_do_not_wait_for_writes(store: SqliteStore, other: sqlite3.Connection) -> None:
     await store.append(Append("log", 1, b"v"))
     other.execute("BEGIN IMMEDIATE")
-    waiting = asyncio.create_task(store.append(Append("log", 2, b"v")))
+    write_task = asyncio.create_task(store.append(Append("log", 2, b"v")))
     assert len(await asyncio.wait_for(store.entries("log", 0, 10), 5)) == 1
-    assert not waiting.done()
+    assert not write_task.done()
     other.execute("COMMIT")
-    await waiting
+    await write_task
     assert len(await store.entries("log", 0, 10)) == 2
 
 
-async def test_a_write_whose_caller_left_before_its_turn_is_not_made(
-    store: SqliteStore, other: sqlite3.Connection
-) -> None:
+async def test_cancelled_queued_write_is_skipped(store: SqliteStore, other: sqlite3.Connection) -> None:
     other.execute("BEGIN IMMEDIATE")
     first = asyncio.create_task(store.append(Append("first", 1, b"v")))
     # One loop iteration for the caller and one for the writer, which then blocks on the lock.
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    left = asyncio.create_task(store.append(Append("left", 1, b"v")))
-    stays = asyncio.create_task(store.append(Append("stays", 1, b"v")))
+    cancelled = asyncio.create_task(store.append(Append("left", 1, b"v")))
+    survivor = asyncio.create_task(store.append(Append("stays", 1, b"v")))
     await asyncio.sleep(0)
-    left.cancel()
-    await asyncio.wait([left])
+    cancelled.cancel()
+    await asyncio.wait([cancelled])
     other.execute("COMMIT")
-    await asyncio.gather(first, stays)
+    await asyncio.gather(first, survivor)
     assert await store.logs("", "", 10) == ["first", "stays"]
 
 
-async def test_another_programs_lock_is_named_and_passes(tmp_path: Path, other: sqlite3.Connection) -> None:
+async def test_external_lock_is_reported_until_released(tmp_path: Path, other: sqlite3.Connection) -> None:
     store = await SqliteStore.open(tmp_path / "store.db", busy_timeout=0.05)
     other.execute("BEGIN IMMEDIATE")
     results = await asyncio.gather(*(store.append(Append(f"{n}", 1, b"v")) for n in range(20)), return_exceptions=True)
@@ -87,7 +85,7 @@ async def test_another_programs_lock_is_named_and_passes(tmp_path: Path, other: 
     await store.close()
 
 
-async def test_a_write_that_the_file_refuses_leaves_nothing_and_stops_nobody(store: SqliteStore) -> None:
+async def test_invalid_write_does_not_fail_batch(store: SqliteStore) -> None:
     wrong = Append("wrong", 1, "text", {}, {"m": b"x"})  # type: ignore[arg-type]  # the caller's mistake
     results = await asyncio.gather(
         store.append(Append("before", 1, b"v")),
@@ -97,14 +95,14 @@ async def test_a_write_that_the_file_refuses_leaves_nothing_and_stops_nobody(sto
     )
     assert [type(result) for result in results] == [type(None), StorageUnavailableError, type(None)]
     assert await store.logs("", "", 10) == ["before", "behind"]
-    assert await store.marks("", "", 10) == []
+    assert await store.index_entries("", "", 10) == []
     with pytest.raises(StorageUnavailableError, match="sqlite error 3091"):
         await store.append(wrong)
     await store.append(Append("wrong", 1, b"right"))
     assert (await store.posture()).reasons == []
 
 
-async def test_a_store_whose_loop_cancels_everything_still_closes(tmp_path: Path) -> None:
+async def test_close_after_writer_is_cancelled(tmp_path: Path) -> None:
     store = await SqliteStore.open(tmp_path / "store.db")
     (writer,) = [task for task in asyncio.all_tasks() if task.get_name() == "store writer"]
     writer.cancel()
@@ -114,18 +112,20 @@ async def test_a_store_whose_loop_cancels_everything_still_closes(tmp_path: Path
     await store.close()
 
 
-def test_a_full_disk_is_called_by_its_name(tmp_path: Path) -> None:
+def test_disk_full_message(tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "small.db")) as db:
         db.execute("PRAGMA max_page_count = 2")
-        with pytest.raises(sqlite3.OperationalError) as full:
+        with pytest.raises(sqlite3.OperationalError) as exc_info:
             db.execute("CREATE TABLE big AS SELECT zeroblob(100000)")
-    assert "the disk is full: free some space" in unavailable(full.value).message
+    assert "the disk is full: free some space" in translate_error(exc_info.value).message
 
 
-def test_an_error_without_a_known_cause_never_shows_a_statement(tmp_path: Path) -> None:
-    with closing(sqlite3.connect(tmp_path / "some.db")) as db, pytest.raises(sqlite3.OperationalError) as failed:
+def test_unknown_error_hides_statement(tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "some.db")) as db, pytest.raises(sqlite3.OperationalError) as exc_info:
         db.execute("SELECT secret FROM nowhere")
-    assert unavailable(failed.value).message == "the store failed with sqlite error 1: please report this as a bug"
+    assert (
+        translate_error(exc_info.value).message == "the store failed with sqlite error 1: please report this as a bug"
+    )
 
 
 @pytest.mark.parametrize(
@@ -140,21 +140,21 @@ def test_an_error_without_a_known_cause_never_shows_a_statement(tmp_path: Path) 
         ("off", 3, False),
     ],
 )
-def test_durable_means_synced_before_the_answer(journal_mode: str, synchronous: int, durable: bool) -> None:
-    assert describe(journal_mode, synchronous, []).durable is durable
+def test_durability_from_pragmas(journal_mode: str, synchronous: int, durable: bool) -> None:
+    assert build_status(journal_mode, synchronous, []).durable is durable
 
 
-def test_of_a_batch_each_append_is_judged_for_itself() -> None:
-    adds = [Append("log", position, b"%d" % n, {}, {"m": b"%d" % n}) for n, position in enumerate([4, 6, 5, 5])]
-    rows = plan([[add] for add in adds], {"log": 3})
-    outcomes = [answer.length if isinstance(answer, PositionTaken) else "written" for answer in rows.answers]
+def test_plan_checks_appends_independently() -> None:
+    appends = [Append("log", position, b"%d" % n, {}, {"m": b"%d" % n}) for n, position in enumerate([4, 6, 5, 5])]
+    rows = plan([[add] for add in appends], {"log": 3})
+    outcomes = [result.length if isinstance(result, PositionConflictError) else "written" for result in rows.results]
     assert outcomes == ["written", 4, "written", 5]
     assert rows.entries == [(b"log", 4, b"0"), (b"log", 5, b"2")]
     assert rows.logs == []
-    assert rows.marks == {b"m": b"2"}
+    assert rows.index_updates == {b"m": b"2"}
 
 
-def test_entries_of_one_append_are_added_all_or_none() -> None:
+def test_plan_keeps_groups_atomic() -> None:
     def add(log: str, position: int | None) -> Append:
         return Append(log, position, b"v", {}, {log: b"m"})
 
@@ -166,7 +166,7 @@ def test_entries_of_one_append_are_added_all_or_none() -> None:
         [add("a", 4)],
     ]
     rows = plan(groups, {"tail": 7})
-    outcomes = [answer if isinstance(answer, int) else str(answer) for answer in rows.answers]
+    outcomes = [result if isinstance(result, int) else str(result) for result in rows.results]
     assert outcomes == [2, "b has 0 entries", 4, "a has 3 entries", 1]
     assert [(log, position) for log, position, _ in rows.entries] == [
         *((b"a", 1), (b"tail", 8)),
@@ -174,9 +174,9 @@ def test_entries_of_one_append_are_added_all_or_none() -> None:
         (b"a", 4),
     ]
     assert rows.logs == [(b"a",)]
-    assert set(rows.marks) == {b"a", b"tail"}
+    assert set(rows.index_updates) == {b"a", b"tail"}
 
 
-def test_of_claims_to_one_name_the_first_has_it() -> None:
+def test_first_duplicate_claim_wins() -> None:
     claims = [Claim(name, 1) for name in (b"a", b"b", b"a", b"c")]
-    assert share_out(claims, [b"a", b"c"]) == [1, 0, 0, 1]
+    assert resolve_claims(claims, [b"a", b"c"]) == [1, 0, 0, 1]

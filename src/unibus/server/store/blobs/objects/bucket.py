@@ -14,19 +14,19 @@ from nats.js.errors import APIError, ServiceUnavailableError
 
 from unibus.errors import NoQuorumError, StorageUnavailableError
 from unibus.server.store import jetstream
-from unibus.server.store.blobs.objects.layout import Subjects, Write, settings
-from unibus.server.store.jetstream import JetStream, Listing, Message, Publication
+from unibus.server.store.blobs.objects.layout import BlobSubjects, BucketWrite, stream_config
+from unibus.server.store.jetstream import JetStream, Publication, StreamMessage, SubjectListing
 
-WITHIN = 5.0
-_BATCHES = 4
+REQUEST_TIMEOUT = 5.0
+_MAX_CONCURRENT_BATCHES = 4
 """Per node. nats-server allows 50 per stream and keeps an incomplete batch for 10 s."""
 
 
-class Moved(Exception):
+class WriteConflictError(Exception):
     """A conditional write lost to a concurrent one. Nothing was stored."""
 
 
-class Full(Exception):
+class BucketFullError(Exception):
     """JetStream has no storage left for the write."""
 
 
@@ -37,28 +37,28 @@ class BlobBucket:
     """
 
     def __init__(
-        self, client: Callable[[], Client], subjects: Subjects, replicas: int, beside: str | None = None
+        self, client: Callable[[], Client], subjects: BlobSubjects, replicas: int, replicas_from: str | None = None
     ) -> None:
         self._client = client
         self._subjects = subjects
         self._stream = subjects.stream
         self._replicas = replicas
-        self._beside = beside
-        self._there = False
-        self._making = asyncio.Lock()
-        self._batches = asyncio.Semaphore(_BATCHES)
+        self._replicas_from = replicas_from
+        self._exists = False
+        self._create_lock = asyncio.Lock()
+        self._batches = asyncio.Semaphore(_MAX_CONCURRENT_BATCHES)
 
-    async def last(self, subject: str) -> Message | None:
+    async def last(self, subject: str) -> StreamMessage | None:
         """Return the last message on `subject`."""
         async with self._jetstream() as js:
             return await js.get_message(self._stream, subject=subject)
 
-    async def next(self, subject: str, sequence: int) -> Message | None:
+    async def next(self, subject: str, sequence: int) -> StreamMessage | None:
         """Return the first message on `subject` at or after `sequence`."""
         async with self._jetstream() as js:
             return await js.get_message(self._stream, subject=subject, sequence=sequence)
 
-    async def write(self, *messages: Write) -> int:
+    async def write(self, *messages: BucketWrite) -> int:
         """Store `messages` atomically at consecutive sequences and return the last sequence.
 
         Raises:
@@ -73,36 +73,36 @@ class BlobBucket:
                 return await js.publish(writes)
             except APIError as error:
                 if error.err_code in jetstream.CONFLICT:
-                    raise Moved from error
+                    raise WriteConflictError from error
                 if error.err_code in jetstream.FULL:
-                    raise Full from error
+                    raise BucketFullError from error
                 raise
 
-    async def purge(self, subject: str, upto: int | None = None) -> int:
+    async def purge(self, subject: str, max_sequence: int | None = None) -> int:
         """Delete the messages on `subject`, optionally only through `max_sequence`, and return the count."""
         async with self._jetstream() as js:
-            return await js.purge(self._stream, subject, before=0 if upto is None else upto + 1)
+            return await js.purge(self._stream, subject, before=0 if max_sequence is None else max_sequence + 1)
 
     async def delete(self, sequence: int) -> None:
         """Delete one message if it exists."""
         async with self._jetstream() as js:
             await js.delete_message(self._stream, sequence)
 
-    async def listing(self, subjects: str, current: int) -> Listing:
+    async def list_subjects(self, subjects: str, min_sequence: int) -> SubjectListing:
         """Count the messages on matching subjects, failing if the leader has not reached `min_sequence`."""
         async with self._jetstream() as js:
             listing = await js.list_subjects(self._stream, subjects)
-        if listing.last < current:
+        if listing.last < min_sequence:
             raise StorageUnavailableError("the cluster's blob listing is out of date: try again")
         return listing
 
     async def barrier(self) -> int:
         """Write a marker and return its sequence. A leader that has it has all earlier acknowledged writes."""
-        return await self.write(Write(self._subjects.barrier, b"", only=True))
+        return await self.write(BucketWrite(self._subjects.barrier, b"", rollup=True))
 
-    async def stretch(self, subject: str, sequence: int, size: int) -> list[Message]:
+    async def fetch_batch(self, subject: str, sequence: int, size: int) -> list[StreamMessage]:
         """Fetch about `size` bytes of messages starting at `sequence`. A lagging replica returns fewer."""
-        messages: list[Message] = []
+        messages: list[StreamMessage] = []
         query = {"next_by_subj": subject, "seq": sequence, "batch": 1024, "max_bytes": size}
         try:
             async with self._jetstream() as js:
@@ -117,41 +117,43 @@ class BlobBucket:
     async def _jetstream(self) -> AsyncIterator[JetStream]:
         """Yield a client once the bucket exists, and translate its errors to StorageUnavailableError."""
         try:
-            async with self._making:
-                js = JetStream(self._client(), WITHIN)
-                if not self._there and await js.stream_info(self._stream) is None:
+            async with self._create_lock:
+                js = JetStream(self._client(), REQUEST_TIMEOUT)
+                if not self._exists and await js.stream_info(self._stream) is None:
                     await self._create(js)
-                self._there = True
+                self._exists = True
             yield js
         except (nats.errors.Error, OSError) as error:
             if isinstance(error, APIError) and error.err_code == jetstream.STREAM_NOT_FOUND:
-                self._there = False
-            raise _unavailable(error) from error
+                self._exists = False
+            raise _storage_error(error) from error
 
     async def _create(self, js: JetStream) -> None:
         replicas = self._replicas
-        if self._beside is not None:  # an operator may have raised the replica count since this node started
-            config = await js.stream_config(self._beside)
+        if self._replicas_from is not None:  # an operator may have raised the replica count since this node started
+            config = await js.stream_config(self._replicas_from)
             if config is None:
-                raise StorageUnavailableError(f"cannot create the blob bucket before stream {self._beside}: try again")
+                raise StorageUnavailableError(
+                    f"cannot create the blob bucket before stream {self._replicas_from}: try again"
+                )
             replicas = config["num_replicas"]
         try:
-            await js.add_stream(settings(self._subjects, replicas))
+            await js.add_stream(stream_config(self._subjects, replicas))
         except APIError as error:
             if error.err_code != jetstream.NAME_IN_USE:
                 raise
 
 
-def _unavailable(error: Exception) -> StorageUnavailableError:
+def _storage_error(error: Exception) -> StorageUnavailableError:
     match error:
         case nats.errors.NoRespondersError() | ServiceUnavailableError():
             return NoQuorumError(
                 "the blob bucket has no leader: check that a majority of nodes is running and try again"
             )
         case TimeoutError():
-            said = "the blob request timed out and may or may not have been applied: try again"
+            message = "the blob request timed out and may or may not have been applied: try again"
         case APIError():
-            said = f"JetStream rejected the blob request ({error.description}): check the nats-server log"
+            message = f"JetStream rejected the blob request ({error.description}): check the nats-server log"
         case _:
-            said = "this node lost its connection to the blob bucket: try again"
-    return StorageUnavailableError(said)
+            message = "this node lost its connection to the blob bucket: try again"
+    return StorageUnavailableError(message)

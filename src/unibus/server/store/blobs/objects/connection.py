@@ -10,10 +10,10 @@ from nats.aio.client import Client
 from unibus import nats_compat
 from unibus.errors import StorageUnavailableError, UnibusError
 
-_LOOK_EVERY = 0.1  # seconds
+_POLL_INTERVAL = 0.1  # seconds
 
 
-class CoreLink:
+class BlobConnection:
     """Maintains a connection while `run` is active. `dial` must return a client with reconnects disabled."""
 
     def __init__(self, dial: Callable[[], Awaitable[Client]]) -> None:
@@ -37,7 +37,7 @@ class CoreLink:
                 if self._client is None or self._client.is_closed:
                     with contextlib.suppress(UnibusError, OSError, nats.errors.Error):
                         self._client = await self._dial()
-                await asyncio.sleep(_LOOK_EVERY)
+                await asyncio.sleep(_POLL_INTERVAL)
         finally:
             if self._client is not None:
                 await nats_compat.close(self._client)

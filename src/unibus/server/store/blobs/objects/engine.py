@@ -19,40 +19,47 @@ from nats.aio.client import Client
 
 from unibus.crypto.encoding import b64u
 from unibus.errors import DigestMismatchError, NotFoundError, StorageUnavailableError, UploadConflictError
-from unibus.file_streaming import OneAhead
-from unibus.server.store.blobs.copies import copy_all
-from unibus.server.store.blobs.interface import GONE, MIXED_UP, Held, Place, Upload, check_parts
-from unibus.server.store.blobs.objects.bucket import BlobBucket, Full, Moved
-from unibus.server.store.blobs.objects.hashes import Hashes
-from unibus.server.store.blobs.objects.inventory import clear, some_at_once, survey
+from unibus.file_streaming import DoubleBuffer
+from unibus.server.store.blobs.interface import (
+    PART_DIGEST_MISMATCH,
+    UPLOAD_NOT_FOUND,
+    BlobInfo,
+    BlobKey,
+    Upload,
+    check_components,
+)
+from unibus.server.store.blobs.objects.bucket import BlobBucket, BucketFullError, WriteConflictError
+from unibus.server.store.blobs.objects.hashes import HashCache
+from unibus.server.store.blobs.objects.inventory import clean_up_upload, fetch_all, scan_bucket
 from unibus.server.store.blobs.objects.layout import (
-    BATCH,
-    CHUNK,
-    Announced,
-    State,
-    Stored,
-    Subjects,
-    Write,
-    chunks_of,
-    cut_at_batches,
-    marked,
-    read_announced,
-    read_stored,
-    whole_chunks,
+    BATCH_BYTES,
+    CHUNK_BYTES,
+    BlobObject,
+    BlobSubjects,
+    BucketWrite,
+    UploadPhase,
+    UploadState,
+    add_seek_point,
+    chunk_writes,
+    parse_object,
+    parse_upload_state,
+    split_batches,
+    split_whole_chunks,
 )
 from unibus.server.store.blobs.objects.reader import read_chunks
-from unibus.server.store.blobs.objects.sizes import Sizes
+from unibus.server.store.blobs.objects.sizes import SizeCache
 from unibus.server.store.blobs.order import PartOrder
-from unibus.server.store.blobs.readers import Readers
+from unibus.server.store.blobs.read_budget import ReadBudget
+from unibus.server.store.blobs.snapshot import copy_all
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
 BUCKET = "unibus-blobs"
-_OVERTAKEN = "another request has taken over this upload"
+_SUPERSEDED = "another request has taken over this upload"
 
 
-class ObjectBlobs:
+class ObjectBlobStore:
     """A `BlobStore` shared by all nodes. The bucket is created on first use.
 
     Args:
@@ -71,305 +78,316 @@ class ObjectBlobs:
         replicas: int,
         clock: Callable[[], float],
         bucket: str = BUCKET,
-        beside: str | None = None,
-        full: Callable[[], bool] = lambda: False,
+        replicas_from: str | None = None,
+        is_full: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._full = full
-        self._subjects = Subjects(bucket)
-        self._bucket = BlobBucket(client, self._subjects, replicas, beside)
+        self._is_full = is_full
+        self._subjects = BlobSubjects(bucket)
+        self._bucket = BlobBucket(client, self._subjects, replicas, replicas_from)
         self._clock = clock
-        self._hashes = Hashes()
-        self._sizes = Sizes(self._bucket, self._subjects)
-        self._readers = Readers()
-        self._orders: WeakValueDictionary[Place, PartOrder] = WeakValueDictionary()
+        self._hashes = HashCache()
+        self._sizes = SizeCache(self._bucket, self._subjects)
+        self._read_budget = ReadBudget()
+        self._orders: WeakValueDictionary[BlobKey, PartOrder] = WeakValueDictionary()
 
-    async def begin(self, place: Place, size: int) -> Upload:
+    async def begin_upload(self, key: BlobKey, size: int) -> Upload:
         """See `BlobStore.begin_upload`."""
         while True:
-            found, sequence = await self._announced(place)
-            if found is not None and found.live:
-                if found.upload.size != size:
+            current, sequence = await self._load_upload(key)
+            if current is not None and current.live:
+                if current.upload.size != size:
                     raise UploadConflictError(
-                        f"an upload of {found.upload.size} bytes already exists: abort it first", offset=0
+                        f"an upload of {current.upload.size} bytes already exists: abort it first", offset=0
                     )
-                return found.upload
-            if found is not None and found.state is State.DROPPED:
-                await self._bucket.purge(self._subjects.chunks(found.nuid))
-            begun = Announced(Upload(place, size, 0, self._clock()), secrets.token_hex(11))
-            with contextlib.suppress(Moved):
-                await self._announce(begun, sequence)
-                return begun.upload
+                return current.upload
+            if current is not None and current.phase is UploadPhase.DROPPED:
+                await self._bucket.purge(self._subjects.chunks(current.nuid))
+            initial = UploadState(Upload(key, size, 0, self._clock()), secrets.token_hex(11))
+            with contextlib.suppress(WriteConflictError):
+                await self._save_state(initial, sequence)
+                return initial.upload
 
-    async def upload(self, place: Place) -> Upload | None:
+    async def get_upload(self, key: BlobKey) -> Upload | None:
         """See `BlobStore.get_upload`."""
-        found, _ = await self._announced(place)
-        return found.upload if found is not None and found.live else None
+        current, _ = await self._load_upload(key)
+        return current.upload if current is not None and current.live else None
 
-    async def receive(
-        self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
+    async def write_part(
+        self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None = None
     ) -> Upload:
         """See `BlobStore.write_part`."""
-        order = self._orders.setdefault(place, PartOrder())
+        order = self._orders.setdefault(key, PartOrder())
         async with order.after_earlier(offset):
-            return await self._receive(place, offset, blocks, through)
+            return await self._receive(key, offset, blocks, prefix_digest)
 
-    async def _receive(self, place: Place, offset: int, blocks: AsyncIterator[bytes], through: str | None) -> Upload:
-        if through is not None:
-            await self._hash((await self._live(place))[0])  # before acquiring: rehashing can be slow
-        going, turn = await self._take_turn(place, offset)
-        upto, hasher = self._hashes.of(going)
-        if through is not None and upto != offset:
-            raise UploadConflictError(_OVERTAKEN, offset=going.upload.received)
+    async def _receive(
+        self, key: BlobKey, offset: int, blocks: AsyncIterator[bytes], prefix_digest: str | None
+    ) -> Upload:
+        if prefix_digest is not None:
+            await self._hash((await self._require_upload(key))[0])  # before acquiring: rehashing can be slow
+        state, fence = await self._acquire_upload(key, offset)
+        hashed_bytes, hasher = self._hashes.get(state)
+        if prefix_digest is not None and hashed_bytes != offset:
+            raise UploadConflictError(_SUPERSEDED, offset=state.upload.received)
         try:
-            going = await self._take(going, turn, blocks, hasher if upto == offset else None)
-            if through is not None and b64u(hasher.digest()) != through:
-                raise DigestMismatchError(MIXED_UP)
+            state = await self._write_blocks(state, fence, blocks, hasher if hashed_bytes == offset else None)
+            if prefix_digest is not None and b64u(hasher.digest()) != prefix_digest:
+                raise DigestMismatchError(PART_DIGEST_MISMATCH)
             # This write commits the part.
-            now = replace(going, state=State.OPEN, upload=replace(going.upload, touched=self._clock()))
-            await self._announce(now, turn)
-        except Moved as error:
-            raise UploadConflictError(_OVERTAKEN, offset=offset) from error
-        if upto == offset:
-            self._hashes.keep(now, now.upload.received, hasher)
-        return now.upload
+            new_state = replace(state, phase=UploadPhase.OPEN, upload=replace(state.upload, updated_at=self._clock()))
+            await self._save_state(new_state, fence)
+        except WriteConflictError as error:
+            raise UploadConflictError(_SUPERSEDED, offset=offset) from error
+        if hashed_bytes == offset:
+            self._hashes.put(new_state, new_state.upload.received, hasher)
+        return new_state.upload
 
-    async def _take(
-        self, going: Announced, turn: int, blocks: AsyncIterator[bytes], hasher: "_Hash | None"
-    ) -> Announced:
+    async def _write_blocks(
+        self, state: UploadState, fence: int, blocks: AsyncIterator[bytes], hasher: "_Hash | None"
+    ) -> UploadState:
         """Store a part in batches, hashing each batch while it is in flight.
 
         A partial chunk stays buffered if the sender pauses. Otherwise, a sender could force a sync on every replica for
         each byte.
         """
-        rest, ended = b"", False
+        rest, final = b"", False
 
         async def send(pieces: list[bytes]) -> None:
-            nonlocal going, rest
-            batch, rest = whole_chunks(rest, pieces, ended=ended)
+            nonlocal state, rest
+            batch, rest = split_whole_chunks(rest, pieces, final=final)
             if batch:
-                sending = asyncio.create_task(self._send(going, turn, batch))
+                send_task = asyncio.create_task(self._send(state, fence, batch))
                 if hasher is not None:
                     await asyncio.to_thread(hasher.update, batch)
-                going = await sending
+                state = await send_task
 
-        cut = cut_at_batches(blocks, going.upload.size - going.upload.received)
-        async with OneAhead(send) as writing, aclosing(cut):
-            async for piece in cut:
-                await writing.take(piece)
-            ended = True
-        return going
+        split_blocks = split_batches(blocks, state.upload.size - state.upload.received)
+        async with DoubleBuffer(send) as buffer, aclosing(split_blocks):
+            async for piece in split_blocks:
+                await buffer.write(piece)
+            final = True
+        return state
 
-    async def _take_turn(self, place: Place, offset: int) -> tuple[Announced, int]:
+    async def _acquire_upload(self, key: BlobKey, offset: int) -> tuple[UploadState, int]:
         """Fence off any other sender, delete its uncommitted chunks, and return the state and fence sequence."""
         while True:
-            found, sequence = await self._live(place)
-            if offset != found.upload.received:
+            current, sequence = await self._require_upload(key)
+            if offset != current.upload.received:
                 raise UploadConflictError(
-                    f"resume the upload at offset {found.upload.received}", offset=found.upload.received
+                    f"resume the upload at offset {current.upload.received}", offset=current.upload.received
                 )
-            with contextlib.suppress(Moved):
-                turn = await self._announce(replace(found, state=State.TAKING), sequence)
+            with contextlib.suppress(WriteConflictError):
+                fence = await self._save_state(replace(current, phase=UploadPhase.RECEIVING), sequence)
                 break
-        if found.state is State.TAKING:
-            chunks, left = self._subjects.chunks(found.nuid), found.last
+        if current.phase is UploadPhase.RECEIVING:
+            chunks, cursor = self._subjects.chunks(current.nuid), current.last_sequence
             # Chunks after the fence may belong to a newer sender.
-            while (message := await self._bucket.next(chunks, left + 1)) is not None and message.sequence < turn:
+            while (message := await self._bucket.next(chunks, cursor + 1)) is not None and message.sequence < fence:
                 await self._bucket.delete(message.sequence)
-                left = message.sequence
-        return found, turn
+                cursor = message.sequence
+        return current, fence
 
-    async def _send(self, going: Announced, turn: int, batch: bytes) -> Announced:
-        if self._full():  # the upload can resume once space is freed
+    async def _send(self, state: UploadState, fence: int, batch: bytes) -> UploadState:
+        if self._is_full():  # the upload can resume once space is freed
             raise StorageUnavailableError("the cluster has no disk space for blobs: free some space and try again")
-        upload = going.upload
-        subject, guard = self._subjects.chunks(going.nuid), self._subjects.upload(upload.place)
-        writes = chunks_of(batch, upload.received, subject, guard, turn)
-        last = await self._write(going, turn, *writes)
+        upload = state.upload
+        subject, guard = self._subjects.chunks(state.nuid), self._subjects.upload(upload.key)
+        writes = chunk_writes(batch, upload.received, subject, guard, fence)
+        last = await self._write(state, fence, *writes)
         return replace(
-            going,
+            state,
             upload=replace(upload, received=upload.received + len(batch)),
-            chunks=going.chunks + len(writes),
-            last=last,
-            marks=marked(going.marks, upload.received, last - len(writes) + 1, upload.size),
+            chunks=state.chunks + len(writes),
+            last_sequence=last,
+            seek_index=add_seek_point(state.seek_index, upload.received, last - len(writes) + 1, upload.size),
         )
 
-    async def finish(self, place: Place, note: bytes, stored_at: int, blob: str | None = None) -> Held:
+    async def finish_upload(self, key: BlobKey, metadata: bytes, stored_at: int, blob: str | None = None) -> BlobInfo:
         """See `BlobStore.finish_upload`."""
-        final = place._replace(blob=blob or place.blob)
+        blob_key = key._replace(blob=blob or key.blob)
         while True:
-            going, sequence = await self._live(place)
-            upload = going.upload
+            state, sequence = await self._require_upload(key)
+            upload = state.upload
             if upload.received != upload.size:
                 raise UploadConflictError(f"resume the upload at offset {upload.received}", offset=upload.received)
-            if await self._digest(going, sequence) != final.blob:
-                await self.abandon(place)
+            if await self._digest(state, sequence) != blob_key.blob:
+                await self.abort_upload(key)
                 raise DigestMismatchError("the uploaded data does not hash to the blob ID: upload it again")
-            found, replaces = await self._stored(final.scope, final.blob)
-            if found is not None:
-                await self.abandon(place)
-                return found.held
-            stored = Stored(Held(final, upload.size, note, stored_at), going.nuid, going.chunks, going.marks)
-            with contextlib.suppress(Moved):
-                await self._publish(stored, going, sequence, replaces)
-                return stored.held
+            current, meta_sequence = await self._load_object(blob_key.scope, blob_key.blob)
+            if current is not None:
+                await self.abort_upload(key)
+                return current.info
+            blob_object = BlobObject(
+                BlobInfo(blob_key, upload.size, metadata, stored_at), state.nuid, state.chunks, state.seek_index
+            )
+            with contextlib.suppress(WriteConflictError):
+                await self._publish(blob_object, state, sequence, meta_sequence)
+                return blob_object.info
 
-    async def _publish(self, stored: Stored, going: Announced, sequence: int, replaces: int) -> None:
+    async def _publish(self, blob_object: BlobObject, state: UploadState, sequence: int, meta_sequence: int) -> None:
         """Atomically turn the upload into a blob."""
-        final, names = stored.held.place, self._subjects
-        upload, listed = names.upload(going.upload.place), names.listed(final.scope, final.blob)
-        meta = names.meta(final.scope, final.blob)
-        done = replace(going, state=State.DONE).encode()
-        last = await self._write(
-            going,
-            sequence,
-            Write(upload, done, sequence, only=True),
-            Write(listed, b"", only=True),
-            Write(meta, stored.encode(names.bucket), replaces, only=True),
+        blob_key, subjects = blob_object.info.key, self._subjects
+        upload_subject, index_subject = (
+            subjects.upload(state.upload.key),
+            subjects.index_entry(blob_key.scope, blob_key.blob),
         )
-        self._hashes.forget(going.upload.place)
+        meta_subject = subjects.meta(blob_key.scope, blob_key.blob)
+        done_state = replace(state, phase=UploadPhase.DONE).encode()
+        last = await self._write(
+            state,
+            sequence,
+            BucketWrite(upload_subject, done_state, sequence, rollup=True),
+            BucketWrite(index_subject, b"", rollup=True),
+            BucketWrite(meta_subject, blob_object.encode(subjects.bucket), meta_sequence, rollup=True),
+        )
+        self._hashes.discard(state.upload.key)
         with contextlib.suppress(StorageUnavailableError):  # already committed; `scan` cleans up later
-            await self._bucket.purge(upload, last)
+            await self._bucket.purge(upload_subject, last)
 
-    async def _digest(self, going: Announced, sequence: int) -> str | None:
+    async def _digest(self, state: UploadState, sequence: int) -> str | None:
         """Compute the blob ID from the stored data, or return None if chunks are missing or extra."""
-        subject = self._subjects.chunks(going.nuid)
-        listing = await self._bucket.listing(subject, sequence)
-        if listing.counts.get(subject, 0) != going.chunks:
+        subject = self._subjects.chunks(state.nuid)
+        listing = await self._bucket.list_subjects(subject, sequence)
+        if listing.counts.get(subject, 0) != state.chunks:
             return None
-        return b64u((await self._hash(going)).digest())
+        return b64u((await self._hash(state)).digest())
 
-    async def _hash(self, going: Announced) -> "_Hash":
+    async def _hash(self, state: UploadState) -> "_Hash":
         """Hash all committed bytes, reading back those not covered by the cache."""
-        place, subject = going.upload.place, self._subjects.chunks(going.nuid)
+        key, subject = state.upload.key, self._subjects.chunks(state.nuid)
 
-        async def still_there() -> bool:
-            found, _ = await self._announced(place)
-            return found is not None and found.nuid == going.nuid
+        async def exists() -> bool:
+            current, _ = await self._load_upload(key)
+            return current is not None and current.nuid == state.nuid
 
-        upto, hasher = self._hashes.of(going)
-        pieces = read_chunks(self._bucket, subject, going.marks, upto, going.upload.received, still_there)
+        hashed_bytes, hasher = self._hashes.get(state)
+        pieces = read_chunks(self._bucket, subject, state.seek_index, hashed_bytes, state.upload.received, exists)
         async with aclosing(pieces):
             async for piece in pieces:
                 await asyncio.to_thread(hasher.update, piece)
-                upto += len(piece)
-                self._hashes.keep(going, upto, hasher)  # lets a retry resume after a timeout
+                hashed_bytes += len(piece)
+                self._hashes.put(state, hashed_bytes, hasher)  # lets a retry resume after a timeout
         return hasher
 
-    async def abandon(self, place: Place) -> bool:
+    async def abort_upload(self, key: BlobKey) -> bool:
         """See `BlobStore.abort_upload`."""
         while True:
-            found, sequence = await self._announced(place)
-            if found is None:
+            current, sequence = await self._load_upload(key)
+            if current is None:
                 return False
-            if not found.live:
-                await clear(self._bucket, self._subjects, found, sequence)
+            if not current.live:
+                await clean_up_upload(self._bucket, self._subjects, current, sequence)
                 return False
             try:
-                dropped = Write(self._subjects.upload(place), replace(found, state=State.DROPPED).encode(), sequence)
-                at = await self._bucket.write(replace(dropped, only=True))
-            except Moved:
+                tombstone = BucketWrite(
+                    self._subjects.upload(key), replace(current, phase=UploadPhase.DROPPED).encode(), sequence
+                )
+                tombstone_sequence = await self._bucket.write(replace(tombstone, rollup=True))
+            except WriteConflictError:
                 continue
-            except Full:
-                if await self._drop_full(found, sequence):
+            except BucketFullError:
+                if await self._purge_upload(current, sequence):
                     return True
                 continue
-            self._hashes.forget(place)
-            await clear(self._bucket, self._subjects, replace(found, state=State.DROPPED), at)
+            self._hashes.discard(key)
+            await clean_up_upload(
+                self._bucket, self._subjects, replace(current, phase=UploadPhase.DROPPED), tombstone_sequence
+            )
             return True
 
-    async def find(self, scope: str, blob: str) -> Held | None:
+    async def find(self, scope: str, blob: str) -> BlobInfo | None:
         """See `BlobStore.find`."""
-        found, _ = await self._stored(scope, blob)
-        return None if found is None else found.held
+        current, _ = await self._load_object(scope, blob)
+        return None if current is None else current.info
 
-    async def page(self, scope: str, after: str, limit: int) -> list[Held]:
+    async def list_blobs(self, scope: str, after: str, limit: int) -> list[BlobInfo]:
         """See `BlobStore.list_blobs`."""
-        listing = await self._bucket.listing(self._subjects.scope(scope), 0)
+        listing = await self._bucket.list_subjects(self._subjects.scope(scope), 0)
         names = sorted(name for subject in listing.counts if (name := subject.rpartition(".")[2]) > after)
-        page: list[Held] = []
+        page: list[BlobInfo] = []
 
-        async def find(name: str) -> Held | None:
+        async def find(name: str) -> BlobInfo | None:
             return await self.find(scope, name)
 
         while names and len(page) < limit:
-            wanted = names[: limit - len(page)]
-            del names[: len(wanted)]
-            page += [*filter(None, await some_at_once(find, wanted))]
+            batch = names[: limit - len(page)]
+            del names[: len(batch)]
+            page += [*filter(None, await fetch_all(find, batch))]
         return page
 
     async def read(self, scope: str, blob: str, start: int, stop: int) -> AsyncGenerator[bytes, None]:
         """See `BlobStore.read`."""
-        stored, _ = await self._stored(scope, blob)
-        if stored is None:
+        blob_object, _ = await self._load_object(scope, blob)
+        if blob_object is None:
             raise NotFoundError("blob not found")
-        wanted = stored.nuid
+        nuid = blob_object.nuid
 
-        async def still_there() -> bool:
-            found, _ = await self._stored(scope, blob)
-            return found is not None and found.nuid == wanted
+        async def exists() -> bool:
+            current, _ = await self._load_object(scope, blob)
+            return current is not None and current.nuid == nuid
 
-        stop = min(stop, stored.held.size)
-        subject = self._subjects.chunks(stored.nuid)
-        with self._readers.one(BATCH, CHUNK) as most:
-            pieces = read_chunks(self._bucket, subject, stored.marks, start, stop, still_there, most)
+        stop = min(stop, blob_object.info.size)
+        subject = self._subjects.chunks(blob_object.nuid)
+        with self._read_budget.reserve(BATCH_BYTES, CHUNK_BYTES) as block_size:
+            pieces = read_chunks(self._bucket, subject, blob_object.seek_index, start, stop, exists, block_size)
             async with aclosing(pieces):
                 async for piece in pieces:
                     yield piece
 
-    async def snapshot(self, target: Path) -> AsyncGenerator[Held, None]:
+    async def snapshot(self, target: Path) -> AsyncGenerator[BlobInfo, None]:
         """See `BlobStore.snapshot`."""
         async with aclosing(copy_all(self, target)) as copies:
-            async for held in copies:
-                yield held
+            async for info in copies:
+                yield info
 
-    async def remove(self, scope: str, blob: str) -> Held | None:
+    async def remove(self, scope: str, blob: str) -> BlobInfo | None:
         """See `BlobStore.remove`."""
-        found, sequence = await self._stored(scope, blob)
-        if found is None or not await self._bucket.purge(self._subjects.meta(scope, blob), sequence):
+        current, sequence = await self._load_object(scope, blob)
+        if current is None or not await self._bucket.purge(self._subjects.meta(scope, blob), sequence):
             return None
-        await self._bucket.purge(self._subjects.listed(scope, blob), sequence)
-        await self._bucket.purge(self._subjects.chunks(found.nuid))
-        return found.held
+        await self._bucket.purge(self._subjects.index_entry(scope, blob), sequence)
+        await self._bucket.purge(self._subjects.chunks(current.nuid))
+        return current.info
 
-    async def sizes(self) -> Mapping[Place, int]:
+    async def sizes(self) -> Mapping[BlobKey, int]:
         """See `BlobStore.sizes`."""
-        return await self._sizes.all()
+        return await self._sizes.refresh()
 
-    async def survey(self) -> tuple[Collection[Upload], Collection[Held]]:
+    async def scan(self) -> tuple[Collection[Upload], Collection[BlobInfo]]:
         """See `BlobStore.scan`."""
-        return await survey(self._bucket, self._subjects)
+        return await scan_bucket(self._bucket, self._subjects)
 
-    async def _announced(self, place: Place) -> tuple[Announced | None, int]:
-        message = await self._bucket.last(self._subjects.upload(place))
-        return (None, 0) if message is None else (read_announced(message.subject, message.data), message.sequence)
+    async def _load_upload(self, key: BlobKey) -> tuple[UploadState | None, int]:
+        message = await self._bucket.last(self._subjects.upload(key))
+        return (None, 0) if message is None else (parse_upload_state(message.subject, message.data), message.sequence)
 
-    async def _live(self, place: Place) -> tuple[Announced, int]:
-        found, sequence = await self._announced(place)
-        if found is None or not found.live:
-            raise NotFoundError(GONE)
-        return found, sequence
+    async def _require_upload(self, key: BlobKey) -> tuple[UploadState, int]:
+        current, sequence = await self._load_upload(key)
+        if current is None or not current.live:
+            raise NotFoundError(UPLOAD_NOT_FOUND)
+        return current, sequence
 
-    async def _stored(self, scope: str, blob: str) -> tuple[Stored | None, int]:
-        check_parts(scope, blob)
+    async def _load_object(self, scope: str, blob: str) -> tuple[BlobObject | None, int]:
+        check_components(scope, blob)
         message = await self._bucket.last(self._subjects.meta(scope, blob))
-        return (None, 0) if message is None else (read_stored(scope, blob, message.data), message.sequence)
+        return (None, 0) if message is None else (parse_object(scope, blob, message.data), message.sequence)
 
-    async def _announce(self, now: Announced, expected: int) -> int:
-        subject = self._subjects.upload(now.upload.place)
-        return await self._write(now, expected, Write(subject, now.encode(), expected, only=True))
+    async def _save_state(self, new_state: UploadState, expected: int) -> int:
+        subject = self._subjects.upload(new_state.upload.key)
+        return await self._write(new_state, expected, BucketWrite(subject, new_state.encode(), expected, rollup=True))
 
-    async def _write(self, going: Announced, sequence: int, *writes: Write) -> int:
+    async def _write(self, state: UploadState, sequence: int, *writes: BucketWrite) -> int:
         """Write for the upload whose state is at `sequence`, purging the upload if storage is full."""
         try:
             return await self._bucket.write(*writes)
-        except Full as error:
-            await self._drop_full(going, sequence)
+        except BucketFullError as error:
+            await self._purge_upload(state, sequence)
             raise StorageUnavailableError("the cluster's disks are full: free some space and try again") from error
 
-    async def _drop_full(self, going: Announced, sequence: int) -> bool:
+    async def _purge_upload(self, state: UploadState, sequence: int) -> bool:
         """Delete an upload without writing. Return False if its state has changed since `sequence`."""
-        if not await self._bucket.purge(self._subjects.upload(going.upload.place), sequence):
+        if not await self._bucket.purge(self._subjects.upload(state.upload.key), sequence):
             return False
-        self._hashes.forget(going.upload.place)
-        await self._bucket.purge(self._subjects.chunks(going.nuid))
+        self._hashes.discard(state.upload.key)
+        await self._bucket.purge(self._subjects.chunks(state.nuid))
         return True

@@ -3,41 +3,41 @@
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
-from unibus.server.store.blobs.interface import Place
-from unibus.server.store.blobs.objects.layout import Announced
+from unibus.server.store.blobs.interface import BlobKey
+from unibus.server.store.blobs.objects.layout import UploadState
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-_MOST = 1024
+_MAX_ENTRIES = 1024
 
 
-class _Hashed(NamedTuple):
+class _PrefixHash(NamedTuple):
     nuid: str
-    upto: int
+    length: int
     hasher: "_Hash"
 
 
-class Hashes:
+class HashCache:
     """SHA-256 states of upload prefixes. States are copied on the way in and out."""
 
     def __init__(self) -> None:
-        self._kept: dict[Place, _Hashed] = {}
+        self._entries: dict[BlobKey, _PrefixHash] = {}
 
-    def of(self, going: Announced) -> tuple[int, "_Hash"]:
+    def get(self, state: UploadState) -> tuple[int, "_Hash"]:
         """Return how many bytes of the upload are already hashed, and the hash state to continue from."""
-        found = self._kept.get(going.upload.place)
-        if found is None or found.nuid != going.nuid or found.upto > going.upload.received:
+        entry = self._entries.get(state.upload.key)
+        if entry is None or entry.nuid != state.nuid or entry.length > state.upload.received:
             return 0, sha256()
-        return found.upto, found.hasher.copy()
+        return entry.length, entry.hasher.copy()
 
-    def keep(self, going: Announced, upto: int, hasher: "_Hash") -> None:
+    def put(self, state: UploadState, length: int, hasher: "_Hash") -> None:
         """Cache the hash state of the first `length` bytes, evicting the oldest entry if full."""
-        self.forget(going.upload.place)
-        self._kept[going.upload.place] = _Hashed(going.nuid, upto, hasher.copy())
-        if len(self._kept) > _MOST:
-            del self._kept[next(iter(self._kept))]
+        self.discard(state.upload.key)
+        self._entries[state.upload.key] = _PrefixHash(state.nuid, length, hasher.copy())
+        if len(self._entries) > _MAX_ENTRIES:
+            del self._entries[next(iter(self._entries))]
 
-    def forget(self, place: Place) -> None:
+    def discard(self, key: BlobKey) -> None:
         """Remove an upload from the cache."""
-        self._kept.pop(place, None)
+        self._entries.pop(key, None)

@@ -7,72 +7,72 @@ barrier, which needs a quorum, and accepts only listings that include it.
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 
-from unibus.server.store.blobs.interface import Held, Upload
+from unibus.server.store.blobs.interface import BlobInfo, Upload
 from unibus.server.store.blobs.objects.bucket import BlobBucket
 from unibus.server.store.blobs.objects.layout import (
-    Announced,
-    State,
-    Subjects,
-    nuid_in,
-    place_named,
-    read_announced,
-    read_stored,
+    BlobSubjects,
+    UploadPhase,
+    UploadState,
+    parse_meta_subject,
+    parse_nuid,
+    parse_object,
+    parse_upload_state,
 )
-from unibus.server.store.jetstream import Listing, Message
+from unibus.server.store.jetstream import StreamMessage, SubjectListing
 from unibus.tasks import for_each
 
 T = TypeVar("T")
-_AT_ONCE = 16
+_MAX_CONCURRENCY = 16
 
 
-async def survey(bucket: BlobBucket, subjects: Subjects) -> tuple[Collection[Upload], Collection[Held]]:
+async def scan_bucket(bucket: BlobBucket, subjects: BlobSubjects) -> tuple[Collection[Upload], Collection[BlobInfo]]:
     """Implement `BlobStore.scan`."""
-    current = await bucket.barrier()
+    barrier = await bucket.barrier()
     # Order matters: if an upload finishes during the scan, its chunks are still referenced by a later listing.
-    chunks = await bucket.listing(subjects.all("C"), current)
-    listed = await bucket.listing(subjects.all("N"), current)
-    uploads = await _all(bucket, await bucket.listing(subjects.all("U"), current))
-    blobs = await _all(bucket, await bucket.listing(subjects.all("M"), current))
-    announced = [(read_announced(message.subject, message.data), message.sequence) for message in uploads]
-    kept = {upload.nuid for upload, _ in announced} | {nuid_in(message.data) for message in blobs}
-    named = {place_named(message.subject) for message in blobs}
+    chunks = await bucket.list_subjects(subjects.all("C"), barrier)
+    index = await bucket.list_subjects(subjects.all("N"), barrier)
+    uploads = await _last_messages(bucket, await bucket.list_subjects(subjects.all("U"), barrier))
+    blobs = await _last_messages(bucket, await bucket.list_subjects(subjects.all("M"), barrier))
+    states = [(parse_upload_state(message.subject, message.data), message.sequence) for message in uploads]
+    referenced_nuids = {upload.nuid for upload, _ in states} | {parse_nuid(message.data) for message in blobs}
+    blob_names = {parse_meta_subject(message.subject) for message in blobs}
     for subject in chunks.counts:
-        if subject.rpartition(".")[2] not in kept:
+        if subject.rpartition(".")[2] not in referenced_nuids:
             await bucket.purge(subject)
-    for subject in listed.counts:
+    for subject in index.counts:
         scope, blob = subject.split(".")[-2:]
-        if (scope, blob) not in named:
-            await bucket.purge(subject, listed.last)
-    for upload, sequence in announced:
+        if (scope, blob) not in blob_names:
+            await bucket.purge(subject, index.last)
+    for upload, sequence in states:
         if not upload.live:
-            await clear(bucket, subjects, upload, sequence)
-    return [upload.upload for upload, _ in announced if upload.live], [*filter(None, map(held_in, blobs))]
+            await clean_up_upload(bucket, subjects, upload, sequence)
+    return [upload.upload for upload, _ in states if upload.live], [*filter(None, map(parse_blob_info, blobs))]
 
 
-async def clear(bucket: BlobBucket, subjects: Subjects, ended: Announced, sequence: int) -> None:
+async def clean_up_upload(bucket: BlobBucket, subjects: BlobSubjects, upload_state: UploadState, sequence: int) -> None:
     """Delete the remains of a finished or aborted upload whose state message is at `sequence`."""
-    if ended.state is State.DROPPED:
-        await bucket.purge(subjects.chunks(ended.nuid))
-    await bucket.purge(subjects.upload(ended.upload.place), sequence)
+    if upload_state.phase is UploadPhase.DROPPED:
+        await bucket.purge(subjects.chunks(upload_state.nuid))
+    await bucket.purge(subjects.upload(upload_state.upload.key), sequence)
 
 
-async def some_at_once(ask: Callable[[str], Awaitable[T]], about: Collection[str]) -> list[T]:
+async def fetch_all(fetch: Callable[[str], Awaitable[T]], names: Collection[str]) -> list[T]:
     """Call `fetch` for each name with bounded concurrency and return the results in order."""
-    found: dict[str, T] = {}
+    results: dict[str, T] = {}
 
-    async def note(one: str) -> None:
-        found[one] = await ask(one)
+    async def fetch_one(name: str) -> None:
+        results[name] = await fetch(name)
 
-    await for_each(note, about, _AT_ONCE)
-    return [found[one] for one in about]
-
-
-async def _all(bucket: BlobBucket, listing: Listing) -> list[Message]:
-    return [*filter(None, await some_at_once(bucket.last, listing.counts))]
+    await for_each(fetch_one, names, _MAX_CONCURRENCY)
+    return [results[name] for name in names]
 
 
-def held_in(message: Message) -> Held | None:
+async def _last_messages(bucket: BlobBucket, listing: SubjectListing) -> list[StreamMessage]:
+    return [*filter(None, await fetch_all(bucket.last, listing.counts))]
+
+
+def parse_blob_info(message: StreamMessage) -> BlobInfo | None:
     """Parse a metadata message, or return None for a deleted or foreign object."""
-    named = place_named(message.subject)
-    stored = named and read_stored(*named, message.data)
-    return stored.held if stored else None
+    name = parse_meta_subject(message.subject)
+    blob_object = name and parse_object(*name, message.data)
+    return blob_object.info if blob_object else None

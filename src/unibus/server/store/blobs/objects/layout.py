@@ -19,22 +19,22 @@ from enum import StrEnum
 
 from unibus.crypto.encoding import b64u, dump_json, load_json, unb64u
 from unibus.errors import InvalidInputError, StorageUnavailableError, TooLargeError
-from unibus.server.store.blobs.interface import Held, Place, Upload, check_parts, is_part
+from unibus.server.store.blobs.interface import BlobInfo, BlobKey, Upload, check_components, is_safe_component
 
-CHUNK = 128 * 1024
+CHUNK_BYTES = 128 * 1024
 """The default of most object store clients. A part's last chunk may be shorter."""
-BATCH = 16 * CHUNK
+BATCH_BYTES = 16 * CHUNK_BYTES
 """Bytes written or read per request."""
-OFFSET = "Unibus-Offset"
-_MARKS = 256
+OFFSET_HEADER = "Unibus-Offset"
+_MAX_SEEK_POINTS = 256
 _ROLLUP = {"Nats-Rollup": "sub"}
 
-Marks = tuple[tuple[int, int], ...]
+SeekIndex = tuple[tuple[int, int], ...]
 """Ascending (chunk offset, stream sequence) pairs, starting at offset 0."""
 
 
 @dataclass(frozen=True, slots=True)
-class Subjects:
+class BlobSubjects:
     """Builds the stream name and subjects of one bucket."""
 
     bucket: str
@@ -57,25 +57,25 @@ class Subjects:
         """Return the subject of an object's chunks."""
         return f"$O.{self.bucket}.C.{nuid}"
 
-    def upload(self, place: Place) -> str:
+    def upload(self, key: BlobKey) -> str:
         """Return the subject of an upload's state."""
-        return f"$O.{self.bucket}.U.{'.'.join(check_parts(place.scope, place.owner, place.blob))}"
+        return f"$O.{self.bucket}.U.{'.'.join(check_components(key.scope, key.owner, key.blob))}"
 
     def meta(self, scope: str, blob: str) -> str:
         """Return the subject of a blob's metadata."""
-        name = "/".join(check_parts(scope, blob)).encode()
+        name = "/".join(check_components(scope, blob)).encode()
         return f"$O.{self.bucket}.M.{base64.urlsafe_b64encode(name).decode()}"
 
-    def listed(self, scope: str, blob: str) -> str:
+    def index_entry(self, scope: str, blob: str) -> str:
         """Return the subject of a blob's index entry."""
-        return f"$O.{self.bucket}.N.{'.'.join(check_parts(scope, blob))}"
+        return f"$O.{self.bucket}.N.{'.'.join(check_components(scope, blob))}"
 
     def scope(self, scope: str) -> str:
         """Return the wildcard for a scope's index entries."""
-        return f"$O.{self.bucket}.N.{check_parts(scope)[0]}.*"
+        return f"$O.{self.bucket}.N.{check_components(scope)[0]}.*"
 
 
-def settings(subjects: Subjects, replicas: int) -> dict[str, object]:
+def stream_config(subjects: BlobSubjects, replicas: int) -> dict[str, object]:
     """Return the ADR-20 stream configuration, plus our extra subjects and atomic batches."""
     return {
         "name": subjects.stream,
@@ -90,72 +90,72 @@ def settings(subjects: Subjects, replicas: int) -> dict[str, object]:
 
 
 @dataclass(frozen=True, slots=True)
-class Write:
+class BucketWrite:
     """A message to store, provided that `guard` (by default its own subject) is at sequence `expected`."""
 
     subject: str
     data: bytes
     expected: int | None = None
     guard: str | None = None
-    only: bool = False
+    rollup: bool = False
     """Whether this message replaces all earlier ones on its subject."""
     offset: int | None = None
 
     @property
     def headers(self) -> dict[str, str]:
         """The NATS headers that encode these options."""
-        headers = dict(_ROLLUP) if self.only else {}
+        headers = dict(_ROLLUP) if self.rollup else {}
         if self.expected is not None:
             headers["Nats-Expected-Last-Subject-Sequence"] = str(self.expected)
         if self.guard is not None:
             headers["Nats-Expected-Last-Subject-Sequence-Subject"] = self.guard
         if self.offset is not None:
-            headers[OFFSET] = str(self.offset)
+            headers[OFFSET_HEADER] = str(self.offset)
         return headers
 
 
-class State(StrEnum):
+class UploadPhase(StrEnum):
     """An upload's phase. DONE and DROPPED are final, so their remains can be deleted."""
 
     OPEN = "open"
-    TAKING = "taking"
+    RECEIVING = "taking"
     """A part is in flight or was interrupted, so there may be uncommitted chunks."""
     DONE = "done"
     DROPPED = "dropped"
 
 
 @dataclass(frozen=True, slots=True)
-class Announced:
+class UploadState:
     """An upload's state message. `chunks` and `last_sequence` cover only committed chunks."""
 
     upload: Upload
     nuid: str
-    state: State = State.OPEN
+    phase: UploadPhase = UploadPhase.OPEN
     chunks: int = 0
-    last: int = 0
-    marks: Marks = ()
+    last_sequence: int = 0
+    seek_index: SeekIndex = ()
 
     @property
     def live(self) -> bool:
         """Whether the upload is still in progress."""
-        return self.state in {State.OPEN, State.TAKING}
+        return self.phase in {UploadPhase.OPEN, UploadPhase.RECEIVING}
 
     def encode(self) -> bytes:
         """Serialize the state as JSON."""
-        facts = {
+        fields = {
             "nuid": self.nuid,
-            "state": self.state,
+            "state": self.phase,
             "size": self.upload.size,
             "received": self.upload.received,
-            "touched": self.upload.touched,
+            "touched": self.upload.updated_at,
             "chunks": self.chunks,
-            "last": self.last,
-            "marks": self.marks,
+            "last": self.last_sequence,
+            "marks": self.seek_index,
         }
-        return dump_json(facts)
+        return dump_json(fields)
 
 
-def read_announced(subject: str, data: bytes) -> Announced:
+def parse_upload_state(subject: str, data: bytes) -> UploadState:
     """Parse an upload's state message.
 
     Raises:
@@ -165,53 +165,53 @@ def read_announced(subject: str, data: bytes) -> Announced:
     match _json(data):
         case {
             "nuid": str(nuid),
-            "state": str(state),
+            "state": str(phase),
             "size": int(size),
             "received": int(received),
-            "touched": int(touched) | float(touched),
+            "touched": int(updated_at) | float(updated_at),
             "chunks": int(chunks),
-            "last": int(last),
-            "marks": list(marks),
-        } if state in list(State) and is_part(nuid):
-            upload = Upload(Place(scope, blob, owner), size, received, touched)
-            return Announced(upload, nuid, State(state), chunks, last, _marks(marks))
+            "last": int(last_sequence),
+            "marks": list(seek_index),
+        } if phase in list(UploadPhase) and is_safe_component(nuid):
+            upload = Upload(BlobKey(scope, blob, owner), size, received, updated_at)
+            return UploadState(upload, nuid, UploadPhase(phase), chunks, last_sequence, _parse_seek_index(seek_index))
         case _:
-            raise _damaged()
+            raise _damage_error()
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class BlobObject:
     """A blob and the location of its chunks."""
 
-    held: Held
+    info: BlobInfo
     nuid: str
     chunks: int
-    marks: Marks
+    seek_index: SeekIndex
 
     def encode(self, bucket: str) -> bytes:
         """Serialize as ADR-20 object metadata, with the padded base64 that stock clients expect."""
-        place, moment = self.held.place, datetime.fromtimestamp(self.held.stored_at, UTC)
-        digest = base64.urlsafe_b64encode(unb64u(place.blob)).decode()
-        facts = {
-            "name": f"{place.scope}/{place.blob}",
+        key, mtime = self.info.key, datetime.fromtimestamp(self.info.stored_at, UTC)
+        digest = base64.urlsafe_b64encode(unb64u(key.blob)).decode()
+        fields = {
+            "name": f"{key.scope}/{key.blob}",
             "bucket": bucket,
             "nuid": self.nuid,
-            "size": self.held.size,
+            "size": self.info.size,
             "chunks": self.chunks,
             "digest": f"SHA-256={digest}",
-            "mtime": moment.isoformat().replace("+00:00", "Z"),
-            "options": {"max_chunk_size": CHUNK},
+            "mtime": mtime.isoformat().replace("+00:00", "Z"),
+            "options": {"max_chunk_size": CHUNK_BYTES},
             "metadata": {
-                "unibus-owner": place.owner,
-                "unibus-note": b64u(self.held.note),
-                "unibus-stored-at": str(self.held.stored_at),
-                "unibus-marks": json.dumps(self.marks, separators=(",", ":")),
+                "unibus-owner": key.owner,
+                "unibus-note": b64u(self.info.metadata),
+                "unibus-stored-at": str(self.info.stored_at),
+                "unibus-marks": json.dumps(self.seek_index, separators=(",", ":")),
             },
         }
-        return dump_json(facts)
+        return dump_json(fields)
 
 
-def read_stored(scope: str, blob: str, data: bytes) -> Stored | None:
+def parse_object(scope: str, blob: str, data: bytes) -> BlobObject | None:
     """Parse object metadata, or return None for a stock client's delete marker.
 
     Raises:
@@ -226,31 +226,31 @@ def read_stored(scope: str, blob: str, data: bytes) -> Stored | None:
             "chunks": int(chunks),
             "metadata": {
                 "unibus-owner": str(owner),
-                "unibus-note": str(note),
+                "unibus-note": str(metadata),
                 "unibus-stored-at": str(stored_at),
-                "unibus-marks": str(marks),
+                "unibus-marks": str(seek_index),
             },
-        } if is_part(nuid) and stored_at.isdecimal():
-            held = Held(Place(scope, blob, owner), size, unb64u(note), int(stored_at))
-            return Stored(held, nuid, chunks, _marks(_json(marks)))
+        } if is_safe_component(nuid) and stored_at.isdecimal():
+            info = BlobInfo(BlobKey(scope, blob, owner), size, unb64u(metadata), int(stored_at))
+            return BlobObject(info, nuid, chunks, _parse_seek_index(_json(seek_index)))
         case _:
-            raise _damaged()
+            raise _damage_error()
 
 
-def place_named(subject: str) -> tuple[str, str] | None:
+def parse_meta_subject(subject: str) -> tuple[str, str] | None:
     """Return the scope and blob ID in a metadata subject, or None for a foreign object."""
     try:
         name = base64.urlsafe_b64decode(subject.rpartition(".")[2]).decode()
     except ValueError:
         return None
     match name.split("/"):
-        case [scope, blob] if is_part(scope) and is_part(blob):
+        case [scope, blob] if is_safe_component(scope) and is_safe_component(blob):
             return scope, blob
         case _:
             return None
 
 
-def nuid_in(data: bytes) -> str | None:
+def parse_nuid(data: bytes) -> str | None:
     """Return the NUID that locates an object's chunks, including for foreign objects."""
     match _json(data):
         case {"nuid": str(nuid)}:
@@ -259,76 +259,79 @@ def nuid_in(data: bytes) -> str | None:
             return None
 
 
-def marked(marks: Marks, offset: int, sequence: int, size: int) -> Marks:
+def add_seek_point(seek_index: SeekIndex, offset: int, sequence: int, size: int) -> SeekIndex:
     """Add a seek point if it is far enough from the previous one, which bounds the index size."""
-    if marks and offset - marks[-1][0] < size / _MARKS:
-        return marks
-    return (*marks, (offset, sequence))
+    if seek_index and offset - seek_index[-1][0] < size / _MAX_SEEK_POINTS:
+        return seek_index
+    return (*seek_index, (offset, sequence))
 
 
-def sequence_before(marks: Marks, offset: int) -> int:
+def sequence_before(seek_index: SeekIndex, offset: int) -> int:
     """Return a close lower bound for the sequence of the chunk containing `offset`.
 
     Each chunk has its own sequence and at most `CHUNK_BYTES`, so there are at least as many sequences as full chunks
     between a seek point and `offset`.
     """
-    begins, sequence = max((mark for mark in marks if mark[0] <= offset), default=(0, 1))
-    return sequence + (offset - begins) // CHUNK
+    start, sequence = max((point for point in seek_index if point[0] <= offset), default=(0, 1))
+    return sequence + (offset - start) // CHUNK_BYTES
 
 
-def chunks_of(batch: bytes, offset: int, subject: str, guard: str, expected: int) -> list[Write]:
+def chunk_writes(batch: bytes, offset: int, subject: str, guard: str, expected: int) -> list[BucketWrite]:
     """Split a batch that starts at `offset` into chunk writes. The first carries the guard for all."""
-    pieces = [Write(subject, batch[at : at + CHUNK], offset=offset + at) for at in range(0, len(batch), CHUNK)]
-    return [Write(subject, pieces[0].data, expected, guard, offset=offset), *pieces[1:]]
+    pieces = [
+        BucketWrite(subject, batch[start : start + CHUNK_BYTES], offset=offset + start)
+        for start in range(0, len(batch), CHUNK_BYTES)
+    ]
+    return [BucketWrite(subject, pieces[0].data, expected, guard, offset=offset), *pieces[1:]]
 
 
-async def cut_at_batches(blocks: AsyncIterator[bytes], space: int) -> AsyncGenerator[bytes, None]:
+async def split_batches(blocks: AsyncIterator[bytes], max_bytes: int) -> AsyncGenerator[bytes, None]:
     """Split `blocks` at batch boundaries.
 
     Raises:
         TooLargeError: The data exceeds `max_bytes`.
     """
-    come = 0
+    total = 0
     async for block in blocks:
-        if come + len(block) > space:
-            raise TooLargeError(f"the part exceeds the upload's remaining {space} bytes")
-        left = block
-        while left:
-            end = BATCH - come % BATCH
-            piece, left = left[:end], left[end:]
-            come += len(piece)
+        if total + len(block) > max_bytes:
+            raise TooLargeError(f"the part exceeds the upload's remaining {max_bytes} bytes")
+        remainder = block
+        while remainder:
+            end = BATCH_BYTES - total % BATCH_BYTES
+            piece, remainder = remainder[:end], remainder[end:]
+            total += len(piece)
             yield piece
 
 
-def whole_chunks(rest: bytes, pieces: list[bytes], *, ended: bool) -> tuple[bytes, bytes]:
+def split_whole_chunks(rest: bytes, pieces: list[bytes], *, final: bool) -> tuple[bytes, bytes]:
     """Split `rest` plus `pieces` into whole chunks and a remainder, which is empty if `final` is set.
 
     Clears `pieces` so that the data is not in memory twice.
     """
-    gathered = b"".join((rest, *pieces))
+    data = b"".join((rest, *pieces))
     pieces.clear()
-    whole = len(gathered) if ended else len(gathered) - len(gathered) % CHUNK
-    return gathered[:whole], gathered[whole:]
+    boundary = len(data) if final else len(data) - len(data) % CHUNK_BYTES
+    return data[:boundary], data[boundary:]
 
 
-def offset_of(headers: Mapping[str, str]) -> int:
+def chunk_offset(headers: Mapping[str, str]) -> int:
     """Parse a chunk's offset header.
 
     Raises:
         StorageUnavailableError: The header is missing or malformed.
     """
-    text = headers.get(OFFSET, "")
+    text = headers.get(OFFSET_HEADER, "")
     if not text.isdecimal():
-        raise _damaged()
+        raise _damage_error()
     return int(text)
 
 
-def _marks(found: object) -> Marks:
-    match found:
+def _parse_seek_index(value: object) -> SeekIndex:
+    match value:
         case list(pairs) if all(isinstance(pair, list) and list(map(type, pair)) == [int, int] for pair in pairs):
             return tuple((int(offset), int(sequence)) for offset, sequence in pairs)
         case _:
-            raise _damaged()
+            raise _damage_error()
 
 
 def _json(data: bytes | str) -> object:
@@ -338,5 +341,5 @@ def _json(data: bytes | str) -> object:
         return None
 
 
-def _damaged() -> StorageUnavailableError:
+def _damage_error() -> StorageUnavailableError:
     return StorageUnavailableError("blob metadata in the cluster is damaged: restore a backup")

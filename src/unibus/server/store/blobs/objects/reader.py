@@ -9,22 +9,22 @@ import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 
 from unibus.errors import NotFoundError, StorageUnavailableError
-from unibus.server.store.blobs.objects.bucket import WITHIN, BlobBucket
-from unibus.server.store.blobs.objects.layout import BATCH, Marks, offset_of, sequence_before
-from unibus.server.store.jetstream import Message
-from unibus.tasks import end_tasks
+from unibus.server.store.blobs.objects.bucket import REQUEST_TIMEOUT, BlobBucket
+from unibus.server.store.blobs.objects.layout import BATCH_BYTES, SeekIndex, chunk_offset, sequence_before
+from unibus.server.store.jetstream import StreamMessage
+from unibus.tasks import cancel_tasks
 
-_AGAIN = 0.1
+_RETRY_INTERVAL = 0.1
 
 
 async def read_chunks(
     bucket: BlobBucket,
     subject: str,
-    marks: Marks,
+    seek_index: SeekIndex,
     start: int,
     stop: int,
-    still_there: Callable[[], Awaitable[bool]],
-    most: int = BATCH,
+    exists: Callable[[], Awaitable[bool]],
+    batch_bytes: int = BATCH_BYTES,
 ) -> AsyncGenerator[bytes, None]:
     """Yield the byte range `[start, stop)`, fetching `batch_bytes` at a time.
 
@@ -35,52 +35,54 @@ async def read_chunks(
     if start >= stop:
         return
     loop = asyncio.get_running_loop()
-    position, sequence, deadline = start, sequence_before(marks, start), loop.time() + WITHIN
-    coming = asyncio.create_task(bucket.stretch(subject, sequence, most))
+    position, sequence, deadline = start, sequence_before(seek_index, start), loop.time() + REQUEST_TIMEOUT
+    prefetch = asyncio.create_task(bucket.fetch_batch(subject, sequence, batch_bytes))
     try:
         while True:
-            found, failed = await _outcome(coming)
-            pieces = list(following(found, position, stop))
+            messages, error = await _outcome(prefetch)
+            pieces = list(contiguous_data(messages, position, stop))
             position += sum(map(len, pieces))
             if pieces:
                 # A damaged replica omits chunks. Resume at the gap, which another replica can fill.
-                sequence = max(chunk.sequence for chunk in found if offset_of(chunk.headers) < position) + 1
-                deadline = loop.time() + WITHIN
+                sequence = max(chunk.sequence for chunk in messages if chunk_offset(chunk.headers) < position) + 1
+                deadline = loop.time() + REQUEST_TIMEOUT
             elif loop.time() > deadline:
-                raise failed or StorageUnavailableError("no reachable replica has the blob's next chunk: try again")
+                raise error or StorageUnavailableError("no reachable replica has the blob's next chunk: try again")
             else:
-                await _wait_for_more(still_there)
+                await _wait_for_more(exists)
             if position < stop:
-                coming = asyncio.create_task(bucket.stretch(subject, sequence, most))
+                prefetch = asyncio.create_task(bucket.fetch_batch(subject, sequence, batch_bytes))
             for piece in pieces:
                 yield piece
             if position >= stop:
                 return
     finally:
-        await end_tasks(coming)
+        await cancel_tasks(prefetch)
 
 
-async def _outcome(coming: "asyncio.Task[list[Message]]") -> tuple[list[Message], StorageUnavailableError | None]:
+async def _outcome(
+    prefetch: "asyncio.Task[list[StreamMessage]]",
+) -> tuple[list[StreamMessage], StorageUnavailableError | None]:
     try:
-        return await coming, None
+        return await prefetch, None
     except StorageUnavailableError as error:
         return [], error
 
 
-async def _wait_for_more(still_there: Callable[[], Awaitable[bool]]) -> None:
+async def _wait_for_more(exists: Callable[[], Awaitable[bool]]) -> None:
     with contextlib.suppress(StorageUnavailableError):  # a server without a leader may still have chunks
-        if not await still_there():
+        if not await exists():
             raise NotFoundError("blob not found")
-    await asyncio.sleep(_AGAIN)
+    await asyncio.sleep(_RETRY_INTERVAL)
 
 
-def following(found: Sequence[Message], position: int, stop: int) -> Iterator[bytes]:
+def contiguous_data(messages: Sequence[StreamMessage], position: int, stop: int) -> Iterator[bytes]:
     """Yield the data in `messages` from `position` up to `stop` or the first gap."""
-    for message in found:
-        begins = offset_of(message.headers)
-        if begins > position or position >= stop:
+    for message in messages:
+        offset = chunk_offset(message.headers)
+        if offset > position or position >= stop:
             return
-        piece = message.data[position - begins : stop - begins]
+        piece = message.data[position - offset : stop - offset]
         position += len(piece)
         if piece:
             yield piece

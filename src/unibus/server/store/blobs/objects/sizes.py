@@ -7,52 +7,52 @@ delete.
 import asyncio
 from collections.abc import Mapping
 
-from unibus.server.store.blobs.interface import Place
+from unibus.server.store.blobs.interface import BlobKey
 from unibus.server.store.blobs.objects.bucket import BlobBucket
-from unibus.server.store.blobs.objects.inventory import held_in, some_at_once
-from unibus.server.store.blobs.objects.layout import Subjects, read_announced
-from unibus.server.store.jetstream import Message
+from unibus.server.store.blobs.objects.inventory import fetch_all, parse_blob_info
+from unibus.server.store.blobs.objects.layout import BlobSubjects, parse_upload_state
+from unibus.server.store.jetstream import StreamMessage
 
-_Size = tuple[Place, int] | None
+_Size = tuple[BlobKey, int] | None
 """None for a finished upload or a foreign object."""
 
 
-class Sizes:
+class SizeCache:
     """Caches the sizes in one bucket."""
 
-    def __init__(self, bucket: BlobBucket, subjects: Subjects) -> None:
+    def __init__(self, bucket: BlobBucket, subjects: BlobSubjects) -> None:
         self._bucket = bucket
         self._subjects = subjects
-        self._known: dict[str, tuple[dict[str, _Size], int]] = {}  # kind -> (sizes by subject, last sequence read)
-        self._turn = asyncio.Lock()
+        self._cache: dict[str, tuple[dict[str, _Size], int]] = {}  # kind -> (sizes by subject, last sequence read)
+        self._lock = asyncio.Lock()
 
-    async def all(self) -> Mapping[Place, int]:
+    async def refresh(self) -> Mapping[BlobKey, int]:
         """Refresh the cache and return the size of every upload and blob."""
-        async with self._turn:
-            current = await self._bucket.barrier()
+        async with self._lock:
+            barrier = await self._bucket.barrier()
             # Uploads first, so that one that finishes meanwhile appears in at least one listing.
-            uploads = await self._of("U", current)
-            return uploads | await self._of("M", current)
+            uploads = await self._refresh_kind("U", barrier)
+            return uploads | await self._refresh_kind("M", barrier)
 
-    async def _of(self, kind: str, current: int) -> dict[Place, int]:
+    async def _refresh_kind(self, kind: str, barrier: int) -> dict[BlobKey, int]:
         subjects = self._subjects.all(kind)
-        known, upto = self._known.get(kind, ({}, 0))
-        while known and (message := await self._bucket.next(subjects, upto + 1)) is not None:
-            known[message.subject], upto = _read(kind, message), message.sequence
-        listing = await self._bucket.listing(subjects, current)
-        if not known or listing.last < upto:  # first read, or the bucket was replaced
-            known, upto = {}, current
-        found = {name: known[name] for name in listing.counts if name in known}
-        for new in await some_at_once(self._bucket.last, listing.counts.keys() - found.keys()):
-            if new is not None:
-                found[new.subject] = _read(kind, new)
-        self._known[kind] = found, upto
-        return dict(filter(None, found.values()))
+        cache, sequence = self._cache.get(kind, ({}, 0))
+        while cache and (message := await self._bucket.next(subjects, sequence + 1)) is not None:
+            cache[message.subject], sequence = _parse_size(kind, message), message.sequence
+        listing = await self._bucket.list_subjects(subjects, barrier)
+        if not cache or listing.last < sequence:  # first read, or the bucket was replaced
+            cache, sequence = {}, barrier
+        sizes = {name: cache[name] for name in listing.counts if name in cache}
+        for latest in await fetch_all(self._bucket.last, listing.counts.keys() - sizes.keys()):
+            if latest is not None:
+                sizes[latest.subject] = _parse_size(kind, latest)
+        self._cache[kind] = sizes, sequence
+        return dict(filter(None, sizes.values()))
 
 
-def _read(kind: str, message: Message) -> _Size:
+def _parse_size(kind: str, message: StreamMessage) -> _Size:
     if kind == "U":
-        announced = read_announced(message.subject, message.data)
-        return (announced.upload.place, announced.upload.size) if announced.live else None
-    held = held_in(message)
-    return (held.place, held.size) if held else None
+        state = parse_upload_state(message.subject, message.data)
+        return (state.upload.key, state.upload.size) if state.live else None
+    info = parse_blob_info(message)
+    return (info.key, info.size) if info else None

@@ -1,0 +1,32 @@
+"""Derives the bus id from the genesis record, because a node could claim any id."""
+
+from unibus.errors import ConstraintError, NotFoundError, UnibusError, VerificationError
+from unibus.model.api.schemas import BusView
+from unibus.model.directory import reduce_directory
+from unibus.model.records import read_record
+
+
+def verify_bus_id(view: BusView) -> str:
+    """Return the verified id of the bus that `view` describes.
+
+    Raises:
+        NotFoundError: The bus is not initialized.
+        VerificationError: The genesis record is invalid or belongs to another bus.
+    """
+    if view.bus is None or view.genesis is None:
+        raise NotFoundError("this bus has no users yet; its operator must run `unibus init`")
+    try:
+        bus_id = bus_id_from_genesis(view.genesis.encode("ascii"))
+    except UnibusError as error:
+        raise VerificationError(f"the server returned an invalid genesis record: {error}") from error
+    if bus_id != view.bus:
+        raise VerificationError("the server's bus id does not match its genesis record")
+    return bus_id
+
+
+def bus_id_from_genesis(record: bytes) -> str:
+    """Validate a genesis record and return the id of the bus that it creates."""
+    directory = reduce_directory([read_record(record)])
+    if directory.bus is None:
+        raise ConstraintError("not a genesis record")
+    return directory.bus

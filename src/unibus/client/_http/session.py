@@ -1,0 +1,231 @@
+"""Sends a single signed HTTP request and converts failures to exceptions.
+
+Responses are untrusted: redirects are not followed, bodies are not decompressed, and their size is limited.
+"""
+
+import errno
+import re
+import secrets
+import ssl
+import time
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import asynccontextmanager
+from io import BytesIO
+from typing import NamedTuple
+
+import aiohttp
+from yarl import URL
+
+from unibus.client._backoff import TRANSIENT_STATUSES
+from unibus.client._http.server_nonces import ServerNonceCache
+from unibus.client._http.tls import certificate_error
+from unibus.crypto.encoding import b64u
+from unibus.crypto.httpsig import NONCE_HEADER, sign
+from unibus.crypto.nkeys import SigningKey
+from unibus.errors import (
+    CertificateRejectedError,
+    NonceUnknownError,
+    RateLimitedError,
+    UnibusError,
+    UnreachableError,
+    VerificationError,
+    describe_errno,
+)
+from unibus.model.api.problem import from_problem
+
+CLOSED_MESSAGE = "the connection to the bus is closed"
+MAX_RESPONSE_BYTES = 64 * 2**20
+_MAX_JSON_ITEMS = 100_000  # ten times the largest page; every invalid item costs memory during validation
+_WRITE_SIZE = 512 * 1024
+"""Bytes of a large body that are passed to the transport at a time."""
+_RETRY_AFTER = re.compile(r"[0-9]{1,9}")
+
+
+def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> UnreachableError | CertificateRejectedError:
+    """Convert a connection failure to an error that names the likely cause."""
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        verify_error = error.certificate_error
+        if isinstance(verify_error, ssl.SSLCertVerificationError):
+            return certificate_error(str(url).rstrip("/"), verify_error)
+    cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
+    certificate_required = isinstance(cause, ssl.SSLError) and "CERTIFICATE_REQUIRED" in str(cause)
+    disconnected = isinstance(cause, aiohttp.ServerDisconnectedError | ConnectionResetError) or (
+        isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's ClientOSError
+    )
+    if certificate_required or (url.scheme == "https" and disconnected):
+        # In TLS 1.3 the client finishes its handshake first, so a missing client certificate can look like a reset.
+        return UnreachableError(
+            f"{str(url).rstrip('/')} closed the connection; if it requires a client certificate, pass --client-cert"
+        )
+    if isinstance(cause, ssl.SSLError):
+        detail = (cause.reason or str(cause)).replace("_", " ").lower()
+        return UnreachableError(
+            f"TLS handshake with {str(url).rstrip('/')} failed: {detail}; if the node has no TLS, use http://"
+        )
+    hint = "is the daemon (unibus-membershipd) running there?"
+    if disconnected:
+        reason = "connection closed by the server"
+        hint += " if it has TLS, use https://"
+    elif isinstance(cause, OSError):
+        reason = describe_errno(cause) or "timed out"  # TimeoutError has no message
+    elif isinstance(cause, aiohttp.ClientResponseError):  # its message would include the raw response
+        reason = "the response is not HTTP"
+        hint = "use the daemon's HTTP port, not the NATS port"
+    else:
+        reason = str(cause)
+    return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
+
+
+def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientSession:
+    """Create an HTTP session for untrusted nodes. Without `tls`, the system's CAs are trusted."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(ssl=tls or True),
+        timeout=timeout,
+        headers={"Accept-Encoding": "identity"},  # prevents decompression bombs
+        auto_decompress=False,
+        cookie_jar=aiohttp.DummyCookieJar(),  # one node's cookies could make requests to the others too large
+    )
+
+
+class PrehashedBody(NamedTuple):
+    """A request body whose hash is part of the URL. `on_sent` is called once the transport has all of it."""
+
+    data: memoryview
+    on_sent: Callable[[], object]
+
+
+class SignedSession:
+    """An HTTP session that signs requests with one key."""
+
+    def __init__(
+        self, key: SigningKey, clock: Callable[[], float], timeout: float, tls: ssl.SSLContext | None = None
+    ) -> None:
+        self._key = key
+        self._clock = clock
+        self._timeout = timeout
+        self._tls = tls
+        self._session: aiohttp.ClientSession | None = None
+        self._nonces = ServerNonceCache(time.monotonic)
+
+    async def open(self) -> None:
+        """Open the session."""
+        self._session = new_session(self._tls, aiohttp.ClientTimeout(total=self._timeout))
+
+    async def close(self) -> None:
+        """Close the session. Idempotent."""
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()
+
+    def require_open(self) -> aiohttp.ClientSession:
+        """Return the aiohttp session, or fail if it is closed."""
+        if self._session is None:
+            raise UnreachableError(CLOSED_MESSAGE)
+        return self._session
+
+    @asynccontextmanager
+    async def request(
+        self,
+        node: URL,
+        method: str,
+        path: URL,
+        body: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+        *,
+        bus: str | None,
+        timeout: aiohttp.ClientTimeout | None = None,
+        prehashed: PrehashedBody | None = None,
+    ) -> AsyncGenerator[aiohttp.ClientResponse, None]:
+        """Send one request. If the node rejects its own cached nonce, sign the request again without it.
+
+        Args:
+            node: The node's base URL.
+            method: The HTTP method.
+            path: Path and query.
+            body: The body, which the signature covers.
+            headers: Additional headers.
+            bus: The bus id to sign for, or None for an unsigned request.
+            timeout: Overrides the session's timeout.
+            prehashed: A body that is signed through its hash in `path`. It must not change until the response arrives.
+
+        Yields:
+            The successful response, with its body unread.
+
+        Raises:
+            UnreachableError: The connection failed, possibly while the body was being read.
+            UnibusError: The node rejected the request.
+        """
+        url, cached_nonce = node.join(path), None if bus is None else self._nonces.get(node)
+
+        async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
+            session, request_headers = self.require_open(), dict(headers or {})
+            if bus is not None:
+                request_headers |= sign(
+                    self._key,
+                    method,
+                    str(url),
+                    body,
+                    bus=bus,
+                    created=int(self._clock()),
+                    nonce=b64u(secrets.token_bytes(16)),
+                    server_nonce=server_nonce,
+                )
+            data: BytesIO | AsyncGenerator[memoryview, None] | None = BytesIO(body) if body else None
+            if prehashed is not None:
+                data, request_headers["Content-Length"] = _slices(prehashed), str(len(prehashed.data))
+            request_timeout = session.timeout if timeout is None else timeout
+            result = await session.request(
+                method, url, data=data, headers=request_headers, allow_redirects=False, timeout=request_timeout
+            )
+            self._nonces.update(node, result.headers.getall(NONCE_HEADER, ()))
+            if 200 <= result.status < 300:
+                return result
+            async with result:
+                raise response_error(result, await read_body(result))
+
+        try:
+            try:
+                response = await send(cached_nonce)
+            except NonceUnknownError:
+                if cached_nonce is None:
+                    raise
+                self._nonces.record_rejection(node)
+                response = await send(None)
+            async with response:
+                yield response
+        except (aiohttp.ClientError, OSError) as error:
+            raise connection_error(node, error) from error
+
+
+async def _slices(body: PrehashedBody) -> AsyncGenerator[memoryview, None]:
+    for start in range(0, len(body.data), _WRITE_SIZE):
+        yield body.data[start : start + _WRITE_SIZE]
+    body.on_sent()
+
+
+async def read_body(response: aiohttp.ClientResponse) -> bytes:
+    """Read a response body.
+
+    Raises:
+        VerificationError: It exceeds the limit on bytes or JSON items.
+    """
+    body = bytearray()
+    async for chunk in response.content.iter_any():
+        body += chunk
+        if len(body) > MAX_RESPONSE_BYTES:
+            raise VerificationError(f"response from {response.url} exceeds {MAX_RESPONSE_BYTES} bytes")
+    if body.count(b",") > _MAX_JSON_ITEMS:
+        raise VerificationError(f"response from {response.url} exceeds {_MAX_JSON_ITEMS} JSON items")
+    return bytes(body)
+
+
+def response_error(response: aiohttp.ClientResponse, body: bytes) -> UnibusError:
+    """Convert an error response to an exception."""
+    error = from_problem(response.status, body)
+    if response.status == 429 and not isinstance(error, RateLimitedError):
+        # A proxy gives the delay only in the header (RFC 9110 section 10.2.3).
+        seconds = response.headers.get("Retry-After", "")
+        return RateLimitedError(error.message, retry_after=int(seconds) if _RETRY_AFTER.fullmatch(seconds) else 0)
+    if response.status in TRANSIENT_STATUSES and error.status not in TRANSIENT_STATUSES:
+        return UnreachableError(error.message, **error.extra)  # an unknown problem type, but worth a retry
+    return error

@@ -1,0 +1,92 @@
+"""A shell script that collects facts about a host, and a strict parser for its untrusted output."""
+
+import re
+from dataclasses import dataclass, field
+
+from unibus.errors import InvalidInputError
+
+SERVICE = "membershipd-cluster.service"
+UNIT_PATH = f"/etc/systemd/system/{SERVICE}"
+STATE_PATH = "/var/lib/unibus"
+
+FACTS_SCRIPT = f"""\
+set -eu
+PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+cd / && path=$1 && shift
+echo "machine $(uname -m)"
+command -v python3 >/dev/null &&
+	python3 -c 'import sys; print("python", ".".join(map(str, sys.version_info[:2])))'
+python3 -c 'import ensurepip, venv' 2>/dev/null && echo "venv yes"
+echo "release $(basename "$(readlink "$path/current" || echo -)")"
+[ -d {STATE_PATH} ] && [ -n "$(ls -A {STATE_PATH})" ] && echo "data yes"
+[ -f "$path/installed" ] && echo "installed $(stat -c %Y "$path/installed")"
+if [ -d /run/systemd/system ] && systemctl is-active --quiet {SERVICE}; then
+	echo "started $(date -d "$(systemctl show -P ActiveEnterTimestamp {SERVICE})" +%s)"
+fi
+for name in "$@" {UNIT_PATH}; do
+	case $name in /*) file=$name ;; *) file=$path/$name ;; esac
+	[ -f "$file" ] && [ ! -L "$file" ] && echo "sum $(sha256sum <"$file" | cut -d ' ' -f 1) $name"
+done
+exit 0
+"""
+"""Read-only. Takes the installation path, followed by the relative names of the files to hash."""
+
+_KINDS = "machine|python|venv|release|data|installed|started|sum"
+_LINE = re.compile(rf"({_KINDS}) ([A-Za-z0-9_.-]+)(?: ([A-Za-z0-9_./-]+))?")
+
+
+@dataclass(frozen=True, slots=True)
+class HostFacts:
+    """The state of a host.
+
+    Attributes:
+        machine: The CPU architecture.
+        python: The version of python3, as "major.minor".
+        venv: Whether Python can create virtual environments.
+        release: The id of the installed bundle, or "".
+        has_data: Whether the data directory is non-empty.
+        installed_at: Unix time of the last installation by the host's clock, or 0.
+        started_at: Unix time at which the service started, or 0 if it is not running.
+        digests: Hexadecimal SHA-256 digests by file name.
+    """
+
+    machine: str = ""
+    python: str = ""
+    venv: bool = False
+    release: str = ""
+    has_data: bool = False
+    installed_at: int = 0
+    started_at: int = 0
+    digests: dict[str, str] = field(default_factory=dict)
+
+
+def parse_facts(text: str) -> HostFacts:
+    """Parse the output of `FACTS_SCRIPT`.
+
+    Raises:
+        InvalidInputError: The output is malformed.
+    """
+    values: dict[str, str] = {}
+    digests: dict[str, str] = {}
+    for line in text.splitlines():
+        match = _LINE.fullmatch(line)
+        if match is None or (match[1] == "sum") is not bool(match[3]):
+            raise InvalidInputError(f"unexpected output from the host: {line[:80]!r}")
+        kind, value, name = match.groups()
+        if kind == "sum":
+            digests[name] = value
+        else:
+            values[kind] = value
+    try:
+        return HostFacts(
+            values.get("machine", ""),
+            values.get("python", ""),
+            "venv" in values,
+            values.get("release", "-").removeprefix("-"),
+            "data" in values,
+            int(values.get("installed", "0")),
+            int(values.get("started", "0")),
+            digests,
+        )
+    except ValueError as error:
+        raise InvalidInputError("unexpected output from the host: invalid timestamp") from error

@@ -1,0 +1,126 @@
+"""Reads and atomically updates the operator's deploy directory, called `base` throughout.
+
+Nothing is written while `nodes.env` is invalid, and secrets never appear in messages. Any function that reads a secret
+raises `KeyStoreError` if its permissions are unsafe.
+"""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from unibus.deploy import certificate_plan, layout, settings
+from unibus.deploy.certificates import RandomBytes
+from unibus.deploy.nodes import ClusterSpec, parse
+from unibus.deploy.staging import NewFile, lock_directory, read, write
+from unibus.errors import InvalidInputError, describe_os_error
+
+
+def read_cluster(base: Path) -> ClusterSpec:
+    """Read and validate `nodes.env`.
+
+    Raises:
+        InvalidInputError: The file is unreadable or invalid.
+    """
+    path = base / layout.NODES
+    try:
+        text = path.read_text("utf-8")
+    except (OSError, UnicodeDecodeError) as error:
+        reason = describe_os_error(error) if isinstance(error, OSError) else "not a text file"
+        raise InvalidInputError(f"cannot read {path}: {reason}; run this from the checkout, or pass --dir") from error
+    try:
+        return parse(text)
+    except InvalidInputError as error:
+        raise InvalidInputError(f"{path}: {error.message}") from error
+
+
+def generate_certs(base: Path, mode: certificate_plan.RenewalMode, *, now: float, random: RandomBytes) -> list[str]:
+    """Create or renew the certificates.
+
+    Returns:
+        The paths written, relative to `base`.
+
+    Raises:
+        InvalidInputError: `nodes.env` or an existing certificate is invalid.
+    """
+    cluster = read_cluster(base)
+    with lock_directory(base, base / layout.SECRETS):
+        files = certificate_plan.plan_certificates(cluster, read_certificates(base, cluster), mode, now, random)
+        write(base, base / layout.SECRETS, files)
+    return list(files)
+
+
+def check_certs(base: Path, *, now: float) -> list[certificate_plan.CertificateCheck]:
+    """Check all certificates without changing them."""
+    cluster = read_cluster(base)
+    return certificate_plan.check_certificates(cluster, read_certificates(base, cluster), now)
+
+
+def generate_settings(base: Path, *, new_secret: bool, random: RandomBytes) -> list[str]:
+    """Write each node's `cluster.env`, and the cluster secret if it is missing or `new_secret` is set.
+
+    Returns:
+        The paths that changed, relative to `base`.
+
+    Raises:
+        InvalidInputError: `nodes.env` is invalid.
+    """
+    cluster = read_cluster(base)
+    with lock_directory(base, base / layout.SECRETS):
+        texts = {node.name: settings.render(cluster, node) for node in cluster.nodes}
+        files = plan_settings(base, texts, new_secret=new_secret, random=random)
+        write(base, base / layout.SECRETS, files)
+    return list(files)
+
+
+def plan_settings(base: Path, texts: Mapping[str, str], *, new_secret: bool, random: RandomBytes) -> dict[str, NewFile]:
+    """Return the settings files and secret that need writing. `texts` maps node names to their settings."""
+    files: dict[str, NewFile] = {}
+    if new_secret or read(base / layout.CLUSTER_SECRET, secret=True) is None:
+        files[layout.CLUSTER_SECRET] = NewFile(settings.generate_secret(random), secret=True)
+    for node, text in texts.items():
+        if read(base / layout.settings_path(node)) != os.fsencode(text):
+            files[layout.settings_path(node)] = NewFile(os.fsencode(text), secret=False)
+    return files
+
+
+def read_node_files(base: Path, node: str) -> dict[str, bytes]:
+    """Read a node's generated files, keyed by their remote paths.
+
+    Raises:
+        InvalidInputError: A file has not been generated yet.
+    """
+    contents: dict[str, bytes] = {}
+    for file in layout.node_files(node):
+        content = read(base / file.local, secret=file.secret)
+        if content is None:
+            raise InvalidInputError(
+                f"{base / file.local} is missing: run generate-cluster-certs and generate-cluster-env first"
+            )
+        contents[file.remote] = content
+    return contents
+
+
+def check_up_to_date(base: Path, cluster: ClusterSpec, *, now: float) -> None:
+    """Check that the generated files are up to date.
+
+    Raises:
+        InvalidInputError: A file does not match `nodes.env`, or a certificate has expired.
+    """
+    texts = {layout.settings_path(node.name): settings.render(cluster, node).encode() for node in cluster.nodes}
+    errors = [
+        f"{name} does not match {layout.NODES}: run generate-cluster-env"
+        for name, text in texts.items()
+        if read(base / name) != text
+    ]
+    problems = certificate_plan.find_node_problems(cluster, read_certificates(base, cluster), now)
+    errors += [f"{problem}: run generate-cluster-certs --renew" for problem in problems]
+    if errors:
+        raise InvalidInputError("; ".join(errors))
+
+
+def read_certificates(base: Path, cluster: ClusterSpec) -> dict[str, bytes]:
+    """Read the existing certificates and keys, keyed by their paths relative to `base`."""
+    all_paths = list(certificate_plan.certificate_paths(cluster))
+    contents = {paths.certificate: read(base / paths.certificate) for paths in all_paths}
+    contents |= {paths.key: read(base / paths.key, secret=True) for paths in all_paths}
+    return {name: content for name, content in contents.items() if content is not None}

@@ -1,0 +1,147 @@
+"""The body of `/healthz`, shared by the daemon and its clients.
+
+The endpoint needs no authentication, so no field may contain a secret, a user or a local path. Defaults are
+pessimistic: an omitted field never makes a node look healthy or secure. Fields with `exclude=True` are inputs to the
+daemon's health evaluation and are not serialized.
+"""
+
+from typing import Annotated, Literal
+
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic.json_schema import SkipJsonSchema
+
+from unibus.model.api.replicas import ReplicaStatus
+
+AuthMode = Literal["off", "warn", "enforce", "unknown"]
+
+Reason = Annotated[str, AfterValidator(lambda text: text.encode(errors="backslashreplace").decode())]
+"""Text that may name a path. Bytes that are not UTF-8 are escaped, because JSON cannot hold them."""
+
+
+class _HealthModel(BaseModel):
+    # Unknown fields are ignored, because a rolling upgrade reads the health of several versions.
+    model_config = ConfigDict(strict=True, frozen=True, defer_build=True)
+
+
+class StoreStatus(_HealthModel):
+    """The record store. Fields that do not apply to its engine, or are unknown, are null."""
+
+    engine: str = "unknown"
+    durable: bool = Field(default=False, description="Writes are synced to disk before they are acknowledged.")
+    journal_mode: str | None = None
+    synchronous: str | None = None
+    replicas: int | None = None
+    current_replicas: int | None = Field(default=None, description="Replicas that have every write.")
+    leader: str | None = None
+    quorum: bool | None = None
+    lag: int | None = Field(default=None, description="Messages by which this node trails the leader.")
+    ha: bool | None = Field(default=None, description="The records survive the loss of one node.")
+    claims_pruned_until: SkipJsonSchema[int | None] = Field(default=None, exclude=True, description="Unix seconds.")
+    reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
+
+
+class RouteStatus(_HealthModel):
+    """An open route to another nats-server: its name, server id and round-trip time."""
+
+    name: str
+    server: str
+    rtt: str
+
+
+class StreamStatus(_HealthModel):
+    """Replication of one JetStream stream."""
+
+    replicas: int
+    leader: str | None
+    behind: tuple[str, ...] = Field(description="Servers whose replica is not current.")
+    lag: int = Field(description="Writes that the slowest replica lacks.")
+    quorum: bool
+
+
+class NodeStatus(_HealthModel):
+    """A daemon in the cluster, according to its last heartbeat."""
+
+    name: str
+    alive: bool
+    last_seen_seconds: float
+    version: str | None
+    draining: bool | None
+
+
+class ClusterStatus(_HealthModel):
+    """The cluster as this node sees it."""
+
+    name: str
+    size: int = 0
+    leader: str | None = None
+    quorum: bool = False
+    ha: bool = Field(default=False, description="Every stream has at least three replicas.")
+    route_tls: bool = False
+    route_tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
+    peers: list[RouteStatus] = []
+    streams: dict[str, StreamStatus] = {}
+    nodes: list[NodeStatus] = []
+
+
+class BrokerStatus(_HealthModel):
+    """The state and settings that nats-server reports."""
+
+    kind: str = Field(default="unknown", description="`embedded` or `external`.")
+    up: bool = False
+    ready: bool = False
+    reason: Reason | None = Field(default=None, description="Why the broker is not ready.")
+    auth: AuthMode = "unknown"
+    operator: bool = Field(default=False, description="An operator key is configured.")
+    restarts: int = 0
+    version: str | None = None
+    listen: str | None = None
+    jetstream: bool = False
+    durable: bool = False
+    sync_interval: str | None = None
+    stored_bytes: int | None = None
+    max_bytes: int | None = None
+    reserve: bool = Field(default=False, description="Storage is reserved for records.")
+    tls: bool = False
+    websocket: str | None = None
+    connections: int = 0
+    consumers: int = 0
+    replicas: list[ReplicaStatus] = Field(default=[], description="Scrub results of every node that responds.")
+    data_loss: str | None = Field(default=None, description="Describes lost messages, if a loss was detected.")
+    tls_not_after: SkipJsonSchema[float | None] = Field(default=None, exclude=True, description="Unix seconds.")
+    cluster: SkipJsonSchema[ClusterStatus | None] = Field(default=None, exclude=True)
+    reasons: SkipJsonSchema[list[str]] = Field(default=[], exclude=True)
+
+
+class TlsStatus(_HealthModel):
+    """The result of a TLS handshake with the node's own HTTP port. `not_after` is in Unix seconds."""
+
+    version: str | None
+    not_after: float | None
+    reasons: list[str] = []
+
+
+class HeartbeatStatus(_HealthModel):
+    """The cluster's daemons, and the problems that their heartbeats reveal."""
+
+    nodes: list[NodeStatus]
+    reasons: list[str] = []
+
+
+class Health(_HealthModel):
+    """A node's health and security posture."""
+
+    status: Literal["ok", "degraded"]
+    reasons: list[Reason] = Field(default=[], description="Why the node is degraded.")
+    node: str = ""
+    version: str = "unknown"
+    uptime_seconds: float = 0.0
+    initialized: bool = Field(default=False, description="The bus has its first admin.")
+    bus_auth: AuthMode = Field(default="unknown", description="`unknown` if nats-server runs another configuration.")
+    acl: bool = False
+    tls: bool = False
+    tls_expires: str | None = None
+    route_tls: bool | None = None
+    route_tls_expires: str | None = None
+    store: StoreStatus = Field(default_factory=StoreStatus)
+    broker: BrokerStatus = Field(default_factory=BrokerStatus)
+    cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")

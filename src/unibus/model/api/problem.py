@@ -1,0 +1,133 @@
+"""Conversion between errors and problem details (RFC 9457), or their code-and-message form in NATS replies.
+
+Server input is untrusted. Parsing never raises, never produces an error that only the client can detect (such as
+`VerificationError` or `KeyStoreError`), and strips control characters.
+"""
+
+import unicodedata
+from collections.abc import Mapping
+from http import HTTPStatus
+
+from pydantic import BaseModel, ConfigDict
+
+from unibus.crypto.encoding import load_json
+from unibus.errors import (
+    BY_CODE,
+    PROBLEM_PREFIX,
+    BackupInvalidError,
+    InvalidInputError,
+    KeyStoreError,
+    ReplyTimeoutError,
+    StartupError,
+    UnibusError,
+    UnreachableError,
+    VerificationError,
+    from_code,
+)
+
+CONTENT_TYPE = "application/problem+json"
+MAX_DETAIL_LENGTH = 500
+
+_RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
+_CLIENT_ONLY_ERRORS = (
+    VerificationError,
+    BackupInvalidError,
+    KeyStoreError,
+    StartupError,
+    ReplyTimeoutError,
+    UnreachableError,
+)
+_GATEWAY_STATUSES = frozenset({502, 503, 504})
+
+
+class Problem(BaseModel):
+    """Problem details (RFC 9457). `type` is `urn:unibus:problem:<code>`, or `about:blank` for plain HTTP errors.
+
+    `detail` is a human-readable message. Some codes add members: `sequence` and `hash` of the current head (with `log`
+    if it is the directory's), the `offset` to resume from, `limit` and `remaining` in bytes, `retry_after` in seconds,
+    `server_time` in Unix seconds, and an `incident` ID to give to the operator.
+    """
+
+    model_config = ConfigDict(extra="allow", strict=True, frozen=True)
+
+    type: str
+    title: str
+    status: int
+    detail: str
+    sequence: int | None = None
+    hash: str | None = None
+    log: str | None = None
+    offset: int | None = None
+    limit: int | None = None
+    remaining: int | None = None
+    retry_after: float | None = None
+    server_time: int | None = None
+    incident: str | None = None
+
+
+def to_problem(error: UnibusError) -> dict[str, object]:
+    """Convert an error to problem details. Its `extra` cannot override the standard members."""
+    return {
+        **error.extra,
+        "type": PROBLEM_PREFIX + error.code,
+        "title": error.title,
+        "status": error.status,
+        "detail": error.message,
+    }
+
+
+def plain_problem(status: int, detail: str) -> dict[str, object]:
+    """Build an `about:blank` problem for a plain HTTP status (RFC 9457 section 4.2.1)."""
+    return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
+
+
+def to_error_reply(error: UnibusError) -> dict[str, object]:
+    """Convert an error to the body of a NATS reply."""
+    return {"error": {"code": error.code, "message": error.message}}
+
+
+def from_error_reply(reply: object) -> UnibusError | None:
+    """Return the error in a decoded NATS reply, or None if it is not an error reply."""
+    match reply:
+        case {"error": {"code": str(code), "message": str(message)}}:
+            return _to_error(500, {"type": PROBLEM_PREFIX + code, "detail": message})
+        case _:
+            return None
+
+
+def from_problem(status: int, body: bytes) -> UnibusError:
+    """Convert an HTTP error response to an exception.
+
+    Returns:
+        The matching class for a unibus problem, `UnreachableError` for a bare gateway error, and otherwise a plain
+            `UnibusError`.
+    """
+    return _to_error(status, _parse_members(body))
+
+
+def _to_error(status: int, members: Mapping[str, object]) -> UnibusError:
+    detail = printable(members.get("detail")) or printable(members.get("title"))
+    problem_type = members.get("type")
+    if isinstance(problem_type, str) and problem_type.startswith(PROBLEM_PREFIX):
+        code = problem_type.removeprefix(PROBLEM_PREFIX)
+        if not issubclass(BY_CODE.get(code, UnibusError), _CLIENT_ONLY_ERRORS):
+            extra = {name: value for name, value in members.items() if name not in _RESERVED}
+            return from_code(code, detail, extra)
+    if status in _GATEWAY_STATUSES and not detail:
+        return UnreachableError(f"a proxy returned HTTP {status}; is the daemon running?")
+    return UnibusError(detail or f"the server returned HTTP {status} without details; is this the right address?")
+
+
+def _parse_members(body: bytes) -> dict[str, object]:
+    try:
+        value = load_json(body)
+    except InvalidInputError:
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def printable(text: object) -> str:
+    """Sanitize untrusted text for a terminal: truncate it, and blank out control and format characters."""
+    if not isinstance(text, str):
+        return ""
+    return "".join(c if unicodedata.category(c)[0] != "C" else " " for c in text[:MAX_DETAIL_LENGTH]).strip()

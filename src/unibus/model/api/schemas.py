@@ -1,0 +1,179 @@
+"""JSON request and response bodies of the HTTP API.
+
+Records are sent as compact JWS text and sealed keys as base64url. These models only check the shape; the client still
+verifies the contents.
+"""
+
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from unibus.crypto.blobs import sealed_size
+from unibus.crypto.jws import MAX_BYTES
+from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
+from unibus.model.bodies import MAX_ROOM_MEMBERS, Digest, StrictModel, UserText
+from unibus.model.names import NODE
+
+MAX_PAGE_SIZE = 500  # records or IDs per response
+_MIN_BLOB_BYTES = sealed_size(0)
+_JWS = r"^[A-Za-z0-9_.-]+$"
+JwsText = Annotated[str, Field(max_length=MAX_BYTES, pattern=_JWS)]
+# The pattern is documented but not enforced: pages can be megabytes, and parsing a record checks it anyway.
+_UncheckedJwsText = Annotated[str, Field(max_length=MAX_BYTES, json_schema_extra={"pattern": _JWS})]
+
+
+class HeadView(StrictModel):
+    """A log's head: the number of its last record (0 for none) and that record's hash."""
+
+    sequence: Annotated[int, Field(ge=0)]
+    hash: Digest
+
+
+class BusView(StrictModel):
+    """Public information about a bus. `bus` and `genesis` (its first record) are null until it is created.
+
+    NATS listens on `nats_port`, on the HTTP host unless `nats_host` is set. `nats_tls` also applies to the optional
+    WebSocket listener on `nats_ws_port`. `nats_private` means that only nodes can publish announcements. `nodes` lists
+    the advertised URLs of the cluster's nodes, and is empty on a single node.
+    """
+
+    bus: Digest | None
+    genesis: JwsText | None
+    nats_host: str | None
+    nats_port: Annotated[int, Field(ge=1, le=65535)]
+    nats_tls: bool
+    nats_ws_port: Annotated[int, Field(ge=1, le=65535)] | None
+    nats_private: bool = False
+    nodes: list[Annotated[str, Field(max_length=256)]] = Field(default_factory=list, max_length=16)
+
+
+class CreateBusRequest(StrictModel):
+    """The record that creates the bus. Sent with the bootstrap token as a bearer token (RFC 6750)."""
+
+    record: JwsText
+
+
+class AppendRequest(StrictModel):
+    """A record that extends a log, and the sealed keys that it commits to, by recipient."""
+
+    record: JwsText
+    sealed: dict[UserText, Annotated[str, Field(max_length=2048)]] = Field(
+        default_factory=dict, max_length=MAX_ROOM_MEMBERS
+    )
+
+
+class JoinView(StrictModel):
+    """What an invitee needs to join: the directory head to extend, and the handle if the invite sets one."""
+
+    head: HeadView
+    handle: str | None
+
+
+class JoinRequest(StrictModel):
+    """An invitee's `user.join` record."""
+
+    record: JwsText
+
+
+class RecordsPage(StrictModel):
+    """Consecutive records and the log's current head. There are more pages until the last record is the head."""
+
+    records: list[_UncheckedJwsText]
+    head: HeadView
+
+
+class RoomsPage(StrictModel):
+    """The caller's room IDs, sorted. `next` is the cursor for the next page, or null on the last."""
+
+    rooms: list[str]
+    next: str | None
+
+
+class AuditEntry(StrictModel):
+    """One entry of a node's audit log.
+
+    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `facts` holds details,
+    including `code` and `reason` for a rejection. `left_out` counts the actor's earlier rejections that were suppressed
+    by rate limiting.
+    """
+
+    number: Annotated[int, Field(ge=1)]
+    at: float
+    actor: str
+    action: str
+    target: str | None
+    origin: str
+    outcome: Literal["ok", "refused"]
+    facts: dict[str, str | int]
+    left_out: int = 0
+
+
+class AuditPage(StrictModel):
+    """Consecutive audit log entries. Pass the last entry's number as `after` to get the next page."""
+
+    node: str
+    entries: list[AuditEntry]
+
+
+class ReplicaCount(StrictModel):
+    """The desired number of replicas for all of the cluster's data."""
+
+    replicas: Literal[1, 3, 5]
+
+
+class NodeName(StrictModel):
+    """A node of a cluster."""
+
+    node: Annotated[str, Field(pattern=f"^{NODE.pattern}$")]
+
+
+class SealedKey(StrictModel):
+    """A room key sealed to the caller, with the sequence number of the record that it belongs to."""
+
+    sequence: Annotated[int, Field(ge=1)]
+    sealed: Annotated[str, Field(max_length=2048)]
+
+
+class KeysPage(StrictModel):
+    """The keys sealed to the caller in one room, in order."""
+
+    keys: list[SealedKey]
+
+
+class BlobBegin(StrictModel):
+    """Starts an upload. `size` is the encrypted size in bytes."""
+
+    size: Annotated[int, Field(ge=_MIN_BLOB_BYTES, le=MAX_SIZE)]
+
+
+class BlobComplete(StrictModel):
+    """Completes an upload: the encrypted manifest in base64url, and the blob ID if it is not the upload ID."""
+
+    manifest: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
+    id: Digest | None = None
+
+
+class UploadView(StrictModel):
+    """The caller's upload. The next part starts at `offset`, unless the blob is already `stored`."""
+
+    offset: Annotated[int, Field(ge=0)]
+    size: Annotated[int, Field(ge=0)]
+    stored: bool
+
+
+class BlobView(StrictModel):
+    """A blob's server-side metadata. `size` and `manifest` are as encrypted; `stored_at` is in Unix seconds."""
+
+    id: Digest
+    # The minimum is documented but not enforced, so that one undersized blob cannot break a room's listing.
+    size: Annotated[int, Field(json_schema_extra={"minimum": _MIN_BLOB_BYTES})]
+    uploader: UserText
+    stored_at: Annotated[int, Field(ge=0)]
+    manifest: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
+
+
+class BlobsPage(StrictModel):
+    """A room's blobs, sorted by ID. `next` is the cursor for the next page, or null on the last."""
+
+    blobs: list[BlobView]
+    next: str | None

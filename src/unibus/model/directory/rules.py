@@ -1,0 +1,172 @@
+"""Validation rules for directory records, one function per record type. None of them changes the state.
+
+`ForbiddenError` means that this signer lacks permission; `ConstraintError` means that the change itself is invalid.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from unibus.errors import (
+    ConstraintError,
+    ForbiddenError,
+    InviteExpiredError,
+    InviteRevokedError,
+    InviteUnknownError,
+    InviteUsedError,
+    UnknownUserError,
+)
+from unibus.model.bodies import (
+    BusCreate,
+    InviteCreate,
+    InviteWithdraw,
+    StrictModel,
+    UserAdmit,
+    UserJoin,
+    UserRename,
+    UserRevoke,
+    UserRole,
+)
+from unibus.model.directory.state import DirectoryState, Invite
+from unibus.model.records import Record
+
+CLOCK_TOLERANCE = 300  # seconds by which two users' clocks may differ
+
+
+def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite:
+    """Return the invite if it can be redeemed at Unix time `at`.
+
+    Raises:
+        InviteUnknownError: It does not exist.
+        InviteUsedError: It has been redeemed.
+        InviteRevokedError: It has been revoked.
+        InviteExpiredError: It has expired.
+    """
+    invite = state.invites.get(invite_key)
+    if invite is None:
+        raise InviteUnknownError("no such invite on this bus")
+    if invite.used_by is not None:
+        raise InviteUsedError("this invite was already used: ask for a new one")
+    if invite.withdrawn:
+        raise InviteRevokedError("this invite was withdrawn: ask for a new one")
+    # A later admin record proves expiry, whatever time the invitee claims.
+    if max(at, state.latest_admin_time - CLOCK_TOLERANCE) > invite.expires:
+        raise InviteExpiredError("this invite has expired: ask for a new one")
+    return invite
+
+
+def _require_admin(state: DirectoryState, record: Record, action: str) -> None:
+    if not state.is_admin(record.signer):
+        raise ForbiddenError(f"only an admin can {action}")
+
+
+def _require_active(state: DirectoryState, user: str) -> None:
+    if not state.is_active(user):
+        raise ConstraintError("this user is not on the bus")
+
+
+def _require_free_handle(state: DirectoryState, handle: str) -> None:
+    if state.by_handle(handle):
+        raise ConstraintError(f"the handle {handle} is taken")
+
+
+def _require_no_previous_owner(state: DirectoryState, handle: str, user: str) -> None:
+    if state.had_other_owner(handle, user):
+        raise ConstraintError(
+            f"the handle {handle} belonged to another user: choose another, or ask an admin to assign it"
+        )
+
+
+def _require_new_identity(state: DirectoryState, user: str) -> None:
+    existing = state.users.get(user)
+    if existing is not None:
+        status = f"already on the bus as {existing.handle}" if existing.revoked is None else "permanently revoked"
+        raise ConstraintError(f"this identity is {status}")
+
+
+def _check_create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:
+    if record.new_user.user != record.signer:
+        raise ForbiddenError("bus.create must be signed by the identity in its card")
+
+
+def _check_admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
+    _require_admin(state, record, "add users")
+    _require_new_identity(state, record.new_user.user)
+    _require_free_handle(state, body.handle)
+
+
+def _check_revoke(state: DirectoryState, record: Record, body: UserRevoke) -> None:
+    if record.signer != body.user:
+        _require_admin(state, record, "revoke other users")
+    _require_active(state, body.user)
+    if not state.has_other_admin(body.user):
+        raise ConstraintError("the last admin cannot be revoked: make another user an admin first")
+
+
+def _check_role(state: DirectoryState, record: Record, body: UserRole) -> None:
+    _require_admin(state, record, "change roles")
+    _require_active(state, body.user)
+    if state.users[body.user].role == body.role:
+        raise ConstraintError(f"this user already has the role {body.role}")
+    if not state.has_other_admin(body.user):
+        raise ConstraintError("the last admin cannot be demoted: make another user an admin first")
+
+
+def _check_rename(state: DirectoryState, record: Record, body: UserRename) -> None:
+    if record.signer != body.user:
+        _require_admin(state, record, "rename other users")
+    _require_active(state, body.user)
+    _require_free_handle(state, body.handle)
+    if not state.is_admin(record.signer):
+        _require_no_previous_owner(state, body.handle, body.user)
+
+
+def _check_invite(state: DirectoryState, record: Record, body: InviteCreate) -> None:
+    _require_admin(state, record, "create invites")
+    if body.invite in state.invites or body.invite in state.users:
+        raise ConstraintError("this key was used before: an invite needs a fresh key")
+    if body.expires <= record.at:
+        raise ConstraintError("an invite must expire after its creation time")
+    if body.handle is not None:
+        _require_free_handle(state, body.handle)
+
+
+def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw) -> None:
+    _require_admin(state, record, "withdraw invites")
+    get_usable_invite(state, body.invite, 0)
+
+
+def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
+    user = record.new_user.user
+    if user != record.signer:
+        raise ForbiddenError("user.join must be signed by the identity in its card")
+    invite = get_usable_invite(state, body.invite, record.at)
+    if not record.has_invite_proof:
+        raise ForbiddenError("the invite proof is not valid for this identity")
+    if invite.handle not in {None, body.handle}:
+        raise ConstraintError(f"this invite is for the handle {invite.handle}")
+    _require_new_identity(state, user)
+    _require_free_handle(state, body.handle)
+    if invite.handle is None:
+        _require_no_previous_owner(state, body.handle, user)
+
+
+RULES: Mapping[type[StrictModel], Callable[[DirectoryState, Record, Any], None]] = {
+    BusCreate: _check_create,
+    UserAdmit: _check_admit,
+    UserRevoke: _check_revoke,
+    UserRole: _check_role,
+    UserRename: _check_rename,
+    InviteCreate: _check_invite,
+    InviteWithdraw: _check_withdraw,
+    UserJoin: _check_join,
+}
+
+
+def check_directory(state: DirectoryState, record: Record) -> None:
+    """Check the rules for a record that is already known to extend the log's head."""
+    body = record.body
+    if isinstance(body, BusCreate) != (record.sequence == 1):
+        raise ConstraintError("the directory must start with bus.create and cannot contain it twice")
+    if not isinstance(body, BusCreate | UserJoin) and not state.is_active(record.signer):
+        raise UnknownUserError("the signer of this record is not an active user of the bus")
+    RULES[type(body)](state, record, body)

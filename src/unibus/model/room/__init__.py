@@ -1,0 +1,142 @@
+"""The room reducer, which derives members and key epochs from a room's log and the directory.
+
+The first record creates the room and makes its signer the owner. Only owners add and remove members, change roles,
+rename and archive. Any member may leave, and any writer may start an epoch. One owner always remains; if all owners are
+revoked from the bus, a member may take over.
+
+Each record references the newest directory head its signer knew, and the signer must be active at that head. These
+references never go backwards, so once one includes a revocation, the revoked user can sign nothing more in the room. An
+epoch's key is sealed to exactly the members who are active at that head. Every removal starts an epoch, and with
+`since-join` history so does every addition.
+"""
+
+from collections.abc import Mapping
+
+from unibus.crypto.encoding import unb64u
+from unibus.crypto.heads import Head
+from unibus.errors import ConstraintError, LogForkedError, MalformedRecordError, UnknownUserError
+from unibus.model.bodies import (
+    Epoch,
+    RoomAdd,
+    RoomArchive,
+    RoomCreate,
+    RoomLeave,
+    RoomRemove,
+    RoomRename,
+    RoomRetention,
+    RoomRole,
+    RoomSetRole,
+)
+from unibus.model.directory import Directory
+from unibus.model.records import Record, check_chain, room_log
+from unibus.model.room.rules import check_room
+from unibus.model.room.state import WRITERS, EpochState, RoomState
+
+__all__ = ["WRITERS", "EpochState", "VerifiedRoom", "check_recipients"]
+
+
+class VerifiedRoom(RoomState):
+    """Room state that advances by checking and applying records."""
+
+    def check(self, record: Record, directory: Directory) -> None:
+        """Check that `record` is a valid next record, without changing the state.
+
+        Raises:
+            MalformedRecordError: It is not a record of this room.
+            WrongBusError: It was signed for another bus.
+            HeadConflictError: It does not extend the current head.
+            LogForkedError: It references a head that is not in `directory`.
+            UnknownUserError: The signer was not an active user.
+            ForbiddenError: The signer lacks permission.
+            ConstraintError: It violates a room rule.
+        """
+        check_room(self, record, directory, self._check_position(record, directory))
+
+    def _check_position(self, record: Record, directory: Directory) -> Head:
+        check_chain(record, self.bus, room_log(self.id), self.head)
+        directory_head = record.directory
+        if directory_head is None:
+            raise MalformedRecordError("a room record must reference a directory head")
+        if directory.head_at(directory_head.sequence) != directory_head:
+            raise LogForkedError("this record references a directory head that is not in the known directory")
+        if directory_head.sequence < self.directory:
+            raise ConstraintError("a room record cannot reference an older directory head than its predecessor")
+        if not directory.active_at(record.signer, directory_head.sequence):
+            raise UnknownUserError("the signer of this record was not on the bus")
+        return directory_head
+
+    def apply(self, record: Record, directory: Directory) -> None:
+        """Apply a record that has passed `check`."""
+        body, sequence = record.body, record.sequence
+        recipients = self.recipients(record, directory)
+        match body:
+            case RoomCreate():
+                self.name, self.history, self.created = body.name, body.history, record.at
+                self._set_role(record.signer, "owner", record)
+            case RoomAdd(user=user, role=role) | RoomSetRole(user=user, role=role):
+                self._set_role(user, role, record)
+            case RoomRemove(user=user):
+                self._set_role(user, None, record)
+            case RoomLeave(successor=successor):
+                self._set_role(record.signer, None, record)
+                self._departed_holders.add(record.signer)
+                if successor is not None:
+                    self._set_role(successor, "owner", record)
+            case RoomRename(name=name):
+                self.name = name
+            case RoomRetention():
+                self.retention = body
+                self.retentions.append(body)
+            case RoomArchive():
+                self.archived, self._archived_at = sequence, record.at
+        signer = directory.users[record.signer].user  # share one string between records to save memory
+        self._update_key_holders(getattr(body, "epoch", None), recipients, sequence, signer)
+        self._heads.append(record.head)
+        self.directory = record.directory.sequence if record.directory else self.directory
+
+    def _update_key_holders(self, epoch: Epoch | None, recipients: frozenset[str], sequence: int, signer: str) -> None:
+        new_holders = recipients - self._holders
+        if epoch is None:
+            self._holders |= recipients
+            self._departed_holders -= recipients
+        else:
+            self.epochs[epoch.number] = EpochState(
+                number=epoch.number,
+                commitment=unb64u(epoch.commitment),
+                previous=unb64u(epoch.previous) if epoch.previous else None,
+                start_sequence=sequence,
+                signer=signer,
+            )
+            for user in self._holders - recipients:
+                self._key_intervals[user].append(sequence)
+            self._holders = set(recipients)
+            self._departed_holders.clear()
+        if bool(self._departed_holders) != len(self._departure_intervals) % 2:
+            self._departure_intervals.append(sequence)
+        for user in new_holders:
+            self._key_intervals.setdefault(user, []).append(sequence)
+
+    def _set_role(self, user: str, role: RoomRole | None, record: Record) -> None:
+        if role in WRITERS:
+            self._write_ended_at.pop(user, None)
+        elif self.roles.get(user) in WRITERS:
+            self._write_ended_at[user] = record.at
+        if role is None:
+            del self.roles[user]
+        else:
+            self.roles[user] = role
+        self._role_changes.setdefault(user, []).append((record.sequence, role))
+
+
+def check_recipients(room: VerifiedRoom, record: Record, sealed: Mapping[str, bytes], directory: Directory) -> None:
+    """Check that `sealed` has a key for exactly the record's recipients.
+
+    Raises:
+        ConstraintError: A recipient is missing or unexpected.
+    """
+    expected = room.recipients(record, directory)
+    if set(sealed) != expected:
+        mismatched = sorted(set(sealed) ^ expected)
+        raise ConstraintError(
+            f"sealed keys are missing or unexpected for: {', '.join(map(directory.handle_of, mismatched))}"
+        )

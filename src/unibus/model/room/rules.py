@@ -1,0 +1,190 @@
+"""Validation rules for room records, one function per record type. None of them changes the state.
+
+`ForbiddenError` means that this signer lacks permission; `ConstraintError` means that the change itself is invalid.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from unibus.crypto.heads import Head
+from unibus.errors import ConstraintError, ForbiddenError
+from unibus.model.bodies import (
+    MAX_ROOM_MEMBERS,
+    Epoch,
+    RoomAdd,
+    RoomArchive,
+    RoomCreate,
+    RoomLeave,
+    RoomRemove,
+    RoomRename,
+    RoomRetention,
+    RoomRotate,
+    RoomSetRole,
+    StrictModel,
+)
+from unibus.model.directory import Directory
+from unibus.model.names import is_valid_room_name
+from unibus.model.records import Record, room_id
+from unibus.model.room.state import WRITERS, RoomState
+
+
+class RuleContext:
+    """A record under validation, with the preceding room state and the directory head it references."""
+
+    def __init__(self, state: RoomState, record: Record, directory: Directory, directory_head: Head) -> None:
+        self.state = state
+        self.record = record
+        self.directory = directory
+        self.directory_head = directory_head
+
+    @property
+    def signer(self) -> str:
+        """The record's signer."""
+        return self.record.signer
+
+    def is_active(self, user: str) -> bool:
+        """Return whether `user` was active at the referenced directory head."""
+        return self.directory.active_at(user, self.directory_head.sequence)
+
+    def require_owner(self, action: str) -> None:
+        """Raise `ForbiddenError` unless the signer is an owner."""
+        if self.state.roles.get(self.signer) != "owner":
+            hint = "" if self.has_other_owner("") else ", and none is left: become one with `unibus room role`"
+            raise ForbiddenError(f"only an owner can {action}{hint}")
+
+    def require_member(self, user: str) -> None:
+        """Raise ConstraintError unless `user` is in the room."""
+        if user not in self.state.roles:
+            raise ConstraintError("this user is not in the room")
+
+    def has_other_owner(self, user: str) -> bool:
+        """Return whether the room has an active owner other than `user`."""
+        roles = self.state.roles.items()
+        return any(role == "owner" and member != user and self.is_active(member) for member, role in roles)
+
+    def require_next_epoch(self, epoch: Epoch) -> None:
+        """Raise `ConstraintError` unless `epoch` has the next number, and a link exactly if history is shared."""
+        expected = len(self.state.epochs) + 1
+        if epoch.number != expected:
+            raise ConstraintError(f"the next epoch must be {expected}, not {epoch.number}")
+        if (epoch.previous is not None) != (self.state.history == "shared" and epoch.number > 1):
+            raise ConstraintError("an epoch must link to the previous key if and only if history is shared")
+
+
+def _check_name(name: str) -> None:
+    if not is_valid_room_name(name):
+        raise ConstraintError("the room name is empty, has surrounding spaces or contains unprintable characters")
+
+
+def _check_create(context: RuleContext, body: RoomCreate) -> None:
+    if context.state.id != room_id(context.state.bus, context.signer, body.salt):
+        raise ConstraintError("the room id does not match its creator and salt")
+    _check_name(body.name)
+    context.require_next_epoch(body.epoch)
+
+
+def check_not_full(state: RoomState) -> None:
+    """Check the member limit, above which a removal's sealed keys would not fit in one request.
+
+    Raises:
+        ConstraintError: The room is full.
+    """
+    if len(state.roles) >= MAX_ROOM_MEMBERS:
+        raise ConstraintError(
+            f"a room can have at most {MAX_ROOM_MEMBERS:,} members, including revoked ones: remove a member first"
+        )
+
+
+def _check_add(context: RuleContext, body: RoomAdd) -> None:
+    context.require_owner("add members")
+    if body.user in context.state.roles:
+        raise ConstraintError("this user is already in the room")
+    if not context.is_active(body.user):
+        raise ConstraintError("this user is not on the bus")
+    check_not_full(context.state)
+    if body.epoch is not None:
+        context.require_next_epoch(body.epoch)
+    elif context.state.history == "since-join":
+        raise ConstraintError("adding a member to a room with since-join history must start a new epoch")
+
+
+def _check_remove(context: RuleContext, body: RoomRemove) -> None:
+    context.require_owner("remove members")
+    context.require_member(body.user)
+    if body.user == context.signer:
+        # The signer generates the next key and would still know it. This also guarantees that an owner remains.
+        raise ConstraintError("you cannot remove yourself; leave the room instead")
+    context.require_next_epoch(body.epoch)
+
+
+def _check_rotate(context: RuleContext, body: RoomRotate) -> None:
+    if context.state.roles.get(context.signer) not in WRITERS:
+        raise ForbiddenError("only a member with write access can rotate the room key")
+    context.require_next_epoch(body.epoch)
+
+
+def _check_leave(context: RuleContext, body: RoomLeave) -> None:
+    if context.signer not in context.state.roles:
+        raise ForbiddenError("you cannot leave a room that you are not in")
+    if body.successor is not None:
+        context.require_owner("name a successor")
+        if (
+            body.successor == context.signer
+            or body.successor not in context.state.roles
+            or not context.is_active(body.successor)
+        ):
+            raise ConstraintError("the successor must be another active member of the room")
+    elif context.state.roles[context.signer] == "owner" and not context.has_other_owner(context.signer):
+        raise ConstraintError("the last owner must name a successor to leave, or archive the room")
+
+
+def _check_set_role(context: RuleContext, body: RoomSetRole) -> None:
+    if not context.has_other_owner("") and context.state.roles.get(context.signer) == "member":
+        # Every owner has been revoked, so a writer may promote themselves.
+        if (body.user, body.role) != (context.signer, "owner"):
+            raise ForbiddenError(
+                "in a room without an owner, the only allowed role change is making yourself the owner"
+            )
+        return
+    context.require_owner("change roles")
+    context.require_member(body.user)
+    if context.state.roles[body.user] == body.role:
+        raise ConstraintError(f"this user already has the role {body.role}")
+    if not context.has_other_owner(body.user):
+        raise ConstraintError("a room must keep at least one owner")
+
+
+def _check_rename(context: RuleContext, body: RoomRename) -> None:
+    context.require_owner("rename the room")
+    _check_name(body.name)
+
+
+def _check_retention(context: RuleContext, _body: RoomRetention) -> None:
+    context.require_owner("change retention")
+
+
+def _check_archive(context: RuleContext, _body: RoomArchive) -> None:
+    context.require_owner("archive the room")
+
+
+RULES: Mapping[type[StrictModel], Callable[[RuleContext, Any], None]] = {
+    RoomCreate: _check_create,
+    RoomAdd: _check_add,
+    RoomRemove: _check_remove,
+    RoomRotate: _check_rotate,
+    RoomLeave: _check_leave,
+    RoomSetRole: _check_set_role,
+    RoomRename: _check_rename,
+    RoomRetention: _check_retention,
+    RoomArchive: _check_archive,
+}
+
+
+def check_room(state: RoomState, record: Record, directory: Directory, directory_head: Head) -> None:
+    """Check the rules for a record that is already known to extend the head and to have an active signer."""
+    body = record.body
+    if isinstance(body, RoomCreate) != (record.sequence == 1):
+        raise ConstraintError("a room log must start with room.create and cannot contain it twice")
+    if state.archived:
+        raise ConstraintError("this room is archived and cannot be changed")
+    RULES[type(body)](RuleContext(state, record, directory, directory_head), body)

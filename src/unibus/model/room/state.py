@@ -1,0 +1,177 @@
+"""Room state and read-only queries on it: members, roles, key epochs and heads."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Set
+from dataclasses import dataclass
+from itertools import zip_longest
+
+from unibus.crypto.heads import Head
+from unibus.crypto.roomkey import EpochRef
+from unibus.model.bodies import History, RoomAdd, RoomCreate, RoomRemove, RoomRetention, RoomRole
+from unibus.model.directory import Directory
+from unibus.model.log_heads import LogHeads
+from unibus.model.records import Record
+
+UNLIMITED_RETENTION = RoomRetention()
+WRITERS: frozenset[RoomRole] = frozenset({"owner", "member"})
+
+
+@dataclass(slots=True)
+class EpochState:
+    """A key epoch: its commitment, its link to the previous key, and the sequence and signer of its first record."""
+
+    number: int
+    commitment: bytes
+    previous: bytes | None
+    start_sequence: int
+    signer: str
+
+
+class RoomState:
+    """The state after the records applied so far. `archived` is the number of the record that archived it, or 0."""
+
+    def __init__(self, bus: str, room: str) -> None:
+        self.bus = bus
+        self.id = room
+        self.name = ""
+        self.history: History = "shared"
+        self.retention = UNLIMITED_RETENTION
+        self.retentions: list[RoomRetention] = []  # all past policies: any of them may explain deleted frames
+        self.roles: dict[str, RoomRole] = {}
+        self.epochs: dict[int, EpochState] = {}
+        self.directory = 0
+        self.created = 0
+        self.archived = 0
+        self._heads = LogHeads()
+        self._holders: set[str] = set()
+        # Per user, the sequences at which they alternately gained and lost the current key. A set of holders per epoch
+        # would need memory proportional to members times epochs.
+        self._key_intervals: dict[str, list[int]] = {}
+        self._departed_holders: set[str] = set()  # members who left and still have the current key
+        self._departure_intervals: list[int] = []  # sequences at which `_departed_holders` became non-empty or empty
+        self._role_changes: dict[str, list[tuple[int, RoomRole | None]]] = {}
+        self._write_ended_at: dict[str, int] = {}  # Unix time at which each former writer lost write access
+        self._archived_at: int | None = None  # Unix seconds
+
+    @property
+    def head(self) -> Head:
+        """The log's current head."""
+        return self._heads.last
+
+    def head_at(self, sequence: int) -> Head | None:
+        """Return the head after record `sequence`, or None if there is no such record."""
+        return self._heads.at(sequence)
+
+    def role_at(self, user: str, sequence: int) -> RoomRole | None:
+        """Return the role of `user` after record `sequence`, ignoring revocations in the directory."""
+        changes = self._role_changes.get(user, [])
+        index = bisect_right(changes, sequence, key=lambda change: change[0])
+        return changes[index - 1][1] if index else None
+
+    def departure(self, user: str) -> int:
+        """Return the sequence at which `user` left or was removed, or 0 if they are not a former member."""
+        sequence, role = self._role_changes.get(user, [(0, None)])[-1]
+        return sequence if role is None else 0
+
+    def left_with_key(self, sequence: int) -> bool:
+        """Return whether, after record `sequence`, a member who had left still held the current key."""
+        return bisect_right(self._departure_intervals, sequence) % 2 == 1
+
+    def could_write(self, user: str, sequence: int) -> bool:
+        """Return whether `user` had write access after record `sequence`, ignoring revocations in the directory."""
+        was_open = not self.archived or sequence < self.archived
+        return was_open and self.role_at(user, sequence) in WRITERS
+
+    def write_access_ended_at(self, user: str) -> int | None:
+        """Return the timestamp of the record that ended the write access of `user`, or None."""
+        timestamps = self._write_ended_at.get(user), self._archived_at
+        return min((at for at in timestamps if at is not None), default=None)
+
+    def epoch_at(self, sequence: int) -> int:
+        """Return the number of the epoch that was current after record `sequence`."""
+        return bisect_right(
+            range(1, len(self.epochs) + 1), sequence, key=lambda number: self.epochs[number].start_sequence
+        )
+
+    @property
+    def epoch(self) -> EpochState:
+        """The current epoch. The room must have at least one record."""
+        return self.epochs[len(self.epochs)]
+
+    def has_key(self, user: str, number: int) -> bool:
+        """Return whether the key of epoch `number` was sealed to `user`."""
+        next_epoch = self.epochs.get(number + 1)
+        last = next_epoch.start_sequence - 1 if next_epoch else self.head.sequence
+        return number <= len(self.epochs) and bisect_right(self._key_intervals.get(user, ()), last) % 2 == 1
+
+    def sealed_by(self, user: str) -> str | None:
+        """Return who sealed the current key to `user`, or None if they were added after the epoch started."""
+        intervals = self._key_intervals.get(user)
+        return self.epoch.signer if intervals and intervals[-1] <= self.epoch.start_sequence else None
+
+    def holders(self, number: int | None = None) -> Set[str]:
+        """Return the users who hold the key of epoch `number`, by default the current one."""
+        return self._holders if number is None else {user for user in self._key_intervals if self.has_key(user, number)}
+
+    def revocations(self, directory: Directory) -> list[tuple[int, int | None]]:
+        """List the points in the room's log at which a revoked user gained or lost the current key.
+
+        Returns:
+            Ordered `(room sequence, directory sequence)` pairs. The second value is the earliest revocation of any
+                holder of the key that was current from that point, or None if no holder is revoked.
+        """
+        intervals = self._key_intervals
+        spans = sorted(
+            (revoked, since, until)
+            for user in intervals.keys() & directory.revoked.keys()
+            if (revoked := directory.users[user].revoked)
+            for since, until in zip_longest(
+                intervals[user][::2], intervals[user][1::2], fillvalue=self.head.sequence + 1
+            )
+        )
+        boundaries = sorted({record for _, *span in spans for record in span})
+        first_revocation: dict[int, int | None] = dict.fromkeys(boundaries)
+        for revoked, since, until in spans:
+            covered = slice(bisect_left(boundaries, since), bisect_left(boundaries, until))
+            first_revocation |= dict.fromkeys(boundaries[covered], revoked)
+            del boundaries[covered]
+        return list(first_revocation.items())
+
+    def epoch_ref(self, number: int) -> EpochRef:
+        """Return the identifier that the key of epoch `number` is bound to."""
+        return EpochRef(self.bus, self.id, number)
+
+    def members(self, directory: Directory) -> dict[str, RoomRole]:
+        """Return the roles of the members who have not been revoked."""
+        return {user: role for user, role in self.roles.items() if directory.is_active(user)}
+
+    def role(self, user: str, directory: Directory) -> RoomRole | None:
+        """Return the current role of `user`, or None if they are not a member or have been revoked."""
+        return self.roles.get(user) if directory.is_active(user) else None
+
+    def may_write(self, user: str, directory: Directory) -> bool:
+        """Return whether `user` currently has write access."""
+        return not self.archived and self.role(user, directory) in WRITERS
+
+    def rotation_due(self, directory: Directory) -> bool:
+        """Return whether a former member has the current key, which must then be rotated before sending."""
+        return bool(self._departed_holders) or not directory.revoked.keys().isdisjoint(self._holders)
+
+    def recipients(self, record: Record, directory: Directory) -> frozenset[str]:
+        """Return exactly the users who must get a sealed key with `record`, which has passed `check`."""
+        directory_head = record.directory
+        body = record.body
+        if isinstance(body, RoomCreate):
+            return frozenset({record.signer})
+        if isinstance(body, RoomAdd) and body.epoch is None:
+            return frozenset({body.user})
+        if getattr(body, "epoch", None) is None:
+            return frozenset()
+        members = set(self.roles)
+        if isinstance(body, RoomAdd):
+            members.add(body.user)
+        elif isinstance(body, RoomRemove):
+            members.discard(body.user)
+        return frozenset(
+            user for user in members if directory_head and directory.active_at(user, directory_head.sequence)
+        )

@@ -1,0 +1,118 @@
+"""Opens the record and blob stores: SQLite and files on a single node, JetStream in a cluster.
+
+One kind of store must never be opened on the other's data: the bus would look empty and could be created again.
+"""
+
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from structlog.typing import FilteringBoundLogger
+
+from unibus.errors import StartupError, StorageUnavailableError
+from unibus.server.backup.migration_marker import check_not_migrated
+from unibus.server.broker.cluster.monitor import RECORDS_STREAM
+from unibus.server.daemon.config.options import Options
+from unibus.server.data_dir import COMMITTED_BLOBS, MESSAGES_DIR, REPLICA_FILE, STORE_FILE, open_sqlite, was_clustered
+from unibus.server.store.blobs.interface import BlobStore
+from unibus.server.store.blobs.objects.connection import BlobConnection
+from unibus.server.store.blobs.objects.engine import ObjectBlobStore
+from unibus.server.store.damage import DamageTracker
+from unibus.server.store.interface import Store
+from unibus.server.store.kv.engine import KvStore
+from unibus.server.store.kv.node import Dial
+
+_KV_BUCKET_DIR = Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "KV_unibus"
+_DEPENDENT_PATHS = (Path(MESSAGES_DIR) / "jetstream" / "CORE" / "streams" / "ROOMS", COMMITTED_BLOBS)
+"""Created after the SQLite store, so they exist without it only if it was lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stores:
+    """The record and blob stores. `kv` and `blob_connection` are None with SQLite."""
+
+    store: Store
+    blobs: BlobStore
+    kv: KvStore | None = None
+    blob_connection: BlobConnection | None = None
+
+
+async def open_stores(
+    options: Options,
+    stack: AsyncExitStack,
+    log: FilteringBoundLogger,
+    *,
+    dial: Dial,
+    heartbeat: Callable[[], bytes],
+    is_durable: Callable[[], Awaitable[bool]],
+    is_full: Callable[[], bool],
+    damage: DamageTracker,
+) -> Stores:
+    """Open the configured stores until `stack` closes.
+
+    `dial`, `heartbeat` and `is_durable` are passed to the KV store, and `is_full` to the object store.
+
+    Raises:
+        StartupError: The data directory does not match the options, or a store cannot be opened.
+    """
+    check_data_dir(options.data_dir, options.store, in_cluster=options.cluster is not None)
+    try:
+        if options.store == "sqlite":
+            return Stores(*await open_sqlite(options.data_dir, stack, damage))
+        kv = await KvStore.open(
+            options.data_dir / REPLICA_FILE,
+            dial,
+            node=options.node_name,
+            replicas=options.replicas,
+            log=log,
+            clock=time.time,
+            heartbeat=heartbeat,
+            durable=is_durable,
+        )
+    except StorageUnavailableError as error:
+        raise StartupError(error.message) from error
+    stack.push_async_callback(kv.close)
+    blob_connection = BlobConnection(dial)
+    blobs = ObjectBlobStore(
+        blob_connection.client,
+        replicas=options.replicas,
+        clock=time.time,
+        replicas_from=RECORDS_STREAM,
+        is_full=is_full,
+    )
+    return Stores(kv, blobs, kv, blob_connection)
+
+
+def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool) -> None:
+    """Check that `data_dir` is empty or matches the store type and topology.
+
+    Raises:
+        StartupError: It does not, or its bus has been migrated.
+    """
+    check_not_migrated(data_dir)
+    if store == "kv" and (data_dir / STORE_FILE).exists():
+        raise StartupError(
+            f"{data_dir} contains a SQLite store: use another --data-dir and migrate with `unibus migrate-to-kv`"
+        )
+    if store == "sqlite" and (data_dir / REPLICA_FILE).exists():
+        raise StartupError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
+    records = data_dir / STORE_FILE
+    records_missing = store == "sqlite" and not (records.exists() and records.stat().st_size)
+    if records_missing and any((data_dir / path).exists() for path in _DEPENDENT_PATHS):
+        # A new store would know no rooms, and maintenance deletes the data of unknown rooms.
+        raise StartupError(
+            f"{data_dir} contains messages and blobs, but {STORE_FILE} is missing or empty: "
+            "put it back, or move the directory away and restore a backup"
+        )
+    if in_cluster and (data_dir / _KV_BUCKET_DIR).exists() and not was_clustered(data_dir):
+        raise StartupError(
+            f"{data_dir} contains a standalone node's data, which nats-server cannot use in a cluster: "
+            "use another --data-dir and migrate with `unibus migrate-to-kv`"
+        )
+    if not in_cluster and was_clustered(data_dir):
+        # A standalone nats-server does not load replicated streams and would create empty ones instead.
+        raise StartupError(
+            f"{data_dir} belongs to a cluster node: start it with its cluster flags (--cluster-name, --routes, ...)"
+        )

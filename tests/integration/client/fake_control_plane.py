@@ -1,0 +1,117 @@
+"""A fake control plane that serves a `World` over real HTTP.
+
+It checks nothing, and tests can override any response, so all verification is up to the client.
+"""
+
+import re
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+from aiohttp import web
+
+from tests.support.world import World
+from unibus.crypto.encoding import b64u
+from unibus.crypto.heads import digest
+from unibus.model.api.schemas import BusView, KeysPage, RoomsPage, SealedKey
+from unibus.model.records import DIRECTORY, room_log
+
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+SHORT_TIMEOUT = 1.5
+"""A short client timeout in seconds, for tests that wait for it to expire."""
+_KEY_ID = re.compile(r'keyid="(U[A-Z2-7]{55})"')
+
+
+class FakeControlPlane:
+    """Serves `world`. `handlers` overrides responses by path; `requests` records every request."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.url = ""
+        self.nats_port = 1
+        self.nats_tls = False
+        self.page_size = 500
+        self.handlers: dict[str, Handler] = {}
+        self.upload_handler: Handler | None = None  # upload paths are random, so they cannot be listed in `handlers`
+        self.rooms: list[str] | None = None
+        self.requests: list[str] = []
+
+    async def handle(self, request: web.Request) -> web.StreamResponse:
+        self.requests.append(f"{request.method} {request.path}")
+        handler = self.upload_handler if request.path.endswith("/upload") else self.handlers.get(request.path)
+        if handler is not None:
+            return await handler(request)
+        match request.path.strip("/").split("/"):
+            case ["v1", "bus"]:
+                return self.bus()
+            case ["v1", "rooms"]:
+                rooms = sorted(self.world.rooms) if self.rooms is None else self.rooms
+                return json_response(RoomsPage(rooms=rooms, next=None))
+            case ["v1", "directory", "records"]:
+                return self.records(DIRECTORY, request)
+            case ["v1", "rooms", room, "records"]:
+                return self.records(room_log(room), request)
+            case ["v1", "rooms", room, "keys"]:
+                return self.keys(room_log(room), request)
+            case _:
+                raise web.HTTPNotFound
+
+    def bus(self) -> web.Response:
+        genesis = self.world.genesis.decode()
+        return json_response(
+            BusView(
+                bus=self.world.bus,
+                genesis=genesis,
+                nats_host=None,
+                nats_port=self.nats_port,
+                nats_tls=self.nats_tls,
+                nats_ws_port=None,
+                nats_private=True,
+            )
+        )
+
+    def records(self, log: str, request: web.Request) -> web.Response:
+        records, after = self.world.logs[log], int(request.query["after"])
+        texts = [raw.decode() for raw in records[after : after + self.page_size]]
+        head_hash = digest(records[-1]) if records else bytes(32)
+        # Bypass the wire model, which would reject some of the invalid data.
+        return web.json_response({"records": texts, "head": {"sequence": len(records), "hash": b64u(head_hash)}})
+
+    def keys(self, log: str, request: web.Request) -> web.Response:
+        requester, after = _KEY_ID.findall(request.headers["Signature-Input"])[0], int(request.query["after"])
+        sealed = [item for item in self.world.sealed[log, requester] if item[0] > after][: self.page_size]
+        return json_response(KeysPage(keys=[SealedKey(sequence=number, sealed=b64u(key)) for number, key in sealed]))
+
+
+def json_response(model: BusView | RoomsPage | KeysPage) -> web.Response:
+    return web.json_response(text=model.model_dump_json())
+
+
+def respond_with(status: int, body: bytes = b"", **headers: str) -> Handler:
+    """Return a handler with a fixed response."""
+
+    async def handler(_request: web.Request) -> web.Response:
+        return web.Response(status=status, body=body, headers=headers)
+
+    return handler
+
+
+@asynccontextmanager
+async def serve_control_plane(world: World, tls: ssl.SSLContext | None = None) -> AsyncIterator[FakeControlPlane]:
+    """Serve `world` on a free port."""
+    server = FakeControlPlane(world)
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", server.handle)
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{runner.addresses[0][1]}"
+        yield server
+    finally:
+        await runner.cleanup()
+
+
+def urls(*servers: FakeControlPlane) -> str:
+    """Return the servers' URLs in the form that `connect` takes."""
+    return ",".join(server.url for server in servers)

@@ -1,0 +1,163 @@
+"""Runs the real `unibus` and daemon programs with an isolated home directory and environment."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from tests.support import forkserver
+
+UNIBUS = Path(sys.executable).parent / "unibus"
+DAEMON = Path(sys.executable).parent / "unibus-membershipd"
+COMMAND_TIMEOUT = 30.0  # seconds
+
+
+@dataclass(frozen=True)
+class CommandResult:
+    """A command's exit status and output."""
+
+    status: int
+    out: str
+    err: str
+
+    @property
+    def json(self) -> list[Any]:
+        """Standard output parsed as JSON lines."""
+        return [json.loads(line) for line in self.out.splitlines()]
+
+
+# Notes on standard error that any successful command may print.
+_EXPECTED_NOTES = tuple(
+    start + note
+    for start in ("", '{"note": "')
+    for note in ("first contact with bus ", "the invite points to http://127.0.0.1:")
+)
+
+
+class CliUser:
+    """A command-line user with their own home directory. `url` sets UNIBUS_URL unless it is empty."""
+
+    def __init__(self, home: Path, url: str = "") -> None:
+        home.mkdir(exist_ok=True)
+        self.home = home
+        self.environment = {"HOME": str(home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "TZ": "UTC"}
+        if url:
+            self.environment["UNIBUS_URL"] = url
+
+    @property
+    def identity(self) -> Path:
+        return self.home / ".config" / "unibus" / "identity.nk"
+
+    def write(self, name: str, content: str | bytes, mode: int = 0o600) -> Path:
+        """Write a file in the home directory."""
+        path = self.home / name
+        path.write_bytes(content if isinstance(content, bytes) else content.encode())
+        path.chmod(mode)
+        return path
+
+    def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
+        """Start a command with piped standard streams."""
+        return subprocess.Popen(
+            [UNIBUS, *arguments],
+            cwd=self.home,
+            env=self.environment,
+            stdin=subprocess.PIPE,
+            stdout=stdout,
+            stderr=subprocess.PIPE,
+            preexec_fn=os.setpgrp,  # noqa: PLW1509 - one thread; a signal must reach this command only
+        )
+
+    def finish(self, process: subprocess.Popen[bytes], stdin: bytes = b"") -> CommandResult:
+        """Wait for a started command to exit."""
+        try:
+            out, err = process.communicate(stdin, timeout=COMMAND_TIMEOUT)
+        finally:
+            process.kill()
+            process.wait()
+        return _build_result(process.returncode, out or b"", err)
+
+    def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
+        """Run a command to completion."""
+        if any(name.startswith("PYTHON") for name in self.environment):  # these take effect only in a fresh interpreter
+            return self.finish(self.start(*arguments), stdin)
+        with TemporaryDirectory() as directory:
+            streams = [Path(directory, name) for name in ("in", "out", "err")]
+            for path, content in zip(streams, (stdin, b"", b""), strict=True):
+                path.write_bytes(content)
+            status = forkserver.run(
+                [os.fsdecode(argument) for argument in arguments], self.home, self.environment, streams, COMMAND_TIMEOUT
+            )
+            return _build_result(status, *(path.read_bytes() for path in streams[1:]))
+
+    def run_ok(self, *arguments: str | bytes, stdin: bytes = b"") -> str:
+        """Assert that a command succeeds without unexpected warnings, and return its output."""
+        result = self.run(*arguments, stdin=stdin)
+        assert result.status == 0, result
+        assert all(line.startswith(_EXPECTED_NOTES) for line in result.err.splitlines()), result
+        return result.out
+
+    def run_json(self, *arguments: str, stdin: bytes = b"") -> list[Any]:
+        """Run a command with --json and return the parsed values."""
+        return [json.loads(line) for line in self.run_ok("--json", *arguments, stdin=stdin).splitlines()]
+
+    def run_error(self, *arguments: str | bytes, stdin: bytes = b"", status: int = 1) -> str:
+        """Assert that a command fails with a one-line error, and return it without the `unibus: ` prefix."""
+        result = self.run(*arguments, stdin=stdin)
+        assert result.status == status, result
+        assert result.out == ""
+        (line,) = (line for line in result.err.splitlines() if not line.startswith(_EXPECTED_NOTES))
+        assert line.startswith("unibus: ")
+        return line.removeprefix("unibus: ")
+
+
+def _build_result(status: int, out: bytes, err: bytes) -> CommandResult:
+    """Build a result, asserting that the command printed no traceback."""
+    result = CommandResult(status, out.decode(), err.decode())
+    assert "Traceback" not in result.err, result.err
+    assert "never retrieved" not in result.err, result.err
+    return result
+
+
+def interrupt(process: subprocess.Popen[bytes]) -> None:
+    """Send Ctrl-C."""
+    process.send_signal(signal.SIGINT)
+
+
+class CliDaemon:
+    """A daemon process on free ports. `banner` contains the lines it printed at startup."""
+
+    def __init__(self, home: Path, *flags: str) -> None:
+        self.data_dir = home / "local_files"
+        self._stdout, write_end = forkserver.pipe()
+        self.process = forkserver.launch(
+            "unibus-membershipd",
+            ["--http-bind", "127.0.0.1:0", "--nats-bind", "127.0.0.1:0", *flags],
+            home,
+            {"HOME": str(home), "PATH": "/usr/bin:/bin"},
+            (forkserver.DEVNULL, write_end, forkserver.DEVNULL),
+        )
+        self.banner: list[str] = []
+        for line in os.fdopen(self._stdout.fileno(), closefd=False):
+            self.banner.append(line.rstrip("\n"))
+            if " init " in line:
+                break
+        else:
+            self.stop()
+            raise AssertionError("the daemon did not start")
+        (address,) = (line.split()[1] for line in self.banner if line.startswith("  http"))
+        self.url = f"http://{address}"
+
+    @property
+    def pid(self) -> int:
+        assert self.process.pid is not None
+        return self.process.pid
+
+    def stop(self) -> int:
+        """Send SIGTERM and return the exit status."""
+        self.process.terminate()
+        return forkserver.wait(self.process, COMMAND_TIMEOUT)

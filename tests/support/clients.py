@@ -1,0 +1,104 @@
+"""Create a bus, connect to it as a test user, and read rooms in the background."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.support.builders import identity
+from tests.support.directories import read_tree
+from unibus import Client, Message, Room, connect
+from unibus.client.identities.bootstrap import create_bus
+from unibus.client.messages import Position, RejectedFrame
+from unibus.client.room import StartPosition
+
+TIMEOUT = 30.0  # seconds
+
+
+@dataclass(frozen=True)
+class BusEndpoint:
+    """The URL and data directory of a node, in this process or another."""
+
+    url: str
+    data_dir: Path
+
+    @property
+    def token(self) -> str:
+        """The bootstrap token."""
+        return (self.data_dir / "bootstrap-token").read_text().strip()
+
+    async def bootstrap(self, *others: str) -> str:
+        """Create the bus with ada as admin and `others` as users, and return its ID."""
+        bus_id = await create_bus(self.url, identity("ada"), self.token, "ada")
+        if others:
+            async with self.connect_as("ada") as ada:
+                for name in others:
+                    await ada.add_user(name, identity(name).card())
+        return bus_id
+
+    @asynccontextmanager
+    async def connect_as(self, name: str, state: Path | None = None) -> AsyncIterator[Client]:
+        async with connect(self.url, identity(name), state=state) as client:
+            yield client
+
+    def bytes_on_disk(self) -> bytes:
+        """Return the concatenated contents of the data directory."""
+        return b"\0".join(read_tree(self.data_dir).values())
+
+
+class Tail:
+    """Reads a room in the background, collecting `messages` and `rejected` frames."""
+
+    def __init__(self, room: Room, since: StartPosition = "start") -> None:
+        self.messages: list[Message] = []
+        self.rejected: list[RejectedFrame] = []
+        self._changed = asyncio.Event()
+        self._task = asyncio.create_task(self._read(room, since), name="tail")
+
+    async def _read(self, room: Room, since: StartPosition) -> None:
+        try:
+            async for message in room.messages(since, on_rejected=self.rejected.append):
+                self.messages.append(message)
+                self._changed.set()
+        finally:
+            self._changed.set()
+
+    @property
+    def texts(self) -> list[str]:
+        return [message.text for message in self.messages]
+
+    @property
+    def positions(self) -> list[Position]:
+        return [message.position for message in self.messages]
+
+    async def wait_for(self, count: int) -> list[str]:
+        """Wait for at least `count` messages and return their texts. Re-raises the error if reading fails first."""
+        async with asyncio.timeout(TIMEOUT):
+            while len(self.messages) < count:
+                self._changed.clear()
+                if self._task.done():
+                    await self._task
+                await self._changed.wait()
+        return self.texts
+
+    async def wait_error(self) -> BaseException | None:
+        """Wait until reading stops and return the exception that stopped it."""
+        async with asyncio.timeout(TIMEOUT):
+            await asyncio.wait([self._task])
+        return self._task.exception()
+
+    async def close(self) -> None:
+        """Stop reading."""
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+
+@asynccontextmanager
+async def tail(room: Room, since: StartPosition = "start") -> AsyncIterator[Tail]:
+    """Read `room` in the background for the duration of the block."""
+    reader = Tail(room, since)
+    try:
+        yield reader
+    finally:
+        await reader.close()

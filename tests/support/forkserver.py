@@ -1,0 +1,133 @@
+"""Start the CLI and the daemon quickly by forking a process that has already imported them.
+
+Interpreter startup and imports dominate the run time of most commands. Run the installed programs instead if a test
+covers startup, inspects inherited state, signals a command, or interacts with one while it runs.
+"""
+
+import asyncio
+import multiprocessing
+import os
+import signal
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from multiprocessing.connection import Connection
+from multiprocessing.context import ForkServerProcess
+from pathlib import Path
+
+import unibus.client.client
+import unibus.server.daemon.main  # noqa: F401 - loaded once, here
+from unibus.cli import start
+
+_CONTEXT = multiprocessing.get_context("forkserver")
+_CONTEXT.set_forkserver_preload([__name__])
+_PROGRAMS = {"unibus": start.command, "unibus-membershipd": start.daemon}
+DEVNULL = Path(os.devnull)
+
+
+def launch(
+    program: str,
+    arguments: Sequence[str],
+    home: Path,
+    environment: Mapping[str, str],
+    streams: Sequence[Path | Connection],
+) -> ForkServerProcess:
+    """Start a program in the directory `home`, with `streams` as standard input, output and error.
+
+    The first call blocks until the fork server has finished its imports.
+    """
+    process = _CONTEXT.Process(target=_run_child, args=(program, arguments, home, dict(environment), streams))
+    process.start()
+    for stream in streams:
+        if isinstance(stream, Connection):
+            stream.close()
+    return process
+
+
+def run(
+    arguments: Sequence[str], home: Path, environment: Mapping[str, str], streams: Sequence[Path], timeout: float
+) -> int:
+    """Run `unibus` and return its exit status."""
+    return wait(launch("unibus", arguments, home, environment, streams), timeout)
+
+
+def wait(process: ForkServerProcess, timeout: float) -> int:
+    """Wait for a process, killing it after `timeout` seconds, and return its exit status."""
+    try:
+        process.join(timeout)
+    finally:
+        process.kill()
+        process.join()
+    assert process.exitcode is not None
+    return process.exitcode
+
+
+def pipe() -> tuple[Connection, Connection]:
+    """Return the read and write ends of a new pipe."""
+    return _CONTEXT.Pipe(duplex=False)
+
+
+class ForkedProcess:
+    """The subset of `asyncio.subprocess.Process` that tests use."""
+
+    def __init__(self, process: ForkServerProcess, stdout: asyncio.StreamReader, stderr: asyncio.StreamReader) -> None:
+        assert process.pid is not None
+        self.pid, self.stdout, self.stderr = process.pid, stdout, stderr
+        self._process = process
+        self._exited = asyncio.Event()
+        asyncio.get_running_loop().add_reader(process.sentinel, self._on_exit)
+
+    @property
+    def returncode(self) -> int | None:
+        return self._process.exitcode
+
+    def send_signal(self, signum: int) -> None:
+        os.kill(self.pid, signum)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    async def wait(self) -> int:
+        await self._exited.wait()
+        assert self.returncode is not None
+        return self.returncode
+
+    def _on_exit(self) -> None:
+        asyncio.get_running_loop().remove_reader(self._process.sentinel)
+        self._exited.set()
+
+
+async def daemon(flags: Sequence[str], environment: Mapping[str, str]) -> ForkedProcess:
+    """Start `unibus-membershipd` in the working directory."""
+    (stdout, child_stdout), (stderr, child_stderr) = pipe(), pipe()
+    streams = (DEVNULL, child_stdout, child_stderr)
+    process = await asyncio.to_thread(launch, "unibus-membershipd", flags, Path.cwd(), environment, streams)
+    return ForkedProcess(process, await _reader(stdout), await _reader(stderr))
+
+
+async def _reader(connection: Connection) -> asyncio.StreamReader:
+    reader = asyncio.StreamReader()
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), connection)
+    return reader
+
+
+def _run_child(
+    program: str,
+    arguments: Sequence[str],
+    home: Path,
+    environment: Mapping[str, str],
+    streams: Sequence[Path | Connection],
+) -> None:
+    for fd, stream in enumerate(streams):
+        if isinstance(stream, Path):
+            os.dup2(os.open(stream, os.O_RDWR), fd)
+        else:
+            os.dup2(stream.fileno(), fd)
+            stream.close()
+    sys.stdin, sys.stdout, sys.stderr = (os.fdopen(fd, mode) for fd, mode in enumerate("rww"))
+    os.chdir(home)
+    os.environ.clear()
+    os.environ.update(environment)
+    time.tzset()
+    sys.argv = [str(Path(sys.executable).with_name(program)), *arguments]
+    _PROGRAMS[program]()

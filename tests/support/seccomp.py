@@ -1,0 +1,30 @@
+"""Simulate a file system without hard links, such as vfat, with a seccomp(2) filter."""
+
+import ctypes
+import errno
+import platform
+import struct
+
+_SET_NO_NEW_PRIVILEGES, _SET_SECCOMP, _FILTER = 38, 22, 2  # prctl(2)
+_LOAD, _EQUAL, _RETURN = 0x20, 0x15, 0x06  # BPF opcodes; an instruction is opcode, two jump offsets, operand
+_ALLOW, _ERRNO = 0x7FFF0000, 0x00050000
+_LINK = {"x86_64": (86, 265), "aarch64": (37, 37)}  # link(2) and linkat(2)
+
+
+def forbid_links() -> None:
+    """Make link(2) fail with EPERM in this thread and its descendants. This cannot be undone."""
+    link, linkat = _LINK[platform.machine()]
+    instructions = [
+        (_LOAD, 0, 0, 0),  # the number of the system call
+        (_EQUAL, 2, 0, link),
+        (_EQUAL, 1, 0, linkat),
+        (_RETURN, 0, 0, _ALLOW),
+        (_RETURN, 0, 0, _ERRNO | errno.EPERM),
+    ]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in instructions))
+    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
+    prctl = ctypes.CDLL(None, use_errno=True).prctl
+    prctl.argtypes = [ctypes.c_int, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_ulong]
+    for option in ((_SET_NO_NEW_PRIVILEGES, 1, None, 0, 0), (_SET_SECCOMP, _FILTER, program, 0, 0)):
+        if prctl(*option) != 0:
+            raise OSError(ctypes.get_errno(), "cannot install the seccomp filter")

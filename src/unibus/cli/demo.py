@@ -161,8 +161,15 @@ async def _exchange_messages(
     history = await read_messages(room, 2)
     reporter.step(f"bob replies at {position}, alice reads: {history[1].text!r}", ok=history[1].handle == "bob")
     files = [path for path in (home / "data").rglob("*") if path.is_file()]
-    leaks = [path for path in files if SECRET.encode() in path.read_bytes()]
+    leaks = [path for path in files if _contains_secret(path)]
     reporter.step(f"the plaintext is in none of the server's {len(files)} files", ok=bool(files) and not leaks)
+
+
+def _contains_secret(path: Path) -> bool:
+    try:
+        return SECRET.encode() in path.read_bytes()
+    except FileNotFoundError:  # a temporary file of the running daemon
+        return False
 
 
 async def _remove_member(reporter: StepReporter, room: "Room", bob_room: "Room", carol_room: "Room") -> None:

@@ -56,5 +56,5 @@ def format_entry(entry: "AuditEntry", directory: "Directory") -> str:
     actor = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
     target = f" {directory.handle_of(entry.target)}" if entry.target else ""
     details = ", ".join(f"{name} {value}" for name, value in entry.facts.items())
-    text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:7}  {actor:12}  {entry.action}{target}  {details}"
-    return sanitize(f"{text}  from {entry.origin}")
+    text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:7}  {actor:12}"
+    return sanitize(f"{text}  {entry.action}{target}  {details}  from {entry.origin}")

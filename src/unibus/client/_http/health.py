@@ -37,15 +37,19 @@ async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = No
 
 async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Health:
     address = node / "healthz"
+    unexpected = f"unexpected response from {address}; is it a unibus node?"
     try:
         async with (
             new_session(tls, aiohttp.ClientTimeout(total=timeout)) as session,
             session.get(address, allow_redirects=False) as response,
         ):
-            return Health.model_validate_json(await read_body(response))
+            health = Health.model_validate_json(await read_body(response))
     except TimeoutError as error:
         raise UnreachableError(f"request to {node} timed out after {timeout:g} s") from error
     except (aiohttp.ClientError, OSError) as error:
         raise connection_error(address.origin(), error) from error
     except ValidationError as error:
-        raise VerificationError(f"unexpected response from {address}; is it a unibus node?") from error
+        raise VerificationError(unexpected) from error
+    if not health.node:  # many other services respond with {"status": "ok"}
+        raise VerificationError(unexpected)
+    return health

@@ -168,7 +168,7 @@ class RoomSignals:
         queue: DroppingQueue[T] = DroppingQueue(MAX_QUEUED_SIGNALS)
         listeners[queue] = on_rejected
         try:
-            with self._subscriptions.needed():
+            with self._subscriptions.keep_subscribed():
                 yield queue
         finally:
             del listeners[queue]

@@ -178,7 +178,7 @@ class ReplayState:
     def merge(self, other: "ReplayState") -> None:
         """Merge the state of another process with the same identity. Do not use `other` afterwards."""
         for sender, floor in other._floors.items():  # noqa: SLF001 - same class
-            self._raise_floor(sender, *floor)
+            self.raise_floor(sender, *floor)
         for key, session in other._sessions.items():  # noqa: SLF001 - same class
             self._add(key, session)
         for heads in other._heads:  # noqa: SLF001 - same class
@@ -223,9 +223,10 @@ class ReplayState:
             session_counts = Counter(sender for sender, _ in self._sessions)
             evicted_key = min(self._sessions, key=lambda item: (-session_counts[item[0]], self._sessions[item].sent_at))
             session = self._sessions.pop(evicted_key)
-            self._raise_floor(evicted_key[0], session.sent_at, session.sequence)
+            self.raise_floor(evicted_key[0], session.sent_at, session.sequence)
 
-    def _raise_floor(self, sender: str, sent_at: int, sequence: int) -> None:
+    def raise_floor(self, sender: str, sent_at: int, sequence: int) -> None:
+        """Advance the replay floor of `sender`, which covers the sessions that are no longer tracked."""
         floor, max_sequence = self._floors.get(sender, (-1, 0))
         self._floors[sender] = (max(floor, sent_at), max(max_sequence, sequence))
 
@@ -246,7 +247,7 @@ def load_replay_state(data: object) -> ReplayState:
             for entry in _parse_list(more.get("heads", [[last_sequence, room_head, directory_head]])):
                 state.record_heads(*_parse_numbers(entry, 3))
             for sender, floor in floors.items():
-                state._raise_floor(
+                state.raise_floor(
                     sender, *_parse_numbers(floor if isinstance(floor, list) else [floor, last_sequence], 2)
                 )
             for sender, fields in sessions.items():

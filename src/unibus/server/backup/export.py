@@ -256,7 +256,7 @@ class BackupService:
 
 
 async def _run_cancellable(function: Callable[[ProgressHandler], None], progress: ProgressHandler) -> None:
-    """Run `function` in a thread. On cancellation, stop it at its next progress report, before its files are deleted."""
+    """Run `function` in a thread. If cancelled, stop it at its next progress report, before its files are deleted."""
     cancelled = threading.Event()
 
     def report(stage: str, done: int, total: int | None) -> None:

@@ -109,7 +109,8 @@ def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings:
         for name, value in ours.items():
             if theirs[name] != value:
                 setting = name.replace("_", " ")
-                return f"{setting} is {_format_setting(value)} here and {_format_setting(theirs[name])} on {node.name}: they must match"
+                local, remote = _format_setting(value), _format_setting(theirs[name])
+                return f"{setting} is {local} here and {remote} on {node.name}: they must match"
     return None
 
 

@@ -131,7 +131,8 @@ class Authorizer:
             rooms = await self.list_rooms(user, "", MAX_ROOMS_PER_CONNECTION)
         if len(rooms) > MAX_ROOMS_PER_CONNECTION:
             raise LimitReachedError(
-                f"a connection can use at most {MAX_ROOMS_PER_CONNECTION} rooms: list the ones it needs as rooms=<id>,<id>"
+                f"a connection can use at most {MAX_ROOMS_PER_CONNECTION} rooms: "
+                "list the ones it needs as rooms=<id>,<id>"
             )
         states = [await self._find_room(room) for room in dict.fromkeys(rooms)]
         # Decide only now, with no further await: a removal or revocation may have arrived while the rooms loaded.

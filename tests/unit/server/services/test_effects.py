@@ -36,13 +36,13 @@ def role(name: str, new: RoomRole) -> Callable[[RoomBuilder], SignedChange]:
 @pytest.mark.parametrize(
     ("build", "restricted", "notified"),
     [
-        (lambda r: r.removal("bob"), ["bob"], ["ada", "bob", "rex"]),
+        (lambda r: r.sign_remove("bob"), ["bob"], ["ada", "bob", "rex"]),
         (lambda r: r.sign("bob", RoomLeave()), ["bob"], ["ada", "bob", "rex"]),
         (role("bob", "reader"), ["bob"], ["ada", "bob", "rex"]),
         (role("rex", "member"), [], ["ada", "bob", "rex"]),
         (lambda r: r.sign("ada", RoomArchive()), ["ada", "bob", "rex"], ["ada", "bob", "rex"]),
-        (lambda r: r.addition("cyd"), [], ["ada", "bob", "cyd", "rex"]),
-        (lambda r: r.rotation(), [], ["ada", "bob", "rex"]),
+        (lambda r: r.sign_add("cyd"), [], ["ada", "bob", "cyd", "rex"]),
+        (lambda r: r.sign_rotate(), [], ["ada", "bob", "rex"]),
         (lambda r: r.sign("ada", RoomRename(name="new")), [], ["ada", "bob", "rex"]),
     ],
     ids=["remove", "leave", "demote", "promote", "archive", "add", "rotate", "rename"],

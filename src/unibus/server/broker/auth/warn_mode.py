@@ -22,7 +22,7 @@ def covers(allowed: str, subject: str) -> bool:
     """Return whether `allowed` matches everything that `subject` does, given the NATS wildcards `*` and `>`."""
     allowed_tokens, tokens = allowed.split("."), subject.split(".")
     for index, token in enumerate(allowed_tokens):
-        if token == ">":
+        if token == ">":  # noqa: S105 - a subject token
             return len(tokens) > index
         if index >= len(tokens) or tokens[index] == ">" or token not in {"*", tokens[index]}:
             return False

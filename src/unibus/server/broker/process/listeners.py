@@ -35,7 +35,8 @@ def reserve_port(host: str, port: int = 0, option: str = "address") -> Iterator[
         except OSError as error:
             hint = "stop the program that listens there, or " if error.errno == errno.EADDRINUSE else ""
             raise BrokerUnavailableError(
-                f"cannot listen on {option} {host_port(host, port)}: {describe_os_error(error)}; {hint}choose another address"
+                f"cannot listen on {option} {host_port(host, port)}: {describe_os_error(error)}; "
+                f"{hint}choose another address"
             ) from error
         yield reserved_port
 

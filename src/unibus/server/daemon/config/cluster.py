@@ -29,7 +29,7 @@ _MIN_SECRET_BITS = 128
 _MIN_SECRET_LENGTH = 22
 _MIN_DISTINCT_CHARACTERS = 10
 _SECRET_PATTERN = re.compile(r"[A-Za-z0-9][!-~]*")  # nats-server treats a leading dollar sign as a hash
-_SECRET_HINT = "generate one with: openssl rand -hex 32"
+_GENERATE_HINT = "generate one with: openssl rand -hex 32"
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,7 +203,7 @@ def _resolve_secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str
                 read_file(flags.cluster_pass_file, "--cluster-pass-file", private=True).decode("ascii").strip()
             )
         except UnicodeDecodeError:
-            raise StartupError(f"--cluster-pass-file {flags.cluster_pass_file} is not text: {_SECRET_HINT}") from None
+            raise StartupError(f"--cluster-pass-file {flags.cluster_pass_file} is not text: {_GENERATE_HINT}") from None
     if flags.cluster_pass is not None:
         candidates.append(flags.cluster_pass.text)
         if flags.cluster_pass.on_command_line:
@@ -212,9 +212,9 @@ def _resolve_secret(flags: RouteFlags, urls: Sequence[SplitResult]) -> tuple[str
         candidates += url_secrets
         warnings.append("--routes contains the cluster secret, which exposes it in process lists and copied commands")
     if not candidates:
-        raise StartupError(f"a cluster requires a secret in --cluster-pass-file; {_SECRET_HINT}")
+        raise StartupError(f"a cluster requires a secret in --cluster-pass-file; {_GENERATE_HINT}")
     if len(set(candidates)) > 1:
         raise StartupError("conflicting cluster secrets were given: use only --cluster-pass-file")
     if not _SECRET_PATTERN.fullmatch(candidates[0]) or not is_strong_secret(candidates[0]):
-        raise StartupError(f"the cluster secret is too weak or has unsupported characters; {_SECRET_HINT}")
+        raise StartupError(f"the cluster secret is too weak or has unsupported characters; {_GENERATE_HINT}")
     return candidates[0], tuple(f"{warning}: use --cluster-pass-file, and change the secret" for warning in warnings)

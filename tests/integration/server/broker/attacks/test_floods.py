@@ -123,15 +123,15 @@ async def test_auth_connection_reconnects_after_certificate_renewal(tmp_path: Pa
             assert broker.status().restarts == 0
 
 
-@pytest.mark.parametrize("request", [b"", b"GET / HTTP/1.1\r\nHost: h\r\nX: "], ids=["nothing", "half a request"])
-async def test_incomplete_websocket_handshake_times_out(tmp_path: Path, request: bytes) -> None:
+@pytest.mark.parametrize("data", [b"", b"GET / HTTP/1.1\r\nHost: h\r\nX: "], ids=["nothing", "half a request"])
+async def test_incomplete_websocket_handshake_times_out(tmp_path: Path, data: bytes) -> None:
     """Such sockets do not count towards the connection limit."""
     broker = Broker(BrokerOptions(tmp_path, port=0, ws_host="127.0.0.1"), TablePolicy(), LogRecorder().logger)
     await broker.start()
     try:
         port = int(str(broker.status().websocket).rpartition(":")[2])
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(request)
+        writer.write(data)
         async with asyncio.timeout(TIMEOUT):
             await reader.read()
         writer.close()

@@ -30,6 +30,7 @@ FORBIDDEN_IMPORTS = (
     ("unibus.crypto", "unibus.model"),
     ("unibus.client._logs", "unibus.server.store"),
     ("unibus.server.daemon", "unibus.client._http"),
+    ("unibus.apps", "unibus.client.room"),
     # Within a package.
     ("unibus.server.store", "unibus.server.services"),
     ("unibus.server.http", "unibus.server.broker"),

@@ -1,0 +1,150 @@
+"""HTTP plumbing for the local servers: startup and shutdown, error responses and server-sent events."""
+
+import asyncio
+import json
+import logging
+import signal
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from weakref import WeakSet
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+from pydantic import ValidationError
+from yarl import URL
+
+from unibus.errors import InvalidInputError, StartupError, UnibusError, describe_errno
+
+KEEPALIVE_INTERVAL = 15.0  # seconds
+SHUTDOWN_TIMEOUT = 5.0  # seconds that requests in flight get to finish
+_STREAM_TASKS = web.AppKey("stream_tasks", WeakSet[asyncio.Task[object]])
+_log = logging.getLogger(__name__)
+
+
+@asynccontextmanager
+async def serve(
+    app: web.Application, host: str = "127.0.0.1", port: int = 0, *, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[URL]:
+    """Serve `app` for the duration of the block and yield its URL. Port 0 picks a free port.
+
+    A handler is cancelled when its client disconnects. There is no access log, because URLs may contain tokens.
+
+    Raises:
+        StartupError: The address cannot be bound.
+    """
+    app[_STREAM_TASKS] = WeakSet()
+    app.on_shutdown.append(_cancel_streams)
+    runner = web.AppRunner(app, access_log=None, handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT)
+    await runner.setup()
+    try:
+        try:
+            await web.TCPSite(runner, host, port, ssl_context=tls).start()
+        except OSError as error:
+            raise StartupError(
+                f"cannot listen on {host} port {port}: {describe_errno(error)}; choose another address or --port"
+            ) from error
+        yield URL.build(scheme="https" if tls else "http", host=host, port=runner.addresses[0][1])
+    finally:
+        await runner.cleanup()
+
+
+async def _cancel_streams(app: web.Application) -> None:
+    for task in app[_STREAM_TASKS]:
+        task.cancel()
+
+
+async def wait_for_stop() -> None:
+    """Wait for SIGTERM or SIGINT."""
+    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+    signals = (signal.SIGTERM, signal.SIGINT)
+    for number in signals:
+        loop.add_signal_handler(number, stop.set)
+    try:
+        await stop.wait()
+    finally:
+        for number in signals:
+            loop.remove_signal_handler(number)
+
+
+def error_response(status: int, code: str, message: str) -> web.Response:
+    """Build an error response in the format of `unibus --json`: `{"error": code, "message": text}`."""
+    return web.json_response(text=json.dumps({"error": code, "message": message}) + "\n", status=status)
+
+
+def describe_validation_error(error: ValidationError) -> str:
+    """Describe the first problem in one line, without repeating the input."""
+    first = error.errors()[0]
+    field = ".".join(map(str, first["loc"]))
+    return f"{field}: {first['msg']}" if field else first["msg"]
+
+
+@web.middleware
+async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Turn unibus, pydantic and aiohttp errors into an `error_response`."""
+    try:
+        return await handler(request)
+    except Exception as error:
+        if request.writer.output_size:
+            # The status is already sent. Only a broken connection tells the client that the body is incomplete.
+            _log.warning("response aborted: %s", error)
+            if request.transport is not None:
+                request.transport.abort()
+            return web.Response(status=500)
+        if isinstance(error, UnibusError):
+            return error_response(error.status, error.code, error.message)
+        if isinstance(error, ValidationError):
+            return error_response(400, InvalidInputError.code, describe_validation_error(error))
+        if isinstance(error, web.RequestPayloadError):
+            return error_response(400, InvalidInputError.code, "the body does not match its declared encoding")
+        if isinstance(error, web.HTTPError):
+            response = error_response(error.status, error.reason.lower().replace(" ", "-"), error.text or error.reason)
+            response.headers.extend((name, value) for name, value in error.headers.items() if name != "Content-Type")
+            return response
+        raise
+
+
+@dataclass(frozen=True, slots=True)
+class ServerSentEvent:
+    """One event. `data` is sent as JSON; `event` and `id` must not contain line breaks."""
+
+    data: object
+    event: str | None = None
+    id: str | None = None
+
+    def encode(self) -> bytes:
+        """Return the event in the `text/event-stream` format."""
+        fields = {"event": self.event, "id": self.id, "data": json.dumps(self.data)}
+        return "".join(f"{name}: {value}\n" for name, value in fields.items() if value is not None).encode() + b"\n"
+
+
+async def stream_events(request: web.Request, events: AsyncGenerator[ServerSentEvent, None]) -> web.StreamResponse:
+    """Stream `events` until they end, the client disconnects or the server stops.
+
+    A `UnibusError` ends the stream with an event named `error`.
+    """
+    response = web.StreamResponse(
+        headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+    )
+    await response.prepare(request)
+    if (task := asyncio.current_task()) and _STREAM_TASKS in request.config_dict:
+        request.config_dict[_STREAM_TASKS].add(task)
+    keepalive = asyncio.create_task(_send_keepalives(response))
+    with suppress(ConnectionError):
+        try:
+            async for event in events:
+                await response.write(event.encode())
+        except UnibusError as error:
+            await response.write(ServerSentEvent({"error": error.code, "message": error.message}, "error").encode())
+        finally:
+            keepalive.cancel()
+            await events.aclose()
+    return response
+
+
+async def _send_keepalives(response: web.StreamResponse) -> None:
+    with suppress(ConnectionError):
+        while True:
+            await response.write(b": keepalive\n\n")
+            await asyncio.sleep(KEEPALIVE_INTERVAL)

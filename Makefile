@@ -12,7 +12,7 @@ NOT_LONG := not slow and not large and not deploy and not chaos and not faults
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-system test-slow test-large test-faults test-deploy chaos check format demo demo-cluster bench bench-report lock clean
+.PHONY: help run test test-system test-slow test-large test-faults test-deploy chaos check format docs demo demo-cluster bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -60,6 +60,9 @@ check: $(STAMP) ## types, lint, format and layers
 format: $(STAMP) ## apply the formatter and automatic lint fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+
+docs: $(STAMP) ## regenerate the command line reference
+	$(BIN)/python -m scripts.cli_reference
 
 demo: $(STAMP) ## demo: three users, an encrypted room and a removal
 	@$(BIN)/unibus demo

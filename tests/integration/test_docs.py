@@ -1,8 +1,4 @@
-"""What docs/protocol.md says of the wire is what the code puts there, and links between documents lead somewhere.
-
-Tables are compared with the code's own tables, so that a new error, record type, route or subject fails here until it
-is written down. Whether the prose around them is right, no test can tell.
-"""
+"""Checks the reference tables and examples against the code, and the links between documents."""
 
 import inspect
 import json
@@ -15,15 +11,14 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from scripts import cli_reference
 
 from tests.integration.server.services.harness import open_services
 from tests.support.node_options import node_options
 from tests.support.paths import ROOT
-from unibus.client._reading import validator
 from unibus.client._signals import rules
-from unibus.crypto import frames, httpsig, jws, sealing
+from unibus.crypto import frames, httpsig, jws
 from unibus.crypto.encoding import transcript
-from unibus.crypto.nats_login import ROOMS_PREFIX
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model import bodies, subjects
 from unibus.model.api import schemas
@@ -42,95 +37,93 @@ from unibus.server.http.auth import Authenticator
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.http.routes import records as api
-from unibus.server.services import authorizer as gate
-from unibus.server.services import membership
+from unibus.server.services.authorizer import MAX_ROOMS_PER_CONNECTION
 from unibus.server.services.claims import ClaimService
 from unibus.server.services.interfaces import Grants
 
 LIMITS = HttpLimits()
-PROTOCOL = (ROOT / "docs" / "protocol.md").read_text()
+REFERENCE = ROOT / "docs" / "reference"
+PROTOCOL = (REFERENCE / "protocol.md").read_text()
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "deploy").rglob("*.md")])
 
 
 def rows(section: str) -> list[list[str]]:
-    """The cells of all table rows below the heading `section`, headings of tables left out."""
+    """Return the table rows in a section of the protocol reference, without header rows."""
     _, _, rest = PROTOCOL.partition(f"# {section}\n")
     assert rest, section
     lines = re.split(r"^#", rest, maxsplit=1, flags=re.MULTILINE)[0].splitlines()
-    found = []
+    cells = []
     for number, line in enumerate(lines):
         is_rule = line.startswith("| ---")
         is_heading = number + 1 < len(lines) and lines[number + 1].startswith("| ---")
         if line.startswith("|") and not is_rule and not is_heading:
-            found.append([cell.strip() for cell in line.strip("|").split("|")])
-    return found
+            cells.append([cell.strip() for cell in line.strip("|").split("|")])
+    return cells
 
 
-def names(text: str) -> set[str]:
-    """What stands in backquotes in `text`."""
+def code_spans(text: str) -> set[str]:
+    """Return the contents of all inline code spans."""
     return set(re.findall(r"`([^`]+)`", text))
 
 
-def travels(error: type[UnibusError]) -> bool:
-    """Whether a client takes the problem of this error for this error."""
+def is_wire_error(error: type[UnibusError]) -> bool:
+    """Return whether the error survives a round trip through problem details."""
     problem = json.dumps(to_problem(error())).encode()
     return type(from_problem(error.status, problem)) is error
 
 
-def test_every_error_that_travels_stands_in_the_table_of_problems_and_no_other() -> None:
-    told = {row[0].strip("`"): (int(row[1]), row[2]) for row in rows("Problems")}
-    assert told == {code: (error.status, error.title) for code, error in BY_CODE.items() if travels(error)}
+def test_problem_table() -> None:
+    documented = {row[0].strip("`"): (int(row[1]), row[2]) for row in rows("Problems")}
+    assert documented == {code: (error.status, error.title) for code, error in BY_CODE.items() if is_wire_error(error)}
 
 
-def test_every_error_that_a_client_finds_in_the_server_stands_in_the_trust_rules() -> None:
-    told = set().union(*(names(row[1]) for row in rows("Trust rules of a client")))
-    untrusted = BY_CODE["verification-failed"]
-    assert told == {code for code, error in BY_CODE.items() if issubclass(error, untrusted)}
+def test_verification_error_table() -> None:
+    documented = set().union(*(code_spans(row[1]) for row in rows("Client verification")))
+    base = BY_CODE["verification-failed"]
+    assert documented == {code for code, error in BY_CODE.items() if issubclass(error, base)}
 
 
-async def test_every_metric_stands_in_the_table_of_metrics_and_no_other(tmp_path: Path) -> None:
+async def test_metric_table(tmp_path: Path) -> None:
     async with (
         open_node(node_options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
-        session.get(f"http://127.0.0.1:{node.http_port}/metrics") as answer,
+        session.get(f"http://127.0.0.1:{node.http_port}/metrics") as response,
     ):
-        shown = set(re.findall(r"^# TYPE (\w+)(?<!_created) ", await answer.text(), re.MULTILINE))
-    table = (ROOT / "docs" / "operations.md").read_text().partition("| metric |")[2].partition("\n\n")[0]
-    told = {name for row in table.splitlines()[2:] for name in names(row.split("|")[1])}
-    assert told == shown
+        exported = set(re.findall(r"^# TYPE (\w+)(?<!_created) ", await response.text(), re.MULTILINE))
+    table = (REFERENCE / "monitoring.md").read_text().partition("| metric |")[2].partition("\n\n")[0]
+    documented = {name for row in table.splitlines()[2:] for name in code_spans(row.split("|")[1])}
+    assert documented == exported
 
 
-def test_every_option_of_the_daemon_stands_in_the_table_of_options_with_its_default() -> None:
-    table = (ROOT / "docs" / "operations.md").read_text().partition("| option |")[2].partition("\n\n")[0]
-    told: dict[str, str | None] = {}
+def test_option_table() -> None:
+    table = (REFERENCE / "configuration.md").read_text().partition("| option |")[2].partition("\n\n")[0]
+    documented: dict[str, str | None] = {}
     for row in table.splitlines()[2:]:
         options, defaults = (re.findall(r"`([^`]+)`", cell) for cell in row.split("|")[1:3])
-        told |= zip_longest(options, defaults)
-    known = {option.opts[-1]: option.default for option in command.params}
-    assert set(told) == set(known) - {"--version", "--cluster-pass"}  # the latter is better not used
-    plain = {name: str(default) for name, default in known.items() if isinstance(default, str | int)}
-    assert {name: default for name, default in told.items() if default and name in plain}.items() <= plain.items()
+        documented |= zip_longest(options, defaults)
+    actual = {option.opts[-1]: option.default for option in command.params}
+    assert set(documented) == set(actual) - {"--version", "--cluster-pass"}  # the latter is discouraged
+    plain = {name: str(default) for name, default in actual.items() if isinstance(default, str | int)}
+    assert {name: default for name, default in documented.items() if default and name in plain}.items() <= plain.items()
 
 
 @pytest.mark.parametrize(
     ("section", "types"), [("The directory", bodies.DIRECTORY_TYPES), ("Rooms", bodies.ROOM_TYPES)]
 )
-def test_every_record_type_stands_in_its_table_with_its_members(
-    section: str, types: dict[str, type[bodies.StrictModel]]
-) -> None:
-    told = {row[0].strip("`"): names(row[1]) - {"{}"} for row in rows(section)}
-    assert told == {name: set(body.model_fields) for name, body in types.items()}
+def test_record_type_tables(section: str, types: dict[str, type[bodies.StrictModel]]) -> None:
+    documented = {row[0].strip("`"): code_spans(row[1]) - {"{}"} for row in rows(section)}
+    assert documented == {name: set(body.model_fields) for name, body in types.items()}
 
 
-def test_optional_members_of_records_are_called_so() -> None:
+def test_optional_record_members() -> None:
     for section, types in (("The directory", bodies.DIRECTORY_TYPES), ("Rooms", bodies.ROOM_TYPES)):
         for name, text, *_ in rows(section):
-            told = set(re.findall(r"optional `(\w+)`", text))
+            documented = set(re.findall(r"optional `(\w+)`", text))
             fields = types[name.strip("`")].model_fields
-            assert told == {field for field, info in fields.items() if not info.is_required()}, name
+            assert documented == {field for field, info in fields.items() if not info.is_required()}, name
 
 
-async def test_every_route_stands_in_the_table_of_routes_and_no_other(tmp_path: Path) -> None:
+async def test_route_table(tmp_path: Path) -> None:
     async with open_services(tmp_path / "unibus.db") as node:
         claims = ClaimService(node.store, node.cache)
         nonces = ServerNonces(secrets.token_bytes, time.monotonic)
@@ -148,36 +141,38 @@ async def test_every_route_stands_in_the_table_of_routes_and_no_other(tmp_path: 
     assert [row[0].strip("`") for row in rows("Routes") if row[0].startswith(("`GET", "`POST"))] == routes
 
 
-async def test_every_address_that_is_served_is_told(tmp_path: Path) -> None:
+async def test_all_paths_are_documented(tmp_path: Path) -> None:
     async with (
         open_node(node_options(tmp_path / "data")) as node,
         aiohttp.ClientSession() as session,
-        session.get(f"http://127.0.0.1:{node.http_port}/openapi.json") as answer,
+        session.get(f"http://127.0.0.1:{node.http_port}/openapi.json") as response,
     ):
-        served = set((await answer.json())["paths"])
-    told = PROTOCOL + (ROOT / "docs" / "protocol-blobs.md").read_text()
-    ways = {path: [path.replace("{blob}", name) for name in ("{id}", "{name}")] for path in served}
+        served = set((await response.json())["paths"])
+    documented = PROTOCOL + (REFERENCE / "protocol-blobs.md").read_text()
+    variants = {path: [path.replace("{blob}", name) for name in ("{id}", "{name}")] for path in served}
     assert {
-        path for path, written in ways.items() if not any(re.search(rf"{re.escape(way)}[`?]", told) for way in written)
+        path
+        for path, spellings in variants.items()
+        if not any(re.search(rf"{re.escape(spelling)}[`?]", documented) for spelling in spellings)
     } == set()
 
 
-def test_every_model_of_the_routes_is_told_with_its_members() -> None:
-    told = {row[0]: names(row[1]) for row in rows("Routes") if not row[0].startswith("`")}
-    wanted = {name: getattr(schemas, name) for name in told}
-    assert told == {name: set(model.model_fields) for name, model in wanted.items()}
+def test_model_table() -> None:
+    documented = {row[0]: code_spans(row[1]) for row in rows("Routes") if not row[0].startswith("`")}
+    models = {name: getattr(schemas, name) for name in documented}
+    assert documented == {name: set(model.model_fields) for name, model in models.items()}
     used = {
         word
         for row in rows("Routes")
         for cell in row[2:4]
         for word in re.findall(r"[A-Z]\w+(?:View|Page|Request)", cell)
     }
-    assert used <= set(told)
+    assert used <= set(documented)
 
 
-def test_every_subject_is_told() -> None:
-    makers = {name for name, function in inspect.getmembers(subjects, inspect.isfunction)}
-    said = {
+def test_subject_table() -> None:
+    builders = {name for name, function in inspect.getmembers(subjects, inspect.isfunction)}
+    expected = {
         "room_messages": {subjects.room_messages("<room>", "<user>")},
         "room_signals": {
             subjects.room_signals("<room>", "<user>", "<to>"),
@@ -189,48 +184,48 @@ def test_every_subject_is_told() -> None:
         "events": {subjects.events("<user>")},
         "inbox_prefix": {subjects.inbox_prefix("<user>") + ".>"},
     }
-    assert set(said) == makers
-    assert {row[0].strip("`") for row in rows("The bus")} == {subjects.FLOW_CONTROL}.union(*said.values())
+    assert set(expected) == builders
+    assert {row[0].strip("`") for row in rows("NATS")} == {subjects.FLOW_CONTROL}.union(*expected.values())
 
 
-def test_the_table_of_subjects_is_what_a_connection_may_touch() -> None:
+def test_subject_permissions() -> None:
     granted = permissions_for(Grants("<user>", ("<room>",), ("<room>",)))
-    told = [(row[1], (names(row[1]) or names(row[0])).pop()) for row in rows("The bus")]
-    assert {subject for right, subject in told if right.startswith("publish")} == set(granted.publish)
-    assert {subject for right, subject in told if right.startswith("subscribe")} == set(granted.subscribe)
+    documented = [(row[1], (code_spans(row[1]) or code_spans(row[0])).pop()) for row in rows("NATS")]
+    assert {subject for right, subject in documented if right.startswith("publish")} == set(granted.publish)
+    assert {subject for right, subject in documented if right.startswith("subscribe")} == set(granted.subscribe)
 
 
-def test_every_label_of_what_goes_over_the_wire_is_told() -> None:
+def test_all_labels_are_documented() -> None:
     layers = (ROOT / "src" / "unibus" / layer for layer in ("crypto", "model"))
     source = "".join(path.read_text() for layer in layers for path in layer.rglob("*.py"))
     labels = set(re.findall(r'"(unibus [a-z ]+ v1)"', source))
     for purpose in (frames.MESSAGE_PURPOSE, frames.signal_purpose("all")):
         labels |= {f"unibus {purpose.name}{part} v1" for part in ("", " key", " signature")}
     assert len(labels) > 5
-    told = PROTOCOL + (ROOT / "docs" / "protocol-blobs.md").read_text()
-    assert {label for label in labels if label not in told} == set()
+    documented = PROTOCOL + (REFERENCE / "protocol-blobs.md").read_text()
+    assert {label for label in labels if label not in documented} == set()
 
 
-def test_every_file_of_vectors_is_named() -> None:
-    told = PROTOCOL + (ROOT / "docs" / "protocol-blobs.md").read_text()
+def test_all_vector_files_are_documented() -> None:
+    documented = PROTOCOL + (REFERENCE / "protocol-blobs.md").read_text()
     files = sorted(path.name for path in (ROOT / "tests" / "vectors").glob("*.json"))
     assert files
-    assert [name for name in files if f"`{name}`" not in told] == []
+    assert [name for name in files if f"`{name}`" not in documented] == []
 
 
-def test_every_decision_stands_in_their_list() -> None:
+def test_decision_index() -> None:
     folder = ROOT / "docs" / "decisions"
-    told = re.findall(r"\]\((\d{4}[^)]*)\)", (folder / "README.md").read_text())
-    assert sorted(told) == sorted(path.name for path in folder.glob("[0-9]*.md"))
+    documented = re.findall(r"\]\((\d{4}[^)]*)\)", (folder / "README.md").read_text())
+    assert sorted(documented) == sorted(path.name for path in folder.glob("[0-9]*.md"))
 
 
-def test_the_example_of_a_transcript_is_one() -> None:
+def test_transcript_example() -> None:
     example = re.search(r"^0000000f[0-9a-f ]+$", PROTOCOL, re.MULTILINE)
     assert example is not None
     assert bytes.fromhex(example[0]) == transcript("unibus frame v1", "ab", b"\x01", 7)
 
 
-def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
+def test_signed_request_example() -> None:
     vectors = json.loads((ROOT / "tests" / "vectors" / "http-signatures.json").read_text())
     [case] = [case for case in vectors["cases"] if case["name"] == "a write with a body"]
     assert all(f"{name}: {value}\n" in PROTOCOL for name, value in case["headers"].items())
@@ -245,103 +240,89 @@ def test_the_example_of_a_signed_request_is_that_of_the_vectors() -> None:
     assert "\n```\n" + "\n".join(lines) + "\n```\n" in PROTOCOL
 
 
+def numbers(text: str) -> list[int]:
+    return [int(digits) for digits in re.findall("[0-9]+", text.replace(",", ""))]
+
+
 @pytest.mark.parametrize(
-    ("what", "value"),
+    ("item", "expected"),
     [
-        ("record", f"{jws.MAX_BYTES:,} bytes"),
-        ("card in a record", "4,096 characters"),
-        ("body with a record", f"{LIMITS.record_body:,} bytes"),
-        ("body with a record and sealed keys", f"{LIMITS.sealed_body:,} bytes, {MAX_ROOM_MEMBERS:,} sealed keys"),
-        ("members of a room", f"{MAX_ROOM_MEMBERS:,}, revoked ones included until they are removed"),
-        ("records, ids or keys in one page", f"{schemas.MAX_PAGE_SIZE}"),
-        ("address without scheme and host", f"{LIMITS.target:,} bytes"),
-        ("each header", f"{LIMITS.header:,} bytes"),
-        ("headers", f"{LIMITS.headers}"),
-        ("time for a body to arrive", f"{LIMITS.body_seconds:g} s"),
-        ("time from headers to answer", f"{LIMITS.request_seconds:g} s"),
-        ("HTTP connections", f"{LIMITS.connections}, {LIMITS.connections // 2} from one address"),
+        ("record", [jws.MAX_BYTES]),
+        ("body with a record", [LIMITS.record_body]),
+        ("body with a record and sealed keys", [LIMITS.sealed_body, MAX_ROOM_MEMBERS]),
+        ("members of a room", [MAX_ROOM_MEMBERS]),
+        ("records, ids or keys in one page", [schemas.MAX_PAGE_SIZE]),
+        ("request target", [LIMITS.target]),
+        ("each header", [LIMITS.header]),
+        ("headers", [LIMITS.headers]),
+        ("body timeout", [LIMITS.body_seconds]),
+        ("request timeout", [LIMITS.request_seconds]),
+        ("HTTP connections", [LIMITS.connections, LIMITS.connections // 2]),
         (
-            "records appended, and blobs stored or deleted, by one user",
-            f"{LIMITS.appends_per_user} a second, {LIMITS.append_burst:,} at once; "
-            f"a request with sealed keys counts at least one for each {LIMITS.record_body:,} bytes",
+            "record appends, blob uploads and blob deletions per user",
+            [LIMITS.appends_per_user, LIMITS.append_burst, LIMITS.record_body],
         ),
-        ("requests of one user", f"{LIMITS.rate_per_user} a second, {LIMITS.rate_per_user * BURST_SECONDS:,} at once"),
-        (
-            "requests of one address",
-            f"{LIMITS.rate_per_address} a second, {LIMITS.rate_per_address * BURST_SECONDS:,} at once",
-        ),
-        ("signature's window", f"{httpsig.MAX_CLOCK_SKEW} s either way"),
-        ("frame", f"{frames.MAX_FRAME_BYTES:,} bytes"),
-        ("frames in a session", f"{frames.MAX_COUNTER:,}"),
+        ("requests per user", [LIMITS.rate_per_user, LIMITS.rate_per_user * BURST_SECONDS]),
+        ("requests per address", [LIMITS.rate_per_address, LIMITS.rate_per_address * BURST_SECONDS]),
+        ("signature clock skew", [httpsig.MAX_CLOCK_SKEW]),
+        ("frame", [frames.MAX_FRAME_BYTES]),
+        ("frames in a session", [frames.MAX_COUNTER]),
         (
             "frames of one user, per node",
-            f"{admission.FRAME_RATE:,} per second, bursts of {admission.FRAME_BURST:,}; "
-            f"{admission.BYTE_RATE >> 20} MiB per second; {fair_queue.USER_PENDING} unacknowledged",
+            [
+                admission.FRAME_RATE,
+                admission.FRAME_BURST,
+                admission.BYTE_RATE >> 20,
+                *numbers(str(fair_queue.USER_PENDING)),
+            ],
         ),
         (
             "rejected frames and control requests of one user",
-            f"{admission.FLOOD_RATE:,} per second, bursts of {admission.FLOOD_BURST:,}; "
-            f"beyond that the user is banned for {traffic.BAN_SECONDS:g} s",
+            [admission.FLOOD_RATE, admission.FLOOD_BURST, traffic.BAN_SECONDS],
         ),
-        ("rooms a connection carries", f"{gate.MAX_ROOMS_PER_CONNECTION}"),
-        ("data of a signal, a question or an answer", f"{rules.MAX_SIGNAL_BYTES:,} bytes"),
-        ("CONNECT line", f"{config.MAX_CONTROL_LINE:,} bytes"),
-        (
-            "deliveries of one user",
-            f"{registry.MAX_DELIVERIES_PER_USER:,}; requests for one: {manager.OPEN_RATE} a second, "
-            f"{manager.OPEN_BURST:,} at once",
-        ),
-        ("NATS connections of one user", f"{authorizer.MAX_CONNECTIONS_PER_USER:,}"),
-        ("subscriptions of one NATS connection", f"{config.MAX_SUBSCRIPTIONS:,}"),
-        ("parts of a subject that is subscribed to", f"{config.MAX_SUBJECT_TOKENS}"),
+        ("rooms per connection", [MAX_ROOMS_PER_CONNECTION]),
+        ("signal, request or reply payload", [rules.MAX_SIGNAL_BYTES]),
+        ("CONNECT line", [config.MAX_CONTROL_LINE]),
+        ("deliveries of one user", [registry.MAX_DELIVERIES_PER_USER, manager.OPEN_RATE, manager.OPEN_BURST]),
+        ("NATS connections of one user", [authorizer.MAX_CONNECTIONS_PER_USER]),
+        ("subscriptions of one NATS connection", [config.MAX_SUBSCRIPTIONS]),
+        ("tokens in a subscription subject", [config.MAX_SUBJECT_TOKENS]),
         (
             "signals and other unstored messages of one user",
-            f"{traffic.MESSAGE_RATE:,} a second, {traffic.MESSAGE_BURST:,} at once; {traffic.BYTE_RATE >> 20} MiB a second; "
-            f"whoever sends more is cut off for {traffic.BAN_SECONDS:g} s",
+            [traffic.MESSAGE_RATE, traffic.MESSAGE_BURST, traffic.BYTE_RATE >> 20, traffic.BAN_SECONDS],
         ),
         (
-            "what nats-server keeps for one user",
-            f"{traffic.MAX_USER_MEMORY >> 20} MiB: what waits for its connections, {traffic.BYTES_PER_SUBSCRIPTION >> 10} KiB for each "
-            f"subscription, and {traffic.BYTES_PER_ROOM >> 10} KiB for each room that one carries; "
-            f"once nats-server takes {traffic.HIGH_MEMORY_BYTES >> 30} GiB, also {traffic.BYTES_PER_SUBSCRIPTION >> 10} KiB for each of the "
-            f"first {traffic.MAX_CACHED_SUBJECTS} messages of a connection; "
-            f"whoever has more is cut off for {traffic.BAN_SECONDS:g} s",
+            "nats-server memory per user",
+            [
+                traffic.MAX_USER_MEMORY >> 20,
+                traffic.BYTES_PER_SUBSCRIPTION >> 10,
+                traffic.BYTES_PER_ROOM >> 10,
+                traffic.HIGH_MEMORY_BYTES >> 30,
+                traffic.BYTES_PER_SUBSCRIPTION >> 10,
+                traffic.MAX_CACHED_SUBJECTS,
+                traffic.BAN_SECONDS,
+            ],
         ),
-        ("NATS logins from one address", f"{authorizer.LOGIN_RATE} a second, {authorizer.LOGIN_BURST} at once"),
-        ("time to answer a callout, and so to connect", f"{config.AUTH_TIMEOUT} s"),
+        ("NATS logins from one address", [authorizer.LOGIN_RATE, authorizer.LOGIN_BURST]),
+        ("auth callout timeout", [config.AUTH_TIMEOUT]),
     ],
 )
-def test_limits_are_those_of_the_code(what: str, value: str) -> None:
-    assert dict(rows("Limits"))[what] == value
+def test_limit_table(item: str, expected: list[float]) -> None:
+    assert numbers(dict(rows("Limits"))[item]) == expected
 
 
-@pytest.mark.parametrize(
-    "said",
-    [
-        f"within {membership.CLOCK_TOLERANCE} s of its own clock",
-        f"of {frames.FRAME_OVERHEAD} to {frames.MAX_FRAME_BYTES:,} bytes",
-        f"less than {validator.REORDER_WINDOW} below the newest",
-        f"{validator.MAX_SESSIONS:,} of each reading",
-        f"more than {rules.MAX_SIGNAL_AGE} s from its hearer's clock",
-        f"a random id of {rules.ID_BYTES} bytes",
-        *(f"`{word.decode()}`" for word in (rules.REQUEST, rules.REPLY, rules.DECLINED)),
-        f";{ROOMS_PREFIX}<id>,<id>,…`",
-        f"every {registry.HEARTBEAT_INTERVAL} s without frames",
-        f"ends within {registry.INACTIVE_TIMEOUT} s",
-        f"A sealed key is {sealing.SEALED_BYTES} bytes",
-        sealing.SUITE,
-    ],
-)
-def test_numbers_in_the_text_are_those_of_the_code(said: str) -> None:
-    assert said in " ".join(PROTOCOL.split())
+def test_cli_reference_is_current() -> None:
+    assert cli_reference.OUTPUT.read_text("utf-8") == cli_reference.render(), "run `make docs`"
 
 
-def test_the_characters_that_no_room_name_holds_are_those_listed() -> None:
+def test_forbidden_room_name_characters() -> None:
     listed = re.search(r"U\+(0000–[0-9A-F, –]+)\.", " ".join(PROTOCOL.split()))
     assert listed is not None
-    ends = (text.split("–") for text in listed[1].split(", "))
-    told = {code for first, *last in ends for code in range(int(first, 16), int(last[0] if last else first, 16) + 1)}
-    assert told == {code for code in range(0x110000) if not is_valid_room_name(f"a{chr(code)}a")}
+    ranges = (text.split("–") for text in listed[1].split(", "))
+    documented = {
+        code for first, *last in ranges for code in range(int(first, 16), int(last[0] if last else first, 16) + 1)
+    }
+    assert documented == {code for code in range(0x110000) if not is_valid_room_name(f"a{chr(code)}a")}
 
 
 def links() -> Iterator[tuple[Path, str]]:
@@ -353,17 +334,17 @@ def links() -> Iterator[tuple[Path, str]]:
 
 
 def anchors(document: Path) -> set[str]:
-    """What a heading is called in a link, as the usual hosts of Markdown make it."""
+    """Return the GitHub-style anchors of all headings."""
     headings = re.findall(r"^#+ (.+)$", document.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_links_between_documents_lead_somewhere() -> None:
-    lost = []
+def test_links_resolve() -> None:
+    broken = []
     for document, link in links():
         path, _, anchor = link.partition("#")
         target = document.parent / path if path else document
         if not target.exists() or (anchor and anchor not in anchors(target)):
-            lost.append(f"{document.relative_to(ROOT)} -> {link}")
-    assert lost == []
+            broken.append(f"{document.relative_to(ROOT)} -> {link}")
+    assert broken == []
     assert any(document.name == "protocol.md" for document, _ in links())

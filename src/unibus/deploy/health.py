@@ -91,7 +91,7 @@ def describe_damage(health: Mapping[str, NodeHealth], *, ignore: str = "") -> st
     for node in health.values():
         for replica in node.damaged:
             if replica.node != ignore:
-                return f'{replica}; wait until it is rebuilt (see "Damaged replicas" in docs/cluster.md)'
+                return f"{replica}; wait until it is rebuilt (see docs/how-to/operate-a-cluster.md)"
     return ""
 
 

@@ -1,4 +1,4 @@
-"""The client and its rooms expose exactly what the library guide lists."""
+"""The client and its rooms expose exactly what the library reference lists."""
 
 import re
 
@@ -7,15 +7,15 @@ from tests.support.builders import identity
 from tests.support.paths import ROOT
 from unibus import connect
 
-GUIDE = ROOT / "docs" / "library.md"
+REFERENCE = ROOT / "docs" / "reference" / "library.md"
 
 
 def documented_members(class_name: str) -> set[str]:
-    table = GUIDE.read_text("utf-8").partition(f"| of a `{class_name}` | |\n")[2].partition("\n\n")[0]
+    table = REFERENCE.read_text("utf-8").partition(f"| `{class_name}` member | purpose |\n")[2].partition("\n\n")[0]
     return {name for row in table.splitlines() for name in re.findall(r"`(\w+)", row.split("|")[1])}
 
 
-async def test_public_members_match_the_guide(server: FakeControlPlane, room_id: str) -> None:
+async def test_public_members_match_the_reference(server: FakeControlPlane, room_id: str) -> None:
     async with connect(server.url, identity("bob")) as client:
         for instance in (client, await client.room(room_id)):
             public = {name for name in dir(instance) if not name.startswith("_")}

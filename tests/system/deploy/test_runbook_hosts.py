@@ -89,7 +89,7 @@ def serial(operator: Operator, name: str) -> str:
 
 
 def test_prerequisites(operator: Operator) -> None:
-    with section(operator, "Before") as run:
+    with section(operator, "Prerequisites") as run:
         error = operator.run_error(".venv/bin/unibus cluster nodes")
         assert len(re.findall(r"<[A-Z_]+>", error)) == 4
         edit_nodes_file(operator, "<MAGNUS_PUBLIC_ADDRESS>", ADDRESSES["magnus"].public)
@@ -100,7 +100,7 @@ def test_prerequisites(operator: Operator) -> None:
 
 
 def test_generate_files(operator: Operator) -> None:
-    with section(operator, "Make the material") as run:
+    with section(operator, "Generate certificates and settings") as run:
         run("deploy/cluster/generate-cluster-certs")
         run("deploy/cluster/generate-cluster-certs --check")
         run("deploy/cluster/generate-cluster-env")
@@ -113,7 +113,7 @@ def test_install(operator: Operator) -> None:
 
 
 def test_start_cluster(operator: Operator) -> None:
-    with section(operator, "Bring it up") as run:
+    with section(operator, "Start the cluster") as run:
         assert "nothing was changed" in run(".venv/bin/unibus cluster roll")
         run("ssh root@51.91.100.142 systemctl enable --now membershipd-cluster")
         assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 2  # one is up already
@@ -235,7 +235,7 @@ def test_restore_backup(operator: Operator) -> None:
 
 
 def test_failure_drill(operator: Operator) -> None:
-    with section(operator, "Break it on purpose") as run:
+    with section(operator, "Test failover") as run:
         run("ssh root@51.91.100.142 systemctl stop membershipd-cluster")
         assert ADDRESSES["datardos"].public in run(".venv/bin/unibus posture deploy/cluster/nodes.env", 1)
         run(".venv/bin/unibus send ROOM 'two of three'", ROOM="ops")
@@ -253,7 +253,7 @@ def test_scale_replicas(operator: Operator) -> None:
     token = operator.hosts.run_on("datardos", "cat /var/lib/unibus/bootstrap-token").strip()
     operator.run_ok(f"echo {token} | .venv/bin/unibus init bob --token-file -")
     assert '"ha":false' in operator.run_ok(".venv/bin/unibus --json health").stdout.replace(" ", "")
-    with section(operator, "From one copy to three") as run:
+    with section(operator, "Scale to three replicas") as run:
         run(".venv/bin/unibus cluster scale --replicas 3")
         operator.wait_healthy()
         run(".venv/bin/unibus posture deploy/cluster/nodes.env")

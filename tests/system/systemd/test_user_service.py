@@ -157,7 +157,7 @@ def test_install_is_idempotent(host: ServiceHost) -> None:
 
 
 def test_manual_install_steps(host: ServiceHost) -> None:
-    section = (ROOT / "deploy/README.md").read_text().partition("### By hand\n")[2]
+    section = (ROOT / "deploy/README.md").read_text().partition("### Manual installation\n")[2]
     steps = section.split("```sh\n")[1].split("```")[0]
     output = host.manager.run("sh", "-euc", f'cd "$0"\n{steps}', host.checkout).stdout
     assert "status" in output
@@ -173,7 +173,7 @@ def test_manual_install_steps(host: ServiceHost) -> None:
 def test_external_nats_steps(host: ServiceHost) -> None:
     host.install()
     host.unibus("init", "ada")
-    section = (ROOT / "deploy/README.md").read_text().partition("### A NATS server that is there already\n")[2]
+    section = (ROOT / "deploy/README.md").read_text().partition("### Use an external nats-server\n")[2]
     first, second, *_ = (block.partition("```")[0] for block in section.split("```sh\n")[1:])
     host.manager.run("sh", "-euc", f'cd "$0"\n{first}', host.checkout)
     conf = host.manager.home / "server.conf"

@@ -34,5 +34,5 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
     lines = format_table(("kind", "name", "problem"), rows) if damage else ["no damage found"]
     cli.print_result({"ok": not damage, "damage": [item.model_dump() for item in damage]}, *lines)
     if damage:
-        advice = "use another backup" if backup else 'keep your backups, and see "Damaged data" in docs/operations.md'
+        advice = "use another backup" if backup else "keep your backups, and see docs/how-to/backup-and-restore.md"
         raise DataDamagedError(f"found {len(damage)} damaged item{'s' if len(damage) > 1 else ''}: {advice}")

@@ -1,7 +1,7 @@
 /**
  * Blobs are encrypted in chunks and identified by the hash of their ciphertext. The manifest is sealed like a frame.
  * This client keeps blobs in memory and never uses their untrusted names as paths.
- * (docs/protocol-blobs.md)
+ * (docs/reference/protocol-blobs.md)
  */
 
 import { createCipheriv, createDecipheriv, createHmac, randomBytes } from "node:crypto";

@@ -1,6 +1,6 @@
 /**
  * Connect to NATS and publish frames. The server chooses the nonce to sign, so only the login key may sign it.
- * (docs/protocol.md, "The bus")
+ * (docs/reference/protocol.md, "NATS")
  */
 
 import { connect, nkeyAuthenticator } from "@nats-io/transport-node";

@@ -1,7 +1,7 @@
 /**
  * Read a room's frames in order and without gaps. Messages on the delivery subject are untrusted: only those that
  * look like frames are yielded, and nothing is ever published to a frame's reply subject.
- * (docs/protocol.md, "Deliveries")
+ * (docs/reference/protocol.md, "Deliveries")
  */
 
 import { randomBytes } from "node:crypto";

@@ -1,6 +1,6 @@
 /**
  * The directory's state and rules. A record is applied only after it has passed every check.
- * (docs/protocol.md, "The directory")
+ * (docs/reference/protocol.md, "The directory")
  */
 
 import { transcript, unb64u } from "./encoding.js";

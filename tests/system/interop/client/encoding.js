@@ -1,6 +1,6 @@
 /**
  * Basic encodings: base64url, transcripts, strict JSON and hashes. Decoders reject ambiguous input.
- * (docs/protocol.md, "Encodings")
+ * (docs/reference/protocol.md, "Encodings")
  */
 
 import { createHash, createHmac, hkdfSync } from "node:crypto";

@@ -1,6 +1,6 @@
 /**
  * Seal and open frames. The caller supplies session, counter and time, and must never reuse a counter in a session.
- * (docs/protocol.md, "Frames")
+ * (docs/reference/protocol.md, "Frames")
  */
 
 import { createCipheriv, createDecipheriv } from "node:crypto";

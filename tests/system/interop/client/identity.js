@@ -1,6 +1,6 @@
 /**
  * Derive signing and sealing keys from a 32-byte secret, and create and verify cards.
- * (docs/protocol.md, "Identities")
+ * (docs/reference/protocol.md, "Identities")
  */
 
 import { createHash } from "node:crypto";

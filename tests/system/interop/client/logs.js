@@ -1,7 +1,7 @@
 /**
  * Fetch and verify the directory and room logs. The server is untrusted: every record is validated, and the newest
  * heads are saved to disk before they are used.
- * (docs/protocol.md, "Trust rules of a client")
+ * (docs/reference/protocol.md, "Client verification")
  */
 
 import { ProtocolError, unb64u } from "./encoding.js";

@@ -1,7 +1,7 @@
 /**
  * nkeys, the NATS text encoding of Ed25519 keys. The stock library accepts non-zero trailing bits and cannot encode a
  * bare public key.
- * (docs/protocol.md, "Encodings")
+ * (docs/reference/protocol.md, "Encodings")
  */
 
 import { ProtocolError } from "./encoding.js";

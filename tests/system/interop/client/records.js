@@ -1,7 +1,7 @@
 /**
  * Parse and sign records, which are compact JWS. The log rules are in directory.js and room.js. A record is
  * identified by its exact text, so it is never re-serialized.
- * (docs/protocol.md, "Records")
+ * (docs/reference/protocol.md, "Records")
  */
 
 import { b64u, ProtocolError, sha256 } from "./encoding.js";

@@ -1,6 +1,6 @@
 /**
  * Signed HTTP requests, each with a fresh nonce. Callers must verify the responses.
- * (docs/protocol.md, "HTTP")
+ * (docs/reference/protocol.md, "HTTP")
  */
 
 import { randomBytes } from "node:crypto";

@@ -1,6 +1,6 @@
 /**
  * A room's state and rules. The state after every record is kept, because frames refer to the head they were sent at.
- * (docs/protocol.md, "Rooms")
+ * (docs/reference/protocol.md, "Rooms")
  */
 
 import { sha256, transcript } from "./encoding.js";

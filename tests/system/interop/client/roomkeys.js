@@ -1,7 +1,7 @@
 /**
  * Room key commitments, sealed keys and links to previous keys. An epoch is `{bus, room, number}`. A key is used only
  * if it matches its commitment.
- * (docs/protocol.md, "Room keys")
+ * (docs/reference/protocol.md, "Room keys")
  */
 
 import { createCipheriv, createDecipheriv, timingSafeEqual } from "node:crypto";

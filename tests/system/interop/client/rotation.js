@@ -1,6 +1,6 @@
 /**
  * Rotate a room's key and seal it to the active members. After a conflict, retry on the new head with a new key.
- * (docs/protocol.md, "Room keys")
+ * (docs/reference/protocol.md, "Room keys")
  */
 
 import { randomBytes } from "node:crypto";

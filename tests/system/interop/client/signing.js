@@ -1,7 +1,7 @@
 /**
  * Ed25519 with libsodium's strictness, and compact JWS. OpenSSL accepts small-order points, so they are rejected
  * here. Signatures are always verified over the bytes as received.
- * (docs/protocol.md, "Records")
+ * (docs/reference/protocol.md, "Records")
  */
 
 import { createPrivateKey, createPublicKey, sign as edSign, verify as edVerify } from "node:crypto";

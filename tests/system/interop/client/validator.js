@@ -1,7 +1,7 @@
 /**
  * Validate a room's frames for one reader, in stream order. A frame is accepted or rejected as a whole. After each
  * call, `missing` lists the senders whose frames were omitted before it.
- * (docs/protocol.md, "Accepting a frame")
+ * (docs/reference/protocol.md, "Frame validation")
  */
 
 import { ProtocolError } from "./encoding.js";

@@ -14,26 +14,40 @@ if TYPE_CHECKING:
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
     from unibus.client.client import Client, connect
+    from unibus.client.enrollment import Enrollment, init_profile, join_profile
     from unibus.client.identities.bootstrap import create_bus
     from unibus.client.identities.identity_file import load_identity, new_identity
-    from unibus.client.identities.join import join_bus
+    from unibus.client.join import join_bus
     from unibus.client.messages import START, Message, Position, RejectedFrame, parse_position
+    from unibus.client.profiles import (
+        Profile,
+        current_profile_name,
+        list_profiles,
+        load_profile,
+        remove_profile,
+        resolve_profile,
+        save_profile,
+        use_profile,
+    )
     from unibus.client.room import Room
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
     from unibus.model.directory.state import User
+    from unibus.model.names import check_handle
 
 __version__ = "0.1.0"
 __all__ = [
     "START",
     "Blob",
     "Client",
+    "Enrollment",
     "EphemeralMessage",
     "Identity",
     "InviteToken",
     "Message",
     "Position",
+    "Profile",
     "PublishFuture",
     "RejectedFrame",
     "Request",
@@ -41,24 +55,36 @@ __all__ = [
     "UnibusError",
     "User",
     "__version__",
+    "check_handle",
     "connect",
     "create_bus",
+    "current_profile_name",
     "errors",
+    "init_profile",
     "join_bus",
+    "join_profile",
+    "list_profiles",
     "load_identity",
+    "load_profile",
     "new_identity",
     "parse_position",
     "read_token",
+    "remove_profile",
+    "resolve_profile",
+    "save_profile",
+    "use_profile",
 ]
 
 _EXPORT_MODULES = {
     "START": "unibus.client.messages",
     "Blob": "unibus.client._blobs.manifests",
     "Client": "unibus.client.client",
+    "Enrollment": "unibus.client.enrollment",
     "Identity": "unibus.crypto.identity",
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",
     "Position": "unibus.client.messages",
+    "Profile": "unibus.client.profiles",
     "Request": "unibus.client._signals.requests",
     "RejectedFrame": "unibus.client.messages",
     "Room": "unibus.client.room",
@@ -66,13 +92,23 @@ _EXPORT_MODULES = {
     "EphemeralMessage": "unibus.client._signals.rules",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",
+    "check_handle": "unibus.model.names",
     "connect": "unibus.client.client",
     "create_bus": "unibus.client.identities.bootstrap",
-    "join_bus": "unibus.client.identities.join",
+    "current_profile_name": "unibus.client.profiles",
+    "init_profile": "unibus.client.enrollment",
+    "join_bus": "unibus.client.join",
+    "join_profile": "unibus.client.enrollment",
+    "list_profiles": "unibus.client.profiles",
     "load_identity": "unibus.client.identities.identity_file",
+    "load_profile": "unibus.client.profiles",
     "new_identity": "unibus.client.identities.identity_file",
     "parse_position": "unibus.client.messages",
     "read_token": "unibus.crypto.invites",
+    "remove_profile": "unibus.client.profiles",
+    "resolve_profile": "unibus.client.profiles",
+    "save_profile": "unibus.client.profiles",
+    "use_profile": "unibus.client.profiles",
 }
 
 

@@ -6,23 +6,21 @@ import os
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+import unibus
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import LogRolledBackError
-from unibus.files import shell_quote
 
 if TYPE_CHECKING:
     import ssl
 
-    from unibus.client.client import Client
-    from unibus.client.room import Room
-    from unibus.crypto.identity import Identity
+    from unibus import Client, Identity, Profile, Room
 
 REQUEST_TIMEOUT = 5.0  # seconds
 CLUSTER_REQUEST_TIMEOUT = 30.0  # long enough for a leader election
@@ -30,16 +28,49 @@ _STDOUT = 1
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
 class CliContext:
-    """The global options, with helpers to connect and to print results."""
+    """The global options, with helpers to connect and to print results.
 
-    url: str
-    identity_path: Path
-    json: bool
-    ca: Path | None = None
-    client_cert: Path | None = None
-    state: Path | None = None
+    `options` are the root command's parameters, which global options after the subcommand still update.
+    """
+
+    def __init__(self, options: dict[str, Any]) -> None:
+        self._options = options
+
+    @property
+    def json(self) -> bool:
+        """Whether to print JSON."""
+        return bool(self._options["json"])
+
+    @property
+    def profile_name(self) -> str | None:
+        """The value of --profile."""
+        return self._options.get("profile")
+
+    @property
+    def overrides(self) -> dict[str, Any]:
+        """The settings from flags and the environment, with None for those that are not set."""
+        return {name: self._options[name] for name in ("url", "identity", "state", "ca", "client_cert")}
+
+    @cached_property
+    def profile(self) -> "Profile":
+        """The effective settings."""
+        return unibus.resolve_profile(self.profile_name, **self.overrides)
+
+    @property
+    def url(self) -> str:
+        """The node URLs, separated by commas."""
+        return self.profile.url
+
+    @property
+    def identity_path(self) -> Path:
+        """The identity file."""
+        return self.profile.identity
+
+    @property
+    def ca(self) -> Path | None:
+        """The file with the CAs to trust."""
+        return self.profile.ca
 
     @property
     def timeout(self) -> float:
@@ -48,9 +79,7 @@ class CliContext:
 
     def load_identity(self) -> "Identity":
         """Load the identity from its file."""
-        from unibus.client.identities.identity_file import load_identity
-
-        return load_identity(self.identity_path)
+        return unibus.load_identity(self.identity_path)
 
     def print_result(self, value: object, *lines: str) -> None:
         """Print `value` with --json, otherwise `lines`."""
@@ -69,50 +98,33 @@ class CliContext:
             for line in format_table(header, rows):
                 print_line(line)
 
-    def format_command(self, url: str, arguments: str) -> str:
-        """Build a command line for `url` that reuses this command's identity, state and TLS options."""
-        custom_identity = None if self.identity_path == default_identity_path() else self.identity_path
-        files = {"identity": custom_identity, "state": self.state, "ca": self.ca, "client-cert": self.client_cert}
-        options = (f"--{name} {shell_quote(path)} " for name, path in files.items() if path is not None)
-        return f"unibus --url {shell_quote(url)} {''.join(options)}{arguments}"
-
     @property
     def state_path(self) -> Path:
         """The file that stores the client's verified state."""
-        from unibus.client.identities.identity_file import state_path
-
-        return self.state or state_path(self.identity_path)
+        return self.profile.state_path
 
     @property
     def uploads_path(self) -> Path:
         """The directory for resumable uploads. It contains their keys, so it is as sensitive as the identity."""
-        base = self.state or self.identity_path
+        base = self.profile.state or self.identity_path
         return base.with_name(base.name + ".uploads")
 
     @property
     def tls(self) -> "ssl.SSLContext | None":
         """The TLS context for --ca and --client-cert, or None for the system defaults."""
-        if self.ca is None and self.client_cert is None:
-            return None
-        from unibus.client._http.tls import create_tls_context
-
-        return create_tls_context(self.ca, self.client_cert)
+        return self.profile.tls_context()
 
     @asynccontextmanager
     async def connect(self) -> "AsyncIterator[Client]":
         """Connect to the bus, printing its id on first contact."""
         from unibus.cli.log_handler import enable_wait_notice
-        from unibus.client.client import connect
 
         enable_wait_notice()
         try:
-            async with connect(
-                self.url,
-                self.load_identity(),
-                state=self.state_path,
+            async with unibus.connect(
+                profile=self.profile,
                 timeout=self.timeout,
                 on_first_contact=_report_first_contact,
-                tls=self.tls,
             ) as client:
                 yield client
         except LogRolledBackError as error:
@@ -137,11 +149,6 @@ class CliContext:
             return await operation(await client.room(room))
 
         return self.run_with_client(with_room)
-
-
-def default_identity_path() -> Path:
-    """Return the default path of the identity file."""
-    return Path(click.get_app_dir("unibus")) / "identity.nk"
 
 
 def timeout_for(url: str) -> float:

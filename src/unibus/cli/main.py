@@ -12,9 +12,10 @@ from traceback import extract_tb
 from typing import NoReturn
 
 import click
+from click.core import ParameterSource
 
 from unibus import __version__
-from unibus.cli.context import CliContext, default_identity_path
+from unibus.cli.context import CliContext
 from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import UnibusError, UnknownUserError, describe_os_error
@@ -27,6 +28,8 @@ _SECTIONS = {
     "Getting started": {
         "init": ("unibus.cli.users.init", "Create a bus and become its first admin."),
         "join": ("unibus.cli.users.join", "Join a bus with an invite."),
+        "whoami": ("unibus.cli.users.whoami", "Show who you are, and on which bus."),
+        "profile": ("unibus.cli.users.profile", "Manage saved connection settings."),
         "identity": ("unibus.cli.users.identity", "Manage your identity."),
         "demo": ("unibus.cli.demo", "Run a short demo on a temporary daemon."),
     },
@@ -68,6 +71,7 @@ class LazyGroup(click.Group):
             return None
         with exit_on_interrupt():
             command: click.Command = import_module(_COMMANDS[cmd_name][0]).command
+        _accept_global_options(command)
         return command
 
     def invoke(self, ctx: click.Context) -> object:
@@ -96,11 +100,17 @@ class LazyGroup(click.Group):
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
 @click.option(
+    "--profile",
+    envvar="UNIBUS_PROFILE",
+    show_envvar=True,
+    metavar="NAME",
+    help="Use this profile instead of the current one.",
+)
+@click.option(
     "--url",
     envvar="UNIBUS_URL",
     show_envvar=True,
-    default="http://127.0.0.1:8470",
-    show_default=True,
+    show_default="from the profile, or http://127.0.0.1:8470",
     help="The daemon's HTTP address. For a cluster, a comma-separated list.",
 )
 @click.option(
@@ -108,8 +118,7 @@ class LazyGroup(click.Group):
     envvar="UNIBUS_IDENTITY",
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    default=default_identity_path,
-    show_default="identity.nk in your configuration directory",
+    show_default="from the profile, or identity.nk in your configuration directory",
     help="Identity file.",
 )
 @click.option(
@@ -136,23 +145,44 @@ class LazyGroup(click.Group):
 )
 @click.option(
     "--json",
-    "as_json",
     is_flag=True,
     help="Print one JSON value per line. Errors are JSON too, on standard error.",
 )
 @click.version_option(__version__, prog_name=PROGRAM)
 @click.pass_context
-def group(
-    context: click.Context,
-    url: str,
-    identity: Path,
-    state: Path | None,
-    ca: Path | None,
-    client_cert: Path | None,
-    as_json: bool,
-) -> None:
-    """An end-to-end encrypted message bus for people, machines and bots."""
-    context.obj = CliContext(url, identity, as_json, ca, client_cert, state)
+def group(context: click.Context, /, **_options: object) -> None:
+    """An end-to-end encrypted message bus for people, machines and bots.
+
+    These options also work after the command.
+    """
+    context.obj = CliContext(context.params)
+
+
+def _accept_global_options(command: click.Command) -> None:
+    """Give `command` and its subcommands a hidden copy of each global option that they do not define."""
+    defined = {flag for param in command.params for flag in param.opts}
+    command.params.extend(
+        click.Option(
+            [*option.opts, f"global_{option.name}"],
+            type=option.type,
+            is_flag=option.is_flag or None,
+            hidden=True,
+            expose_value=False,
+            callback=_set_global_option,
+        )
+        for option in group.params
+        if isinstance(option, click.Option) and option.expose_value and defined.isdisjoint(option.opts)
+    )
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            _accept_global_options(subcommand)
+
+
+def _set_global_option(context: click.Context, option: click.Parameter, value: object) -> None:
+    if value is not None and value is not False:
+        root, name = context.find_root(), str(option.name).removeprefix("global_")
+        root.params[name] = value
+        root.set_parameter_source(name, ParameterSource.COMMANDLINE)
 
 
 def main() -> None:
@@ -169,7 +199,7 @@ def main() -> None:
             sys.exit(2)
         _fail(2, USAGE_ERROR_CODE, f"missing command: see {error.ctx.command_path} --help")
     except click.ClickException as error:
-        _fail(error.exit_code, USAGE_ERROR_CODE, _misplaced_option_hint(error) or format_usage_error(error))
+        _fail(error.exit_code, USAGE_ERROR_CODE, format_usage_error(error))
     except (click.Abort, KeyboardInterrupt):
         sys.exit(130)
     except UnibusError as error:
@@ -191,16 +221,6 @@ def _fail(status: int, code: str, text: str) -> NoReturn:
     else:
         print_note(f"{PROGRAM}: {sanitize(text)}")
     sys.exit(status)
-
-
-def _misplaced_option_hint(error: click.ClickException) -> str | None:
-    """Return a hint if a global option was placed after the subcommand."""
-    if not isinstance(error, click.NoSuchOption):
-        return None
-    if not any(error.option_name in param.opts for param in group.params):
-        return None
-    subcommand = error.ctx.command_path.removeprefix(PROGRAM) if error.ctx else ""
-    return f"{error.option_name} goes before the command: {PROGRAM} {error.option_name} …{subcommand}"
 
 
 def _describe_os_error(error: OSError) -> str:

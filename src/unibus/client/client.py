@@ -1,7 +1,8 @@
-"""The library's entry point: `async with connect(url, identity) as client`."""
+"""The library's entry point: `async with connect() as client`."""
 
 import asyncio
 import contextlib
+import logging
 import secrets
 import ssl
 import time
@@ -17,15 +18,17 @@ from unibus.client._context import ClientContext
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.nodes import parse_urls
-from unibus.client._http.tls import resolve_tls_context
+from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.listing import MissingRoomHandler
 from unibus.client._logs.naming import find_user, pin_user, resolvable_by_name
 from unibus.client._room_session import RoomSession
 from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.identity_file import load_identity
+from unibus.client.profiles import Profile, resolve_profile
 from unibus.client.room import Room
 from unibus.crypto.identity import Identity, read_card
-from unibus.crypto.invites import InviteToken
+from unibus.crypto.invites import MAX_INVITE_CAS, InviteToken
 from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, InviteUnknownError, UnknownUserError, WrongBusError
 from unibus.model.api.damage import Damage, ProgressHandler
@@ -45,6 +48,7 @@ from unibus.model.directory import Directory, User
 from unibus.model.names import check_handle, check_room_id
 
 DEFAULT_INVITE_TTL = 3600
+log = logging.getLogger("unibus.client")
 
 
 class Client:
@@ -58,9 +62,10 @@ class Client:
         identity: The identity that this client acts as.
     """
 
-    def __init__(self, context: ClientContext, sessions: dict[str, RoomSession]) -> None:
+    def __init__(self, context: ClientContext, sessions: dict[str, RoomSession], ca: Path | str | None = None) -> None:
         self.id = context.bus_id
         self.identity = context.identity
+        self._ca = ca
         self._context = context
         self._sessions = sessions
         self._rooms: dict[str, Room] = {}
@@ -160,7 +165,13 @@ class Client:
         await self._append(lambda: UserRename(user=user(), handle=check_handle(new)))
 
     async def invite(
-        self, role: Role = "member", *, ttl: int = DEFAULT_INVITE_TTL, handle: str | None = None, url: str | None = None
+        self,
+        role: Role = "member",
+        *,
+        ttl: int = DEFAULT_INVITE_TTL,
+        handle: str | None = None,
+        url: str | None = None,
+        include_ca: bool = True,
     ) -> InviteToken:
         """Create a single-use invite. Requires the admin role.
 
@@ -169,6 +180,7 @@ class Client:
             ttl: Seconds until the invite expires.
             handle: The new user's handle. By default they choose their own.
             url: Node URLs that the new user can reach. Defaults to those passed to `connect`.
+            include_ca: For https URLs, put the certificates from this connection's `ca` file in the token.
 
         Returns:
             The token. It is a secret: anyone who has it can join.
@@ -179,11 +191,15 @@ class Client:
             InvalidInputError: An argument is invalid.
         """
         nodes = self._context.api.nodes.configured if url is None else parse_urls(url)
+        ca = read_certificates(self._ca) if include_ca and self._ca and nodes[0].scheme == "https" else ()
+        if len(ca) > MAX_INVITE_CAS:
+            log.warning("the invite includes no CA: %s has more than %d certificates", self._ca, MAX_INVITE_CAS)
+            ca = ()
         key = SigningKey.from_seed(secrets.token_bytes(32))
         fixed_handle = None if handle is None else check_handle(handle)
         expires = int(time.time()) + ttl
         await self._append(lambda: InviteCreate(invite=key.public, role=role, expires=expires, handle=fixed_handle))
-        return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes))
+        return InviteToken(self.id, key, ",".join(str(node).rstrip("/") for node in nodes), ca)
 
     async def withdraw_invite(self, invite: InviteToken | str) -> None:
         """Withdraw an unused invite. Requires the admin role.
@@ -393,29 +409,37 @@ class Client:
 
 @contextlib.asynccontextmanager
 async def connect(
-    url: str,
-    identity: Identity,
+    url: str | None = None,
+    identity: Identity | Path | str | None = None,
     *,
+    profile: Profile | str | None = None,
     bus: str | None = None,
     state: Path | str | None = None,
     timeout: float = DEFAULT_TIMEOUT,
     on_first_contact: Callable[[str], None] | None = None,
     tls: ssl.SSLContext | None = None,
     ca: Path | str | None = None,
+    client_cert: Path | str | None = None,
     allow_plaintext_nats: bool = False,
 ) -> AsyncIterator[Client]:
     """Connect to a bus. The NATS connection is opened when the first message is sent or read.
 
+    Missing arguments come from the environment and the current profile; see `resolve_profile`. Neither is read if you
+    pass a `Profile`, or both `url` and an `Identity` object.
+
     Args:
         url: A node's URL, or several separated by commas for failover.
-        identity: The identity to act as.
+        identity: The identity to act as, or its file.
+        profile: A profile or its name.
         bus: The expected bus id. By default the first id seen is trusted and pinned in `state`.
-        state: A file for the pinned bus id, verified log heads and replay state. Without it, rollbacks and replays are
-            detected only within this connection.
+        state: A file for the pinned bus id, verified log heads and replay state. Defaults to a file next to the
+            identity file. An `Identity` object has no default: rollbacks and replays are then detected only within
+            this connection.
         timeout: Seconds per control plane call, including retries.
         on_first_contact: Called with the bus id when it is trusted on first use.
-        tls: A custom TLS context, for example with a client certificate. Cannot be combined with `ca`.
+        tls: A custom TLS context. Cannot be combined with `ca` or `client_cert`.
         ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
+        client_cert: PEM file with a client certificate and its key, for mutual TLS.
         allow_plaintext_nats: Allow NATS without TLS on an https node. Otherwise sending or reading through such a node
             raises `TlsDowngradedError`.
 
@@ -430,9 +454,17 @@ async def connect(
         VerificationError: The node's certificate or directory is invalid.
         KeyStoreError: The state file or CA file cannot be used.
     """
-    if not isinstance(identity, Identity):
-        raise InvalidInputError(f"identity must be an Identity (see load_identity), not {type(identity).__name__}")
-    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca))
+    if not isinstance(identity, Identity | Path | str | None):
+        raise InvalidInputError(f"identity must be an Identity or a path, not {type(identity).__name__}")
+    if url is None or profile is not None or not isinstance(identity, Identity):
+        path = None if isinstance(identity, Identity) else identity
+        settings = resolve_profile(profile, url=url, identity=path, state=state)
+        url, bus = settings.url, bus or settings.bus
+        if tls is None:
+            ca, client_cert = ca or settings.ca, client_cert or settings.client_cert
+        if not isinstance(identity, Identity):
+            identity, state = load_identity(settings.identity), settings.state_path
+    api = ControlApi(url, identity.signing, time.time, timeout, resolve_tls_context(tls, ca, client_cert))
     await api.open()
     try:
         trust_store = TrustStore(state)
@@ -441,9 +473,10 @@ async def connect(
             api.bus = expected_id  # lets failover skip nodes of another bus
         view = await api.get_bus()
         bus_id = verify_bus_id(view)
+        first_contact = trust_store.pin_bus(bus_id)
         if bus is not None and bus != bus_id:
             raise WrongBusError(f"this daemon serves the bus {bus_id}, not {bus}")
-        if trust_store.pin_bus(bus_id) and bus is None and on_first_contact is not None:
+        if first_contact and bus is None and on_first_contact is not None:
             on_first_contact(bus_id)
         api.bus = bus_id
         sessions: dict[str, RoomSession] = {}
@@ -452,7 +485,7 @@ async def connect(
             await context.replica.sync_directory()
             if not context.directory.is_active(identity.user):
                 raise UnknownUserError("this identity is not on the bus: give its card to an admin")
-            yield Client(context, sessions)
+            yield Client(context, sessions, ca)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")
             try:

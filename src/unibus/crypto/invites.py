@@ -3,7 +3,7 @@
 An invite is an nkey. Its token contains the secret key, the bus ID and the daemon's URL, so the server can neither
 redeem the invite nor redirect the invitee to another bus.
 
-    token = "unibus1." base64url(bus id, 32 bytes | secret, 32 bytes) "." base64url(URL)
+    token = "unibus1." base64url(bus id, 32 bytes | secret, 32 bytes) "." base64url(URL) *("." base64url(CA, DER))
 """
 
 from dataclasses import dataclass
@@ -13,6 +13,7 @@ from unibus.crypto.encoding import b64u, transcript, unb64u
 from unibus.errors import InvalidInputError
 
 PREFIX = "unibus1"
+MAX_INVITE_CAS = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,16 +24,19 @@ class InviteToken:
         bus: The ID of the bus to join.
         key: The invite's secret key.
         url: The daemon's URL.
+        ca: The certificates (DER) of the only CAs to trust for this bus. Empty means the system's CAs.
     """
 
     bus: str
     key: nkeys.SigningKey
     url: str
+    ca: tuple[bytes, ...] = ()
 
     @property
     def text(self) -> str:
         """The encoded token. Keep it secret until it has been redeemed."""
-        return f"{PREFIX}.{b64u(unb64u(self.bus, size=32) + self.key.seed)}.{b64u(self.url.encode())}"
+        parts = (unb64u(self.bus, size=32) + self.key.seed, self.url.encode(), *self.ca)
+        return ".".join((PREFIX, *map(b64u, parts)))
 
     def prove(self, user: str) -> str:
         """Sign the proof that lets a user redeem this invite.
@@ -50,7 +54,7 @@ def read_token(text: str) -> InviteToken:
     """Parse an invite token.
 
     Args:
-        text: The encoded token. Surrounding whitespace is ignored.
+        text: The encoded token. Surrounding whitespace and a leading `unibus join` are ignored.
 
     Returns:
         The decoded token.
@@ -58,16 +62,15 @@ def read_token(text: str) -> InviteToken:
     Raises:
         InvalidInputError: The token is malformed. The message never quotes it.
     """
-    parts = text.strip().split(".")
-    if len(parts) != 3 or parts[0] != PREFIX:
-        raise InvalidInputError(
-            f"this is not an invite token: expected three dot-separated parts, starting with {PREFIX}"
-        )
+    parts = text.strip().removeprefix("unibus join ").split(".")
+    if not 3 <= len(parts) <= 3 + MAX_INVITE_CAS or not all(parts[3:]) or parts[0] != PREFIX:
+        raise InvalidInputError(f"this is not an invite token: expected dot-separated parts, starting with {PREFIX}")
     try:
         secret, url = unb64u(parts[1], size=64), unb64u(parts[2]).decode()
+        ca = tuple(unb64u(part) for part in parts[3:])
     except (InvalidInputError, UnicodeDecodeError) as error:
         raise InvalidInputError("invalid invite token: it is mistyped or truncated") from error
-    return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url)
+    return InviteToken(b64u(secret[:32]), nkeys.SigningKey.from_seed(secret[32:]), url, ca)
 
 
 def verify_invite_proof(bus: str, invite: str, user: str, proof: str) -> bool:

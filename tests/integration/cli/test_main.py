@@ -45,7 +45,7 @@ def test_help_lists_commands(cli_user: CliUser) -> None:
         assert cli_user.run_ok(name, "--help").startswith(f"Usage: unibus {name}")
 
 
-@pytest.mark.parametrize("group", [[], ["blob"], ["cluster"], ["identity"], ["room"], ["user"]])
+@pytest.mark.parametrize("group", [[], ["blob"], ["cluster"], ["identity"], ["profile"], ["room"], ["user"]])
 def test_command_summaries_are_not_truncated(cli_user: CliUser, group: list[str]) -> None:
     help_lines = cli_user.run_ok(*group, "--help").partition("-h, --help")[2].splitlines()[1:]
     lines = [line for line in help_lines if line.startswith("  ")]
@@ -116,13 +116,6 @@ def test_usage_error_is_one_line_with_status_2(cli_user: CliUser, arguments: lis
     assert output[0].islower()
     assert output.endswith(" --help")
     assert "?:" not in output
-
-
-@pytest.mark.parametrize("option", ["--json", "--url", "--identity", "--state", "--ca", "--client-cert"])
-def test_misplaced_global_option(cli_user: CliUser, option: str) -> None:
-    payload = json.loads(cli_user.run("room", "list", option).err) if option == "--json" else None
-    output = payload["message"] if payload else cli_user.run_error("room", "list", option, status=2)
-    assert output == f"{option} goes before the command: unibus {option} … room list"
 
 
 @pytest.mark.parametrize(

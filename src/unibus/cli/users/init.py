@@ -5,8 +5,10 @@ from pathlib import Path
 
 import click
 
-from unibus.cli.context import CliContext, pass_cli, run
-from unibus.cli.output import examples, with_global_options
+import unibus
+from unibus.cli.context import CliContext, pass_cli, run, timeout_for
+from unibus.cli.output import examples
+from unibus.cli.users.profile import print_enrollment
 from unibus.errors import KeyStoreError, describe_os_error
 
 
@@ -45,21 +47,11 @@ def read_bootstrap_token(path: Path) -> str:
 def command(cli: CliContext, handle: str, token_file: Path) -> None:
     """Create a bus and become its first admin, with the user name HANDLE.
 
-    Creates an identity if you have none.
+    Creates an identity if you have none, and saves a profile. Add --profile NAME for a second bus.
     """
-    from unibus.client.identities.bootstrap import create_bus
-    from unibus.client.identities.identity_file import new_identity
-    from unibus.model.names import check_handle
-
-    check_handle(handle)
+    unibus.check_handle(handle)
     token = read_bootstrap_token(token_file)
-    identity = cli.load_identity() if cli.identity_path.exists() else new_identity(cli.identity_path)
-    request = create_bus(cli.url, identity, token, handle, state=cli.state_path, timeout=cli.timeout, tls=cli.tls)
-    bus_id = run(request)
-    cli.print_result(
-        {"bus": bus_id, "user": identity.user, "handle": handle, "identity": str(cli.identity_path)},
-        f"you are {handle}, the first admin of bus {bus_id}",
-        f"  identity  {cli.identity_path}",
-        with_global_options("  next      unibus user add HANDLE CARD"),
-        with_global_options("            unibus room create NAME"),
-    )
+    timeout = timeout_for(cli.overrides["url"] or "")
+    result = run(unibus.init_profile(token, handle, name=cli.profile_name, timeout=timeout, **cli.overrides))
+    headline = f"you are {handle}, the first admin of bus {result.profile.bus}"
+    print_enrollment(cli, result, headline, "user invite", "room create NAME")

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from unibus.model.bodies import Role
 
 _UNITS = {"m": 60, "h": 3600, "d": 86400}
+_MAX_QR_BYTES = 2331  # version 40 with error correction level M
 
 
 def parse_duration(text: str) -> int:
@@ -50,22 +51,30 @@ role_option = click.option(
 @click.option("--handle", help="Require the new user to take this handle.")
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
 @click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
+@click.option("--no-ca", is_flag=True, help="Leave out your CA, because the --at address has a public certificate.")
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
 @pass_cli
-def invite(cli: CliContext, role: "Role", handle: str | None, expires: str, url: str | None, qr: bool) -> None:
+def invite(
+    cli: CliContext, role: "Role", handle: str | None, expires: str, url: str | None, no_ca: bool, qr: bool
+) -> None:
     """Create a single-use invite.
 
-    Anyone who has the token can join the bus, so treat it like a password.
+    Anyone who has the token can join the bus, so treat it like a password. If you use a private CA, the token
+    includes its certificate.
     """
     from unibus.client._http.nodes import is_local, parse_urls
 
     seconds = parse_duration(expires)
-    token = cli.run_with_client(lambda client: client.invite(role, ttl=seconds, handle=handle, url=url))
+    token = cli.run_with_client(
+        lambda client: client.invite(role, ttl=seconds, handle=handle, url=url, include_ca=not no_ca)
+    )
     if cli.json:
         print_json({"token": token.text, "invite": token.key.public, "role": role, "seconds": seconds})
         return
     print_line(f"unibus join {token.text}")
-    if qr:
+    if qr and len(token.text) > _MAX_QR_BYTES:
+        print_note("the token is too long for a QR code: send it as text")
+    elif qr:
         import segno
 
         code = segno.make(token.text, error="m")

@@ -1,5 +1,6 @@
 """Client TLS contexts. Certificate verification can never be disabled."""
 
+import re
 import ssl
 from pathlib import Path
 
@@ -13,11 +14,11 @@ from unibus.errors import (
 )
 
 
-def create_tls_context(ca: Path | str | None = None, certificate: Path | None = None) -> ssl.SSLContext:
+def create_tls_context(ca: Path | str | bytes | None = None, certificate: Path | str | None = None) -> ssl.SSLContext:
     """Create a context for TLS 1.2 or newer.
 
     Args:
-        ca: PEM file with the only CAs to trust. Defaults to the system's CAs.
+        ca: PEM file with the only CAs to trust, or their DER data from an invite. Defaults to the system's CAs.
         certificate: PEM file with a client certificate and its key.
 
     Raises:
@@ -26,6 +27,8 @@ def create_tls_context(ca: Path | str | None = None, certificate: Path | None = 
     try:
         context = create_client_context(ca)
     except OSError as error:
+        if isinstance(ca, bytes):
+            raise InvalidInputError("invalid invite token: its CA certificate is mistyped or truncated") from error
         raise KeyStoreError(f"cannot load the CA certificates in {ca}: {_reason(error)}") from error
     if certificate is not None:
         try:
@@ -35,12 +38,24 @@ def create_tls_context(ca: Path | str | None = None, certificate: Path | None = 
     return context
 
 
-def resolve_tls_context(tls: ssl.SSLContext | None, ca: Path | str | None) -> ssl.SSLContext | None:
-    """Validate the `tls` and `ca` arguments of `unibus.connect` and return the context to use."""
+def read_certificates(path: Path | str) -> tuple[bytes, ...]:
+    """Return the certificates in a PEM file as DER, ignoring anything else in it, such as a private key."""
+    try:
+        text = Path(path).read_text("ascii", errors="replace")
+    except OSError as error:
+        raise KeyStoreError(f"cannot load the CA certificates in {path}: {_reason(error)}") from error
+    blocks = re.findall(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", text)
+    return tuple(map(ssl.PEM_cert_to_DER_cert, blocks))
+
+
+def resolve_tls_context(
+    tls: ssl.SSLContext | None, ca: Path | str | None, client_cert: Path | str | None = None
+) -> ssl.SSLContext | None:
+    """Validate the TLS arguments of `unibus.connect` and return the context to use."""
     if tls is None:
-        return None if ca is None else create_tls_context(ca)
-    if ca is not None:
-        raise InvalidInputError("pass either tls or ca, not both")
+        return None if ca is None and client_cert is None else create_tls_context(ca, client_cert)
+    if ca is not None or client_cert is not None:
+        raise InvalidInputError(f"pass either tls or {'client_cert' if ca is None else 'ca'}, not both")
     if tls.verify_mode != ssl.CERT_REQUIRED or not tls.check_hostname:
         raise InvalidInputError(
             "the TLS context must verify certificates and host names; use ssl.create_default_context()"

@@ -1,1 +1,1 @@
-"""Identity files, and creating or joining a bus. Seeds never leave this machine unencrypted."""
+"""Identity files, and creating a bus. Seeds never leave this machine unencrypted."""

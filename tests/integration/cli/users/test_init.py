@@ -31,8 +31,9 @@ def test_suggested_init_command_works(fresh_daemon: CliDaemon, tmp_path: Path) -
     assert output[0].startswith("you are ada, the first admin of bus ")
     assert output[1:] == [
         f"  identity  {ada.identity}",
-        f"  next      unibus --url {fresh_daemon.url} user add HANDLE CARD",
-        f"            unibus --url {fresh_daemon.url} room create NAME",
+        "  profile   default",
+        "  next      unibus user invite",
+        "            unibus room create NAME",
     ]
     assert ada.run_ok(*output[-1].replace("NAME", "ops").split()[1:]).startswith("created room ops")
     assert not (fresh_daemon.data_dir / "bootstrap-token").exists()

@@ -13,7 +13,7 @@ from tests.support.builders import SIGNED_AT, identity, user
 from unibus import connect
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.naming import find_user
-from unibus.client.identities.join import join_bus
+from unibus.client.join import join_bus
 from unibus.client.room import Room
 from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.invites import InviteToken

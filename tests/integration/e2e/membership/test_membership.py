@@ -13,7 +13,7 @@ from tests.support.builders import identity, user
 from tests.support.clients import TIMEOUT, BusEndpoint, tail
 from tests.support.internals import context_of
 from tests.support.node_options import StartDaemon
-from unibus.client.identities.join import join_bus
+from unibus.client.join import join_bus
 from unibus.crypto.encoding import b64u
 from unibus.crypto.invites import InviteToken, read_token
 from unibus.errors import (

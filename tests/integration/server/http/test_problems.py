@@ -27,7 +27,7 @@ from unibus.server.http.body import parse_model, read_body, send_block
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.problems import FAILURE_LOG_LIMIT
 
-SECRET = "SUAM-this-must-not-get-out"  # noqa: S105 - a marker for detecting leaks
+SECRET = "SUAM-this-must-not-get-out"
 HOST = [("Host", "h")]
 LIMITS = HttpLimits()
 

@@ -17,7 +17,7 @@ from unibus.server.services.queries import QueryService
 from unibus.server.services.state_cache import StateCache
 from unibus.server.store.sqlite.engine import SqliteStore
 
-TOKEN = "bootstrap-token"  # noqa: S105 - test value
+TOKEN = "bootstrap-token"
 
 
 @dataclass

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
-from unibus.client._http.tls import resolve_tls_context
+from unibus.client._http.tls import create_tls_context, resolve_tls_context
 from unibus.client._logs.changes import RecordSigner
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._state.trust_store import TrustStore
@@ -42,7 +42,7 @@ async def join_bus(
         state: The state file in which to pin the bus id.
         timeout: Seconds per request, including retries.
         tls: A custom TLS context; see `connect`.
-        ca: PEM file with the only CAs to trust.
+        ca: PEM file with the only CAs to trust. Defaults to those in the invite, if it has any.
 
     Returns:
         The user's handle.
@@ -58,6 +58,8 @@ async def join_bus(
         VerificationError: The directory is invalid, or the server imposed a handle that the invite does not specify.
     """
     tls_context = resolve_tls_context(tls, ca)
+    if tls_context is None and token.ca:
+        tls_context = create_tls_context(b"".join(token.ca))
     trust_store = TrustStore(state)
     trust_store.pin_bus(token.bus)
     address = url or token.url
@@ -92,8 +94,8 @@ async def join_bus(
         raise VerificationError(
             f"you have joined as {final_handle}, but the server falsely claimed that the invite requires this handle"
         )
-    if used_error is not None and invite.used_by != identity.user:
-        raise used_error
+    if invite.used_by != identity.user:
+        raise used_error or VerificationError("the server acknowledged the join, but did not record it")
     return final_handle
 
 

@@ -1,0 +1,93 @@
+"""`unibus profile`: manage saved connection settings."""
+
+from dataclasses import replace
+
+import click
+
+import unibus
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import examples
+from unibus.files import shell_quote
+
+
+@click.group("profile")
+def command() -> None:
+    """Manage saved connection settings.
+
+    `init` and `join` save a profile. Flags override the environment, which overrides the profile.
+    """
+
+
+@command.command("list")
+@pass_cli
+def list_profiles(cli: CliContext) -> None:
+    """List profiles and mark the current one."""
+    profiles, current = unibus.list_profiles(), unibus.current_profile_name()
+    cli.print_table(
+        ({**profile.to_dict(), "current": profile.name == current} for profile in profiles),
+        ["", "name", "url", "identity"],
+        (["*" if entry.name == current else "", entry.name, entry.url, str(entry.identity)] for entry in profiles),
+    )
+
+
+@command.command("use")
+@click.argument("name")
+@pass_cli
+def use(cli: CliContext, name: str) -> None:
+    """Make a profile the current one."""
+    unibus.use_profile(name)
+    cli.print_result({"current": name}, f"now using profile {name}")
+
+
+@command.command("remove")
+@click.argument("name")
+@pass_cli
+def remove(cli: CliContext, name: str) -> None:
+    """Delete a profile, but keep its identity."""
+    unibus.remove_profile(name)
+    cli.print_result({"removed": name}, f"removed profile {name}; its identity file was kept")
+
+
+@command.command(
+    "save",
+    epilog=examples("unibus profile save bob --identity bob.nk", "unibus profile save default --url https://new:8470"),
+)
+@click.argument("name")
+@pass_cli
+def save(cli: CliContext, name: str) -> None:
+    """Test the current settings and save them.
+
+    Use this after an admin has added your card, or when the bus has a new address.
+    """
+
+    async def get_bus_id(client: "unibus.Client") -> str:
+        return client.id
+
+    for saved in unibus.list_profiles():
+        if saved.name == name and saved.identity.resolve() != cli.identity_path.resolve():
+            raise unibus.errors.InvalidInputError(
+                f"profile {name} uses another identity: add --profile {name} to update it, or choose another name"
+            )
+    profile = replace(cli.profile, name=name, bus=cli.run_with_client(get_bus_id))
+    unibus.save_profile(profile)
+    cli.print_result(profile.to_dict(), f"saved profile {name}")
+
+
+def print_enrollment(cli: CliContext, enrollment: "unibus.Enrollment", headline: str, *suggestions: str) -> None:
+    """Print the result of `init` or `join`, and the next commands with only the options that they still need."""
+    profile = enrollment.profile
+    name = profile.name if enrollment.saved else None
+    fields = profile.to_dict()
+    implied = unibus.resolve_profile(name).to_dict() if name else {}
+    options = {key: value for key, value in fields.items() if key not in {"name", "bus"} and value != implied.get(key)}
+    if name != unibus.current_profile_name():
+        options["profile"] = name
+    prefix = "".join(f"--{key.replace('_', '-')} {shell_quote(value)} " for key, value in options.items() if value)
+    cli.print_result(
+        {"user": enrollment.user, "handle": enrollment.handle, "profile": name}
+        | {key: fields[key] for key in ("bus", "url", "identity")},
+        headline,
+        f"  identity  {profile.identity}",
+        f"  profile   {name or 'not saved'}",
+        *(f"  {'' if index else 'next':8}  unibus {prefix}{text}" for index, text in enumerate(suggestions)),
+    )

@@ -1,0 +1,21 @@
+"""`unibus whoami`: show the user and bus that the current settings lead to."""
+
+import click
+
+import unibus
+from unibus.cli.context import CliContext, pass_cli
+from unibus.cli.output import sanitize
+
+
+@click.command("whoami")
+@pass_cli
+def command(cli: CliContext) -> None:
+    """Show who you are, and on which bus."""
+
+    async def describe(client: "unibus.Client") -> dict[str, str | None]:
+        user = client.find_user(client.user)
+        return {"handle": user.handle, "role": user.role, "user": user.user, "bus": client.id}
+
+    name = cli.profile_name or unibus.current_profile_name()
+    info = cli.run_with_client(describe) | {"url": cli.url, "identity": str(cli.identity_path), "profile": name}
+    cli.print_result(info, *(f"{key:8}  {sanitize(value or 'none')}" for key, value in info.items()))

@@ -1,0 +1,282 @@
+"""Profiles: saved connection settings, one JSON file each in the user's configuration directory.
+
+Arguments override `UNIBUS_*` variables, which override the profile. No other client module reads those variables.
+"""
+
+import json
+import os
+from dataclasses import asdict, dataclass, replace
+from itertools import chain, count
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import platformdirs
+
+from unibus import files
+from unibus.errors import InvalidInputError, KeyStoreError, NotFoundError, describe_os_error
+from unibus.model.names import HANDLE
+
+if TYPE_CHECKING:
+    import ssl
+
+DEFAULT_NAME = "default"
+DEFAULT_URL = "http://127.0.0.1:8470"
+_PATH_FIELDS = ("identity", "ca", "client_cert", "state")
+
+
+@dataclass(frozen=True, slots=True)
+class Profile:
+    """The settings for connecting to one bus as one identity. A profile contains no secrets.
+
+    Attributes:
+        name: The profile's name, with the same syntax as a handle.
+        url: A node's URL, or several separated by commas.
+        identity: The identity file.
+        bus: The expected bus id.
+        ca: PEM file with the only CAs to trust, or None for the system's.
+        client_cert: PEM file with a client certificate and its key.
+        state: The state file, if it is not next to the identity file.
+    """
+
+    name: str
+    url: str
+    identity: Path
+    bus: str | None = None
+    ca: Path | None = None
+    client_cert: Path | None = None
+    state: Path | None = None
+
+    def __post_init__(self) -> None:
+        for field in _PATH_FIELDS:
+            if isinstance(value := getattr(self, field), str):
+                object.__setattr__(self, field, Path(value))
+
+    @property
+    def state_path(self) -> Path:
+        """The file that stores the client's verified state."""
+        from unibus.client.identities.identity_file import state_path
+
+        return self.state or state_path(self.identity)
+
+    def pinned_bus(self) -> str | None:
+        """Return the bus id in the state file, or None before the first connection."""
+        from unibus.client._state.trust_store import TrustStore
+
+        return TrustStore(self.state_path).bus
+
+    def tls_context(self) -> "ssl.SSLContext | None":
+        """Return a TLS context for `ca` and `client_cert`, or None if neither is set."""
+        from unibus.client._http.tls import resolve_tls_context
+
+        return resolve_tls_context(None, self.ca, self.client_cert)
+
+    def to_dict(self) -> dict[str, str | None]:
+        """Return the fields as JSON values, with absolute paths."""
+        return {key: str(value.absolute()) if isinstance(value, Path) else value for key, value in asdict(self).items()}
+
+
+def current_profile_name() -> str | None:
+    """Return the name in `UNIBUS_PROFILE`, or else the one selected with `use_profile`, if any."""
+    return os.environ.get("UNIBUS_PROFILE") or _selected_name()
+
+
+def load_profile(name: str | None = None) -> Profile:
+    """Load a profile as it was saved. `resolve_profile` also applies the environment.
+
+    Args:
+        name: The profile's name. Defaults to the current profile.
+
+    Returns:
+        The profile.
+
+    Raises:
+        NotFoundError: There is no such profile.
+        KeyStoreError: Its file is unreadable or invalid.
+    """
+    name = name or current_profile_name()
+    if name is None:
+        raise NotFoundError("no profile is selected: run unibus join, unibus init or unibus profile use")
+    path = _profile_path(name)
+    content = _read(path)
+    if content is None:
+        raise _not_found(name)
+    try:
+        fields = json.loads(content)
+        if fields["url"] and fields["identity"] and all(isinstance(value, str | None) for value in fields.values()):
+            return Profile(**fields | {"name": name})
+    except (ValueError, TypeError, KeyError):
+        pass
+    raise KeyStoreError(f"{path} is not a valid profile: correct it, or run unibus profile remove {name}")
+
+
+def list_profiles() -> list[Profile]:
+    """Return all saved profiles, sorted by name. Raises `KeyStoreError` if one is invalid."""
+    names = sorted(path.stem for path in (_config_dir() / "profiles").glob("*.json"))
+    return [load_profile(name) for name in names if HANDLE.fullmatch(name)]
+
+
+def save_profile(profile: Profile) -> None:
+    """Save a profile, replacing any with the same name. It becomes current if no other is.
+
+    Args:
+        profile: The profile. Relative paths are made absolute.
+
+    Raises:
+        InvalidInputError: Its name is invalid.
+        KeyStoreError: The file cannot be written.
+    """
+    _write(_profile_path(profile.name), json.dumps(profile.to_dict(), indent=2) + "\n")
+    if _selected_name() is None:
+        use_profile(profile.name)
+
+
+def use_profile(name: str) -> None:
+    """Make a profile the current one.
+
+    Args:
+        name: The profile's name.
+
+    Raises:
+        NotFoundError: There is no such profile.
+    """
+    _write(_selection_path(), load_profile(name).name + "\n")
+
+
+def remove_profile(name: str) -> None:
+    """Delete a profile. The identity, state and CA files that it refers to are kept.
+
+    Args:
+        name: The profile's name.
+
+    Raises:
+        NotFoundError: There is no such profile.
+    """
+    if _selected_name() == name:
+        _selection_path().unlink()
+    try:
+        _profile_path(name).unlink()
+    except FileNotFoundError:
+        raise _not_found(name) from None
+
+
+def resolve_profile(source: Profile | str | None = None, **overrides: Path | str | None) -> Profile:
+    """Return the effective settings: from the arguments, the environment, the profile or the defaults, in that order.
+
+    Another identity does not inherit the profile's state file. Another URL together with another identity or state
+    file may mean another bus, so in that case the current profile's bus id and TLS files apply only if it is named.
+
+    Args:
+        source: A profile's name. Defaults to the current profile, if any. For a `Profile`, the environment is ignored.
+        **overrides: Values for `url`, `identity`, `ca`, `client_cert` and `state`. None is ignored.
+
+    Returns:
+        The settings, which can be passed to `connect`.
+
+    Raises:
+        NotFoundError: There is no such profile.
+        KeyStoreError: Its file is unreadable or invalid.
+    """
+    source = source or os.environ.get("UNIBUS_PROFILE")
+    if isinstance(source, Profile):
+        base, settings = source, _without_none(overrides)
+    else:
+        base = load_profile(source) if source or _selected_name() else _blank_profile(DEFAULT_NAME)
+        settings = _with_environment(overrides)
+    profile = replace(base, **settings)
+    if profile.identity.resolve() != base.identity.resolve():
+        profile = replace(profile, state=settings.get("state"))
+    if not source and profile.url != base.url and not _same_files(profile, base):
+        return replace(profile, bus=None, ca=settings.get("ca"), client_cert=settings.get("client_cert"))
+    return profile
+
+
+def draft_profile(name: str | None, **overrides: Path | str | None) -> Profile:
+    """Return the unsaved profile for creating or joining a bus. It never replaces another identity's profile."""
+    name = name or os.environ.get("UNIBUS_PROFILE")
+    saved = {profile.name: profile for profile in list_profiles()}
+    settings = _with_environment(overrides)
+    if name:
+        draft = replace(saved.get(name) or _blank_profile(name), **settings)
+        if name in saved and not _same_files(draft, saved[name]):
+            raise InvalidInputError(f"profile {name} uses another identity or state file: choose another name")
+        return draft
+    draft = replace(_blank_profile(DEFAULT_NAME), **settings)
+    stem = draft.identity.stem[:24]
+    prefix = stem if HANDLE.fullmatch(stem) and stem != "identity" else DEFAULT_NAME
+    names = chain([prefix], (f"{prefix}-{number}" for number in count(2)))
+    return replace(draft, name=next(name for name in names if name not in saved or _same_files(draft, saved[name])))
+
+
+def save_ca(profile: Profile, pem: str) -> Path:
+    """Store the CA certificates from an invite next to the profile, and return the file's path."""
+    path = _profile_path(profile.name).with_suffix(".pem")
+    _write(path, pem)
+    return path
+
+
+def default_identity_path() -> Path:
+    """Return the identity file that is used if nothing names another."""
+    return _config_dir() / "identity.nk"
+
+
+def _blank_profile(name: str) -> Profile:
+    identity = default_identity_path() if name == DEFAULT_NAME else _profile_path(name).with_suffix(".nk")
+    return Profile(name, DEFAULT_URL, identity)
+
+
+def _with_environment(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
+    variables = {key: value for key in ("url", *_PATH_FIELDS) if (value := os.environ.get(f"UNIBUS_{key.upper()}"))}
+    return variables | _without_none(overrides)
+
+
+def _without_none(overrides: dict[str, Path | str | None]) -> dict[str, Any]:
+    return {key: value for key, value in overrides.items() if value is not None}
+
+
+def _same_files(a: Profile, b: Profile) -> bool:
+    return (a.identity.resolve(), a.state_path.resolve()) == (b.identity.resolve(), b.state_path.resolve())
+
+
+def _config_dir() -> Path:
+    return platformdirs.user_config_path("unibus", appauthor=False, roaming=True)
+
+
+def _profile_path(name: str) -> Path:
+    if not HANDLE.fullmatch(name):
+        raise InvalidInputError(
+            f"invalid profile name {name!r}: use 1 to 32 characters of a-z 0-9 . _ - and start with a letter or digit"
+        )
+    return _config_dir() / "profiles" / f"{name}.json"
+
+
+def _selection_path() -> Path:
+    return _config_dir() / "current-profile"
+
+
+def _selected_name() -> str | None:
+    path = _selection_path()
+    if not os.access(path, os.F_OK):  # a service may have no access to any home directory
+        return None
+    return (_read(path) or "").strip() or None
+
+
+def _not_found(name: str) -> NotFoundError:
+    return NotFoundError(f"there is no profile named {name}: see unibus profile list")
+
+
+def _read(path: Path) -> str | None:
+    try:
+        return path.read_text("utf-8", errors="replace")
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise KeyStoreError(f"cannot read {path}: {describe_os_error(error)}") from error
+
+
+def _write(path: Path, text: str) -> None:
+    try:
+        for directory in (_config_dir(), path.parent):
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files.replace(path, text.encode())
+    except OSError as error:
+        raise KeyStoreError(f"cannot write {path}: {describe_os_error(error)}") from error

@@ -1,0 +1,110 @@
+"""Profiles, global options and invites with a CA, on a daemon that uses a private CA."""
+
+import asyncio
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
+
+import unibus
+from tests.support.cli import CliDaemon, CliUser
+from tests.support.pki import LocalCA
+from unibus.errors import WrongBusError
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> LocalCA:
+    return LocalCA(tmp_path_factory.mktemp("pki"))
+
+
+@pytest.fixture(scope="module")
+def admin(authority: LocalCA, tmp_path_factory: pytest.TempPathFactory) -> Iterator[CliUser]:
+    """An admin without any UNIBUS_ variables, whose CA file also contains a private key."""
+    chain, key = authority.server()
+    admin = CliUser(tmp_path_factory.mktemp("admin"))
+    admin.write("ca.pem", authority.ca.read_bytes() + key.read_bytes())
+    daemon = CliDaemon(admin.home, f"--tls-cert={chain}", f"--tls-key={key}")
+    try:
+        admin.run_ok("init", "root", "--url", daemon.url.replace("http:", "https:"), "--ca", "ca.pem")
+        yield admin
+    finally:
+        daemon.stop()
+
+
+def invite(admin: CliUser, handle: str, *options: str) -> unibus.InviteToken:
+    return unibus.read_token(admin.run_json("user", "invite", "--handle", handle, *options)[0]["token"])
+
+
+def whoami(user: CliUser, *options: str) -> str:
+    return str(json.loads(user.run_ok("whoami", "--json", *options))["handle"])
+
+
+def test_one_pasted_command_is_enough(admin: CliUser, authority: LocalCA, tmp_path: Path) -> None:
+    token, user = invite(admin, "cyd"), CliUser(tmp_path)
+    assert token.ca == (authority.certificate.public_bytes(Encoding.DER),)
+    assert user.run_ok("join", token.text).endswith("  next      unibus room list\n")
+    user.run_ok("room", "create", "notes")
+    user.run_ok("send", "notes", "over TLS")
+    assert user.run_ok("whoami").startswith("handle    cyd\nrole      member\n")
+
+
+def test_invite_without_the_right_ca_saves_nothing(admin: CliUser, tmp_path: Path) -> None:
+    token, user = invite(admin, "dan", "--no-ca"), CliUser(tmp_path)
+    other = LocalCA(tmp_path / "pki", "other").certificate.public_bytes(Encoding.DER)
+    assert "is not trusted" in user.run_error("join", token.text)
+    assert "is not trusted" in user.run_error("join", replace(token, ca=(other,)).text)
+    assert "truncated" in user.run_error("join", replace(token, ca=(other[:-9],)).text)
+    assert not (user.identity.parent / "profiles").exists()
+
+
+def test_second_bus_needs_its_own_profile(admin: CliUser, ada: CliUser, tmp_path: Path) -> None:
+    user, second = CliUser(tmp_path), invite(ada, "eve-at-work").text
+    user.run_ok("join", invite(admin, "eve").text)
+    assert "add --profile NAME" in user.run_error("join", second)
+    assert user.run_ok("join", second, "--profile", "work").endswith("unibus --profile work room list\n")
+    assert whoami(user) == "eve"
+    user.run_ok("profile", "use", "work")
+    assert (whoami(user), whoami(user, "--profile", "default")) == ("eve-at-work", "eve")
+    default, work = user.run_json("profile", "list")
+    assert (default["current"], work["current"], work["ca"]) == (False, True, None)
+    user.run_ok("profile", "remove", "work")
+    assert Path(work["identity"]).exists()
+    assert user.run_error("profile", "use", "work").startswith("there is no profile named work")
+
+
+def test_another_identity_uses_the_profiles_bus(admin: CliUser) -> None:
+    admin.run_ok("user", "add", "bob", unibus.new_identity(admin.home / "bob.nk").card())
+    assert whoami(admin, "--identity", "bob.nk") == "bob"
+    assert (admin.home / "bob.nk.state").exists()
+    assert "uses another identity" in admin.run_error("profile", "save", "default", "--identity", "bob.nk")
+    admin.run_ok("profile", "--identity", "bob.nk", "save", "bob")
+    assert (whoami(admin, "--profile", "bob"), whoami(admin)) == ("bob", "root")
+
+
+def test_join_succeeds_if_the_profile_cannot_be_saved(admin: CliUser, tmp_path: Path) -> None:
+    user = CliUser(tmp_path)
+    user.write(".config", "not a directory")
+    result = user.run("join", invite(admin, "fay").text, "--identity", "fay.nk")
+    assert result.status == 0
+    assert result.err.startswith("the profile was not saved: cannot write ")
+    assert f"--identity {tmp_path}/fay.nk room list" in result.out
+
+
+def test_connect_without_arguments(admin: CliUser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    profile = asyncio.run(unibus.join_profile(f"unibus join {invite(admin, 'gus').text}\n")).profile
+
+    async def connect() -> str:
+        profile.state_path.unlink()
+        async with unibus.connect() as client:
+            return client.find_user(client.user).handle
+
+    assert asyncio.run(connect()) == "gus"
+    assert profile.pinned_bus() == profile.bus
+    unibus.save_profile(replace(profile, bus="A" * 43))
+    with pytest.raises(WrongBusError):
+        asyncio.run(connect())
+    assert profile.pinned_bus() is None

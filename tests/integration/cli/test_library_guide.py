@@ -19,7 +19,7 @@ from tests.support.cli import COMMAND_TIMEOUT, CliDaemon, CliUser
 from tests.support.paths import ROOT
 from tests.support.user_manager import wait_until
 
-GUIDE = (ROOT / "docs" / "how-redirect" / "python.md").read_text()
+GUIDE = (ROOT / "docs" / "how-to" / "python.md").read_text()
 REFERENCE = (ROOT / "docs" / "reference" / "library.md").read_text()
 EXAMPLES = re.findall(r'^```python\n("""(\w+\.py): .*?)^```$', GUIDE, re.MULTILINE | re.DOTALL)
 PROGRAMS = {name: text for text, name in EXAMPLES}

@@ -176,7 +176,7 @@ class HardenedClient(Nats):
     async def _close(self, status: int, do_cbs: bool = True) -> None:
         try:
             await super()._close(status, do_cbs)
-        except OSError:
+        except (OSError, RuntimeError):  # uvloop raises RuntimeError on writing to a closed transport
             # Flushing failed. Drop the pending data and retry, or nats-py never runs the close callbacks.
             self._pending, self._pending_data_size = [], 0
             self._status = Nats.DISCONNECTED

@@ -14,6 +14,7 @@ from itertools import repeat
 from pathlib import Path
 
 import pytest
+import uvloop
 from nats.aio.client import Client as Nats
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
@@ -227,7 +228,13 @@ async def test_cancelled_flush_keeps_connection(tmp_path: Path) -> None:
             await client.close()
 
 
-async def test_disconnect_during_publish_calls_closed_callback(tmp_path: Path) -> None:
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_disconnect_during_publish_calls_closed_callback(tmp_path: Path, loop: str) -> None:
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop == "uvloop" else asyncio.new_event_loop) as runner:
+        runner.run(disconnect_during_publish(tmp_path))
+
+
+async def disconnect_during_publish(tmp_path: Path) -> None:
     async with asyncio.timeout(20), nats_server(tmp_path / "nats", "") as server, Proxy(server.port) as proxy:
         client, closed_event = HardenedClient(), asyncio.Event()
 

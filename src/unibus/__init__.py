@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
+    from unibus.client._events import Event
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
@@ -34,15 +35,18 @@ if TYPE_CHECKING:
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
     from unibus.model.directory.state import User
+    from unibus.model.headers import Attachment
     from unibus.model.names import check_handle
 
 __version__ = "0.1.0"
 __all__ = [
     "START",
+    "Attachment",
     "Blob",
     "Client",
     "Enrollment",
     "EphemeralMessage",
+    "Event",
     "Identity",
     "InviteToken",
     "Message",
@@ -77,9 +81,11 @@ __all__ = [
 
 _EXPORT_MODULES = {
     "START": "unibus.client.messages",
+    "Attachment": "unibus.model.headers",
     "Blob": "unibus.client._blobs.manifests",
     "Client": "unibus.client.client",
     "Enrollment": "unibus.client.enrollment",
+    "Event": "unibus.client._events",
     "Identity": "unibus.crypto.identity",
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",

@@ -422,6 +422,12 @@ class KeyStoreError(UnibusError):
     code, status, title = "key-store", 500, "Key Store Error"
 
 
+class CursorInUseError(UnibusError):
+    """Another reader is using this durable cursor."""
+
+    code, status, title = "cursor-in-use", 409, "Cursor In Use"
+
+
 class UnreachableError(UnibusError):
     """The daemon cannot be reached or did not respond."""
 

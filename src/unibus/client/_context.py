@@ -1,6 +1,7 @@
 """The components that all rooms of one client share: identity, verified logs, keys and connections."""
 
 import ssl
+from collections import deque
 from collections.abc import Mapping
 
 from yarl import URL
@@ -43,6 +44,8 @@ class ClientContext:
         api.nodes.on_demote = self._on_node_demoted
         self.identity = identity
         self.api = api
+        self.finished_deliveries: deque[str] = deque(maxlen=1000)
+        """Tokens for new deliveries to replace. Otherwise each would count against the user's limit for a minute."""
         self.replica = LogReplica(api, trust_store, bus_id, identity.user)
         self.keyring = Keyring(api, identity, self.replica)
         self.flusher = StateFlusher(trust_store)

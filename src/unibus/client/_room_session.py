@@ -1,12 +1,15 @@
 """The running parts of one open room: its outbox, readers and signal subscriptions."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from unibus.client._context import ClientContext
 from unibus.client._http.session import CLOSED_MESSAGE
 from unibus.client._reading.reader import RoomReader
 from unibus.client._sending.outbox import Outbox
 from unibus.client._sending.sealer import FrameSealer
 from unibus.client._signals.signals import RoomSignals
-from unibus.errors import BrokerUnavailableError, UnibusError
+from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError, UnknownUserError
 
 
 class RoomSession:
@@ -23,6 +26,18 @@ class RoomSession:
     def in_use(self) -> bool:
         """Whether anything is being sent or read."""
         return bool(self.readers) or self.outbox.busy or self.signals.in_use
+
+    @contextmanager
+    def reading(self, reader: RoomReader) -> Iterator[RoomReader]:
+        """Register `reader`, and fail the whole session if it finds that access was lost."""
+        self.readers.add(reader)
+        try:
+            yield reader
+        except (NotFoundError, UnknownUserError) as error:
+            self.fail(error)
+            raise
+        finally:
+            self.readers.discard(reader)
 
     def mark_stale(self) -> None:
         """Require a log sync before the next send."""

@@ -6,7 +6,7 @@ import logging
 import secrets
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
 from yarl import URL
@@ -15,6 +15,7 @@ from unibus.client._admin.backup import fetch_backup, verify_node
 from unibus.client._blobs.blobs import ignore_progress
 from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
+from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import verify_bus_id
 from unibus.client._http.nodes import parse_urls
@@ -284,6 +285,17 @@ class Client:
             NotFoundError: This identity is in no such room, or the name is ambiguous or has passed to another room.
         """
         return self._open_room((await self._context.resolver.resolve(name)).id)
+
+    def events(self) -> AsyncGenerator[Event, None]:
+        """Follow changes to this identity's rooms and their members, including being added to a new room.
+
+        The server pushes the changes, and those made during an outage are reported after it. To miss no room, call
+        `rooms` first: every room that this client has not seen by then is reported as "added".
+
+        Returns:
+            An endless async iterator of verified events, in order for each room.
+        """
+        return EventStream(self._context).events()
 
     async def resolvable_by_name(self, rooms: Sequence[Room]) -> set[str]:
         """Determine which rooms can be opened by name.

@@ -1,10 +1,11 @@
 """The public `Room` class: messages, signals, members and files."""
 
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, aclosing, nullcontext, suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Unpack
 
 from pydantic import ValidationError
 
@@ -13,19 +14,32 @@ from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
 from unibus.client._logs.naming import find_user, pin_user
-from unibus.client._reading.reader import RoomReader
+from unibus.client._reading.history import read_page
+from unibus.client._reading.reader import Rewind, RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._signals.requests import Request
 from unibus.client._signals.rules import EphemeralMessage
-from unibus.client.messages import START, Message, Position, RejectedFrame, log_rejection, parse_position, to_bytes
-from unibus.errors import InvalidInputError, NotFoundError, UnknownUserError
+from unibus.client._state.cursors import DurableCursor
+from unibus.client.messages import (
+    START,
+    Message,
+    Payload,
+    Position,
+    RejectedFrame,
+    SendOptions,
+    encode_message,
+    log_rejection,
+    to_bytes,
+    to_position,
+)
+from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
 from unibus.model.room import VerifiedRoom as RoomState
 
-StartPosition = Position | str
-"""Where reading begins: "start", "now", or a position."""
+StartPosition = Position | datetime | str
+"""Where reading begins: "start", "now", a position or a time."""
 
 
 class Room:
@@ -66,31 +80,35 @@ class Room:
         directory = self._context.directory
         return {directory.handle_of(user): role for user, role in self.state.members(directory).items()}
 
-    async def send(self, data: str | bytes) -> Position:
+    async def send(self, data: Payload, **options: Unpack[SendOptions]) -> Position:
         """Send a message and wait until it is stored.
 
         Args:
-            data: The payload. Text is encoded as UTF-8.
+            data: The payload. Text is encoded as UTF-8; a dict, a list or a pydantic model as `application/json`.
+            **options: Headers, which are encrypted with the payload: `content_type`, `reply_to` (a position),
+                `attachment` (a `Blob` of this room) and `headers` (your own, a mapping of strings).
 
         Returns:
             The message's position.
 
         Raises:
             ForbiddenError: This identity is only a reader, or the room is archived.
+            InvalidInputError: The payload cannot be serialized, or a header is invalid.
             TooLargeError: The payload does not fit in a frame; use `put_blob`.
             QuotaExceededError: This identity has used up its share of storage.
             BrokerUnavailableError: The message was not acknowledged in time. It may still have been stored.
         """
         await self._outbox.wait_writable()
-        return await self.send_nowait(data)
+        return await self.send_nowait(data, **options)
 
-    def send_nowait(self, data: str | bytes) -> PublishFuture:
+    def send_nowait(self, data: Payload, **options: Unpack[SendOptions]) -> PublishFuture:
         """Queue a message without waiting. Queued messages are batched into frames.
 
         Await `wait_writable` regularly in a long loop, and `flush` at the end.
 
         Args:
-            data: The payload. Text is encoded as UTF-8.
+            data: The payload, as for `send`.
+            **options: Headers, as for `send`.
 
         Returns:
             An awaitable with the same result and errors as `send`. Awaiting it is optional.
@@ -99,7 +117,12 @@ class Room:
             TooLargeError: The payload does not fit in a frame.
             BrokerUnavailableError: The client is closed.
         """
-        return self._outbox.enqueue(to_bytes(data))
+        if not options:  # the fast paths of bulk sending
+            if type(data) is bytes:
+                return self._outbox.enqueue(data)
+            if type(data) is str:
+                return self._outbox.enqueue(to_bytes(data))
+        return self._outbox.enqueue(encode_message(data, **options))
 
     async def wait_writable(self) -> None:
         """Wait until the send queue has free space.
@@ -123,13 +146,20 @@ class Room:
         since: StartPosition = "now",
         *,
         follow: bool = True,
+        durable: str | None = None,
+        limit: int | None = None,
         on_rejected: Callable[[RejectedFrame], None] | None = None,
     ) -> AsyncGenerator[Message, None]:
         """Read messages in order, each exactly once, resuming automatically after reconnects.
 
         Args:
-            since: "start", "now", or the position to read after (a `Position` or its string form).
+            since: "start", "now", the position to read after (a `Position` or its string form), or a time, which is
+                compared with when the server stored each message.
             follow: Keep waiting for new messages. If false, stop at the current end, as reported by the server.
+            durable: The name of a cursor that is saved beside the state file. Reading resumes there, and `since`
+                applies only to its first use. A message counts as processed when the next one is requested, so after
+                a crash, an exception or a `break`, the latest messages are delivered again.
+            limit: Stop after this many messages. Unlike `break`, this counts the last one as processed.
             on_rejected: Called for each invalid frame and each gap. The default logs a warning.
 
         Yields:
@@ -139,26 +169,57 @@ class Room:
             NotFoundError: This identity was removed from the room.
             UnknownUserError: This identity was revoked.
             VerificationError: The server's logs are invalid.
-            KeyStoreError: The state file cannot be written.
+            KeyStoreError: The state file or the cursor cannot be written.
+            CursorInUseError: Another reader is using the cursor `durable`.
         """
-        if since == "now":
-            start = None
-        elif since == "start":
-            start = START
-        else:
-            start = since if isinstance(since, Position) else parse_position(since)
-        reader = RoomReader(self._context, self.id, on_rejected or log_rejection, start, follow=follow)
-        self._session.readers.add(reader)
-        try:
-            async with aclosing(reader.messages()) as frames:
-                async for messages in frames:
-                    for message in messages:
-                        yield message
-        except (NotFoundError, UnknownUserError) as error:
-            self._session.fail(error)
-            raise
-        finally:
-            self._session.readers.discard(reader)
+        if limit is not None and limit < 1:
+            raise InvalidInputError(f"limit must be at least 1, got {limit}")
+        start, state_path = _parse_start(since), self._context.flusher.trust_store.path
+        cursor = None if durable is None else DurableCursor(state_path, self.id, durable)
+        async with cursor or nullcontext():
+            if cursor is not None:
+                start = cursor.position or start
+            with self._open_reader(on_rejected or log_rejection, start, follow=follow) as reader:
+                async with aclosing(reader.messages()) as frames:
+                    async for messages in frames:
+                        if cursor is not None:
+                            cursor.initialize(reader.start_position)
+                        for message in messages:
+                            yield message
+                            if cursor is not None:
+                                cursor.advance(message.position)
+                            if limit is not None and (limit := limit - 1) == 0:
+                                return
+
+    async def history(
+        self,
+        limit: int = 50,
+        before: Position | str | None = None,
+        *,
+        on_rejected: Callable[[RejectedFrame], None] | None = None,
+    ) -> list[Message]:
+        """Fetch the latest messages, with the same verification and errors as `messages`.
+
+        Args:
+            limit: How many messages to return.
+            before: Return only messages before this position. Pass a page's first position to get the previous page.
+            on_rejected: Called for each invalid frame and each gap. The default logs a warning.
+
+        Returns:
+            The messages, oldest first. Fewer than `limit` means that the server has no earlier ones.
+        """
+        position = None if before is None else to_position(before)
+        return await read_page(self._open_reader, limit, position, on_rejected or log_rejection)
+
+    def _open_reader(
+        self,
+        on_rejected: Callable[[RejectedFrame], None],
+        start: Position | datetime | Rewind | None,
+        *,
+        follow: bool = False,
+    ) -> AbstractContextManager[RoomReader]:
+        reader = RoomReader(self._context, self.id, on_rejected, start, follow=follow, send=self.send)
+        return self._session.reading(reader)
 
     async def signal(self, data: str | bytes) -> None:
         """Send an ephemeral message, such as a typing indicator, to the members who are listening.
@@ -454,3 +515,11 @@ class Room:
             ForbiddenError: This identity may not delete it.
         """
         await self._blobs.delete(blob)
+
+
+def _parse_start(since: StartPosition) -> Position | datetime | None:
+    if since == "now":
+        return None
+    if since == "start":
+        return START
+    return since if isinstance(since, datetime) else to_position(since)

@@ -11,6 +11,7 @@
 
 Inside the ciphertext: `sent_at` (8, Unix milliseconds), the sender's head of the room log (4 + 32) and of the
 directory (4 + 32), the number of messages (4), their lengths (4 each), their bytes. All numbers are big endian.
+The top bit of a length marks a message that starts with headers (`model.headers`); only stored messages may have them.
 
 The key is HKDF-SHA256 (RFC 5869) of the epoch's room key, salted with the session and bound to bus, room, epoch and
 sender; the nonce is the counter. A session ends after 2^32 frames, so no nonce repeats. Bus and room are not
@@ -42,6 +43,13 @@ _HEADER = struct.Struct(">BI32s16sQ")
 _METADATA = struct.Struct(">QI32sI32sI")
 FRAME_OVERHEAD = _HEADER.size + _METADATA.size + 16 + 64
 MESSAGE_OVERHEAD = 4
+HEADERS_FLAG = 1 << 31
+
+
+class MessageWithHeaders(bytes):
+    """A message that starts with headers. Other messages are plain `bytes`, and so pay nothing for the feature."""
+
+    __slots__ = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +157,8 @@ def seal_frame(
         content.directory_head.digest,
         len(messages),
     )
-    plaintext = b"".join((metadata, struct.pack(f">{len(messages)}I", *map(len, messages)), *messages))
+    lengths = map(_flagged_length if MessageWithHeaders in map(type, messages) else len, messages)
+    plaintext = b"".join((metadata, struct.pack(f">{len(messages)}I", *lengths), *messages))
     if len(plaintext) + _HEADER.size + 80 > MAX_FRAME_BYTES:
         raise TooLargeError(f"a frame may be at most {MAX_FRAME_BYTES} bytes: send a smaller batch")
     header = _HEADER.pack(VERSION, epoch.number, nkeys.decode_public(key.public), session, counter)
@@ -157,6 +166,10 @@ def seal_frame(
     cipher = _cipher(room_key, epoch, key.public, session, purpose.name)
     ciphertext = cipher.encrypt(counter.to_bytes(12, "big"), plaintext, aad)
     return b"".join((header, ciphertext, key.sign(purpose.signing_input(aad, ciphertext))))
+
+
+def _flagged_length(message: bytes) -> int:
+    return len(message) | HEADERS_FLAG if isinstance(message, MessageWithHeaders) else len(message)
 
 
 def read_envelope(frame: bytes) -> Envelope:
@@ -216,16 +229,20 @@ def open_frame(
         plaintext = cipher.decrypt(envelope.counter.to_bytes(12, "big"), _ciphertext(frame), aad)
     except InvalidTag as error:
         raise FrameDecryptionError("cannot decrypt the frame with the room key") from error
-    return _parse_content(plaintext)
+    return _parse_content(plaintext, purpose)
 
 
-def _parse_content(plaintext: bytes) -> FrameContent:
+def _parse_content(plaintext: bytes, purpose: Purpose) -> FrameContent:
     sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _METADATA.unpack_from(plaintext)
     start = _METADATA.size + MESSAGE_OVERHEAD * count
     if count == 0 or start > len(plaintext):
         raise FrameInvalidError(f"invalid number of messages in frame: {count}")
     lengths = struct.unpack_from(f">{count}I", plaintext, _METADATA.size)
-    if start + sum(lengths) != len(plaintext):
+    if start + sum(lengths) == len(plaintext):
+        messages = tuple([plaintext[start : (start := start + length)] for length in lengths])
+    elif purpose == MESSAGE_PURPOSE and start + sum(length & ~HEADERS_FLAG for length in lengths) == len(plaintext):
+        parts = [(length, plaintext[start : (start := start + (length & ~HEADERS_FLAG))]) for length in lengths]
+        messages = tuple(MessageWithHeaders(part) if length & HEADERS_FLAG else part for length, part in parts)
+    else:
         raise FrameInvalidError("message lengths do not add up to the frame size")
-    messages = tuple([plaintext[start : (start := start + length)] for length in lengths])
     return FrameContent(sent_at, Head(room_seq, room_digest), Head(dir_seq, dir_digest), messages)

@@ -78,6 +78,9 @@ def _validate_name(text: str) -> str:
         raise ValueError(error.message) from error
 
 
+BlobName = Annotated[str, AfterValidator(_validate_name)]
+
+
 def manifest_purpose(blob: str) -> Purpose:
     """Return the frame purpose that binds a manifest to a blob ID."""
     return Purpose("blob manifest", blob)
@@ -86,7 +89,7 @@ def manifest_purpose(blob: str) -> Purpose:
 class BlobManifest(StrictModel):
     """A blob's encrypted metadata. `size` is the plaintext size."""
 
-    name: Annotated[str, AfterValidator(_validate_name)]
+    name: BlobName
     size: Annotated[int, Field(ge=0, le=MAX_PLAINTEXT_BYTES)]
     key: Annotated[Digest, Field(repr=False)]  # same encoding as a digest; not in repr, to keep it out of logs
     media_type: Annotated[str, Field(max_length=MAX_MEDIA_TYPE_LENGTH, pattern=f"^{_MEDIA_TYPE}$")] | None = None

@@ -11,7 +11,7 @@ from unibus import connect
 from unibus.client.identities.identity_file import load_identity, new_identity, state_path
 
 UserFactory = Callable[[str], CliUser]
-ROOM_COUNT = 60
+ROOM_COUNT = 70
 
 
 @pytest.fixture(scope="session")

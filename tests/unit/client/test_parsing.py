@@ -90,7 +90,8 @@ def test_backoff_has_jitter() -> None:
 
 
 def test_delivery_reply_has_start_sequence() -> None:
-    assert parse_delivery_reply(b'{"after":12}') == (12, NO_JUMPS)
+    assert parse_delivery_reply(b'{"after":12}') == (12, NO_JUMPS, None)
+    assert parse_delivery_reply(b'{"after":12,"last":20}') == (12, NO_JUMPS, 20)
 
 
 @pytest.mark.parametrize(

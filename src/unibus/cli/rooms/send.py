@@ -1,4 +1,4 @@
-"""`unibus send`: send arguments or lines of standard input as messages.
+"""`unibus send`: send arguments, standard input or a file as messages.
 
 Bytes are sent unchanged and need not be valid text.
 """
@@ -9,6 +9,8 @@ import os
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -16,10 +18,11 @@ import click
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
 from unibus.cli.text_arguments import TextCommand
-from unibus.errors import UnibusError
+from unibus.errors import TooLargeError, UnibusError
 from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
+    from unibus import Blob
     from unibus.client._sending.batching import PublishFuture
     from unibus.client.messages import Position
     from unibus.client.room import Room
@@ -37,20 +40,32 @@ STALL_CHECK_INTERVAL = 2.0  # a message that is pending for a whole interval is 
         'unibus send ops "the door is open"',
         'unibus send ops -- "$TEXT"',
         "tail -f app.log | unibus send ops",
+        "df -h | unibus send ops --whole",
+        'unibus send ops --file report.pdf "the report"',
     ),
 )
 @click.argument("room")
 @click.argument("text", nargs=-1)
+@click.option("--whole", is_flag=True, help="Send all of standard input as one message.")
+@click.option("--file", metavar="PATH", help="Upload this file and attach it. TEXT is then optional.")
 @pass_cli
-def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
+def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file: str | None) -> None:
     """Send TEXT to ROOM. Without TEXT, send each line of standard input.
 
     Put -- before TEXT that looks like an option. Exits when all messages are stored, or at the first failure.
     """
+    if whole and text:
+        raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
 
     async def send(target: "Room") -> "tuple[int, Position | None]":
-        messages = _single_message(os.fsencode(" ".join(text))) if text else _read_lines(sys.stdin.fileno())
-        return await send_all(target, messages, lambda: _diagnose_stall(cli))
+        if whole:
+            messages = _single_message(await _read_whole(sys.stdin.fileno()))
+        elif text or file is not None:
+            messages = _single_message(os.fsencode(" ".join(text)))
+        else:
+            messages = _read_lines(sys.stdin.fileno())
+        attachment = None if file is None else await _upload(cli, target, Path(file))
+        return await send_all(target, messages, lambda: _diagnose_stall(cli), attachment)
 
     count, position = cli.run_in_room(room, send)
     if cli.json:
@@ -61,8 +76,28 @@ def command(cli: CliContext, room: str, text: tuple[str, ...]) -> None:
         print_line(f"sent {count} messages, the last at {position}" if count else "nothing to send")
 
 
+async def _upload(cli: CliContext, room: "Room", path: Path) -> "Blob":
+    import mimetypes
+
+    from unibus.cli.progress import progress_bar
+
+    media_type, encoding = mimetypes.guess_type(path)
+    with progress_bar(transfer=True) as update:
+        blob = await room.put_blob(
+            path,
+            path.name,
+            media_type=None if encoding else media_type,
+            resume=cli.uploads_path,
+            progress=partial(update, path.name),
+        )
+    return await room.blob(blob)
+
+
 async def send_all(
-    room: "Room", messages: AsyncIterator[bytes], diagnose: Callable[[], Awaitable[str]]
+    room: "Room",
+    messages: AsyncIterator[bytes],
+    diagnose: Callable[[], Awaitable[str]],
+    attachment: "Blob | None" = None,
 ) -> "tuple[int, Position | None]":
     """Send messages in order, stopping at the first failure.
 
@@ -70,6 +105,7 @@ async def send_all(
         room: The destination.
         messages: The payloads.
         diagnose: Returns the reason to print when sending stalls.
+        attachment: A file to attach to each message.
 
     Returns:
         The number of stored messages and the position of the last one.
@@ -78,11 +114,12 @@ async def send_all(
     position: Position | None = None
     pending: deque[PublishFuture] = deque()
     changed = asyncio.Event()  # an asyncio.Queue would double the cost per message
+    publish = room.send_nowait if attachment is None else partial(room.send_nowait, attachment=attachment)
 
     async def publish_all() -> None:
         async for message in messages:
             await room.wait_writable()
-            pending.append(room.send_nowait(message))
+            pending.append(publish(message))
             changed.set()
             while len(pending) > MAX_PENDING:
                 changed.clear()
@@ -139,6 +176,16 @@ async def _diagnose_stall(cli: CliContext) -> str:
 
 async def _single_message(message: bytes) -> AsyncIterator[bytes]:
     yield message
+
+
+async def _read_whole(descriptor: int) -> bytes:
+    data = bytearray()
+    while len(data) <= MAX_LINE_BYTES:
+        await _wait_readable(descriptor)
+        if not (chunk := os.read(descriptor, READ_SIZE)):
+            return bytes(data)
+        data += chunk
+    raise TooLargeError("standard input exceeds the message size limit of 1 MB: save it and send it with --file")
 
 
 async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:

@@ -1,73 +1,162 @@
 """`unibus tail`: read and follow a room's messages."""
 
+import sys
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
-from datetime import datetime
+from contextlib import aclosing, suppress
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, text_or_base64
+from unibus.cli.users.invite import parse_duration
+from unibus.errors import InvalidInputError
+from unibus.model.sizes import format_size
 
 if TYPE_CHECKING:
     from unibus.client._signals.rules import EphemeralMessage
     from unibus.client.messages import Message, RejectedFrame
+    from unibus.client.room import Room, StartPosition
+
+DEFAULT_LAST = 10
 
 
 @click.command(
     "tail",
     epilog=examples(
         "unibus tail ops",
-        "unibus tail ops --since start --no-follow | tail -n 20",
+        "unibus tail ops -n 20 --no-follow",
+        "unibus tail ops --since 1h",
+        "unibus tail ops --durable archiver >> ops.log",
         "unibus --json tail ops --since 17.0 --count 100",
     ),
 )
 @click.argument("room")
+@click.option("-n", "--last", type=click.IntRange(min=0), metavar="N", help="Begin with the last N messages.")
 @click.option(
-    "--since", default="now", show_default=True, help="Where to begin: start, now, or after a position such as 17.0."
+    "--since",
+    help="Where to begin: start, now, an age (30m, 1h, 7d), a local date or time (2026-01-31, 2026-01-31T09:00), "
+    "or after a position (17.0).",
+)
+@click.option(
+    "--durable", metavar="NAME", help="Resume where the last tail with this name stopped. The first begins at --since."
 )
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
 @click.option("--no-follow", is_flag=True, help="Exit after the last stored message.")
 @click.option("--signals", is_flag=True, help="Show signals (see `unibus signal`) instead of stored messages.")
 @pass_cli
-def command(cli: CliContext, room: str, since: str, count: int | None, no_follow: bool, signals: bool) -> None:
-    """Verify and print the messages of ROOM as they arrive, until Ctrl-C."""
-    if signals and (since != "now" or no_follow):
-        raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else '--since'} does not apply")
-    if no_follow and since == "now":
-        raise click.UsageError("--no-follow requires a starting point, such as --since start")
+def command(
+    cli: CliContext,
+    room: str,
+    *,
+    last: int | None,
+    since: str | None,
+    durable: str | None,
+    count: int | None,
+    no_follow: bool,
+    signals: bool,
+) -> None:
+    """Verify and print the messages of ROOM as they arrive, until Ctrl-C.
+
+    On a terminal, or with --no-follow, it begins with the last 10 messages. Otherwise it prints only new ones.
+    """
+    options = {"-n": last, "--since": since, "--durable": durable}
+    starts = [name for name, value in options.items() if value is not None]
+    if signals and (starts or no_follow):
+        raise click.UsageError(f"signals are not stored, so {'--no-follow' if no_follow else starts[0]} does not apply")
+    if last is not None and len(starts) > 1:
+        raise click.UsageError(f"-n cannot be combined with {starts[1]}")
+    if not starts and (no_follow or sys.stdout.isatty()):
+        last = DEFAULT_LAST
 
     async def print_messages() -> None:
-        from unibus.client.messages import parse_position
-
-        start = since if since in {"start", "now"} else parse_position(since)
+        start = "now" if since is None else parse_since(since, datetime.now(UTC))
         printed_count, day = 0, datetime.now().astimezone().date()
         async with cli.connect() as client:
             target = await client.room(room)
-            stream: AsyncGenerator[Message | EphemeralMessage, None] = (
-                target.signals(on_rejected=_report_rejected)
-                if signals
-                else target.messages(start, follow=not no_follow, on_rejected=_report_rejected)
-            )
+            stream: AsyncGenerator[Message | EphemeralMessage, None]
+            if signals:
+                stream = target.signals(on_rejected=_report_rejected)
+            elif last:
+                stream = _read_from_last(target, last, follow=not no_follow)
+            else:
+                stream = target.messages(
+                    start, follow=not no_follow, durable=durable, limit=count, on_rejected=_report_rejected
+                )
             async with aclosing(stream) as messages:
                 async for message in messages:
                     if not cli.json and (sent_day := message.sent_at.astimezone().date()) != day:
                         print_line(str(day := sent_day))
                     print_message(message, as_json=cli.json)
                     printed_count += 1
-                    if printed_count == count:
+                    if printed_count == count and durable is None:  # returning would leave the cursor one behind
                         return
 
     run(run_until_stdout_closes(print_messages))
 
 
+def parse_since(text: str, now: datetime) -> "StartPosition":
+    """Parse the value of --since.
+
+    Raises:
+        InvalidInputError: It is not a position, an age or an ISO 8601 date.
+    """
+    from unibus import parse_position
+
+    if text in {"start", "now"}:
+        return text
+    with suppress(InvalidInputError):
+        return parse_position(text)
+    with suppress(InvalidInputError):
+        return datetime.fromtimestamp(max(0, now.timestamp() - parse_duration(text)), UTC)
+    if "-" in text:  # otherwise a mistyped position could pass as a date
+        with suppress(ValueError, OverflowError):
+            return datetime.fromisoformat(text).astimezone()
+    raise InvalidInputError(f"invalid position or time {text!r}: use start, now, 17.0, 30m, 1h, 7d or 2026-01-31")
+
+
+async def _read_from_last(room: "Room", last: int, *, follow: bool) -> "AsyncGenerator[Message, None]":
+    reported_through = 0
+
+    def report(rejection: "RejectedFrame") -> None:
+        nonlocal reported_through
+        reported_through = rejection.sequence
+        _report_rejected(rejection)
+
+    def report_new(rejection: "RejectedFrame") -> None:
+        if rejection.sequence > reported_through:
+            _report_rejected(rejection)
+
+    page = await room.history(last, on_rejected=report)
+    for message in page:
+        yield message
+    if follow:
+        async with aclosing(room.messages(page[-1].position if page else "start", on_rejected=report_new)) as messages:
+            async for message in messages:
+                yield message
+
+
 def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> None:
     """Print a message or signal as one line."""
+    position, content_type, reply_to, attachment, headers = (  # signals have none of these
+        getattr(message, name, None) for name in ("position", "content_type", "reply_to", "attachment", "headers")
+    )
     if not as_json:
-        print_line(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {sanitize(message.text)}")
+        parts = [
+            headers and headers.get("title") and f"{headers['title']}:",
+            message.text,
+            attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
+        ]
+        text = sanitize(" ".join(filter(None, parts)))
+        print_line(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {text}")
         return
-    position = getattr(message, "position", None)  # signals have no position
+    optional = {
+        "content_type": content_type,
+        "reply_to": reply_to and str(reply_to),
+        "attachment": attachment and attachment.model_dump(),
+        "headers": headers,
+    }
     print_json(
         {
             "position": position and str(position),
@@ -75,6 +164,7 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> No
             "handle": message.handle,
             "sender": message.sender,
             **text_or_base64(message.data),
+            **{name: value for name, value in optional.items() if value},
         }
     )
 

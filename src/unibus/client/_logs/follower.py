@@ -7,12 +7,13 @@ permanently. Otherwise an announcement is only a hint to fetch.
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.replica import LogReplica
 from unibus.errors import NotFoundError, UnibusError, UnknownUserError, VerificationError
+from unibus.model.names import ROOM_ID
 from unibus.model.records import DIRECTORY, ROOM_PREFIX, room_log
 from unibus.tasks import cancel_tasks
 
@@ -48,6 +49,8 @@ class LogFollower:
         self._rooms = rooms
         self.tasks: dict[str, asyncio.Task[None]] = {}
         self.accepts_records = False
+        self.watchers: set[Callable[[str | None], None]] = set()
+        """Called with the id of an announced room that was never synced, or None if any log may be outdated."""
         self._pending: dict[str, list[bytes] | None] = {}
         """Announced records by log, or None if the log must be fetched."""
 
@@ -60,7 +63,11 @@ class LogFollower:
         if not isinstance(announcement, dict):
             return
         name, record, sealed = announcement.get("log"), announcement.get("record"), announcement.get("sealed")
-        if not isinstance(name, str) or self._replica.get_state(name) is None:
+        if not isinstance(name, str):
+            return
+        if self._replica.get_state(name) is None:
+            if ROOM_ID.fullmatch(room_id := name.removeprefix(ROOM_PREFIX)):
+                self._notify_watchers(room_id)
             return
         if isinstance(sealed, str):
             self._keyring.offer(name.removeprefix(ROOM_PREFIX), sealed)
@@ -71,6 +78,11 @@ class LogFollower:
         """Fetch all logs in use, because announcements are lost while disconnected."""
         for name in (DIRECTORY, *(room_log(room_id) for room_id, room in self._rooms.items() if room.in_use)):
             self._schedule(name)
+        self._notify_watchers(None)
+
+    def _notify_watchers(self, room_id: str | None) -> None:
+        for watcher in self.watchers:
+            watcher(room_id)
 
     def _schedule(self, name: str, record: bytes | None = None) -> None:
         pending = self._pending.setdefault(name, [])
@@ -102,4 +114,5 @@ class LogFollower:
                     if isinstance(error, VerificationError):
                         room.fail(error)  # readers and senders must learn that the server is misbehaving
                     room.mark_stale()
+            self._notify_watchers(None)
             log.warning("cannot update the %s log: %s (%s)", name, error.message, error.code)

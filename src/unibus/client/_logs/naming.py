@@ -60,6 +60,7 @@ class RoomResolver:
         self._api = api
         self._replica = replica
         self._trust_store = trust_store
+        self.has_listed = False
 
     async def fetch(self, room_id: str) -> VerifiedRoom:
         """Sync a room's log and check that this identity is a member."""
@@ -70,7 +71,9 @@ class RoomResolver:
 
     async def fetch_all(self, on_missing: MissingRoomHandler | None = None) -> list[VerifiedRoom]:
         """Return all rooms of this identity, sorted by name. Missing rooms are logged by default."""
-        return await list_rooms(self._api.list_rooms, self._trust_store, self.fetch, on_missing or _log_missing)
+        rooms = await list_rooms(self._api.list_rooms, self._trust_store, self.fetch, on_missing or _log_missing)
+        self.has_listed = True
+        return rooms
 
     async def resolve(self, name: str) -> VerifiedRoom:
         """Return the room with this id or name, or raise NotFoundError."""

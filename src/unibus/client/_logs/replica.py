@@ -76,6 +76,8 @@ class LogReplica:
         self._last_empty_sync: dict[tuple[str, URL], float] = {}
         """Start time of the latest sync that found nothing, by log and node."""
         self._suspect_logs: set[str] = set()
+        self.observers: set[Callable[[Directory | VerifiedRoom, Sequence[Record]], None]] = set()
+        """Called with newly verified records. A log's first sync reports all of them at once, if it succeeds."""
 
     @property
     def node_count(self) -> int:
@@ -251,6 +253,7 @@ class LogReplica:
             return self._api.get_records(log, after, min_sequence)
 
         pending: list[Record | UnibusError] = []
+        first_records: list[Record] | None = [] if self.observers and not in_use else None
         async with aclosing(read_pages(fetch, state.head.sequence)) as pages:
             async for page in pages:
                 pending += page.records
@@ -261,6 +264,8 @@ class LogReplica:
                     check_chain(log, state.head, pending, trusted_head)
                 for record in pending:
                     await self._apply(log, state, record, checkpoint)
+                if first_records is not None:
+                    first_records += (record for record in pending if isinstance(record, Record))
                 pending.clear()
         if state.head.sequence < server_head.sequence:
             raise LogInvalidError(
@@ -271,6 +276,11 @@ class LogReplica:
         if trusted_head != EMPTY_HEAD and state.head_at(trusted_head.sequence) != trusted_head:
             raise _forked_error(log, trusted_head)
         self._save_checkpoint(log, state, settled_revocation)
+        self._notify(state, first_records or ())
+
+    def _notify(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
+        for observer in self.observers if records else ():
+            observer(state, records)
 
     async def _apply(
         self, log: str, state: Directory | VerifiedRoom, record: Record | UnibusError, checkpoint: _Checkpoint
@@ -297,6 +307,8 @@ class LogReplica:
             raise
         except UnibusError as error:
             raise _invalid_record_error(log, state.head.sequence + 1, error) from error
+        if self.get_state(log) is state:
+            self._notify(state, [record])
 
     async def _sync_directory_for(self, record: Record) -> None:
         directory_head = record.directory

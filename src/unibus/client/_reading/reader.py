@@ -11,7 +11,9 @@ import time
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from copy import copy
+from datetime import datetime
 from functools import partial
+from typing import NamedTuple
 
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
@@ -24,7 +26,15 @@ from unibus.client._reading.delivery import IDLE_TIMEOUT, DeliveredFrame, Delive
 from unibus.client._reading.inbox import Inbox
 from unibus.client._reading.validator import FrameValidator
 from unibus.client._state.frame_order import Gap, is_explained_by_retention
-from unibus.client.messages import START, Message, Position, RejectedFrame, from_unix_ms, iter_frame_messages
+from unibus.client.messages import (
+    START,
+    Message,
+    Position,
+    RejectedFrame,
+    SendFunction,
+    from_unix_ms,
+    iter_frame_messages,
+)
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.crypto.frames import Envelope, read_envelope
 from unibus.crypto.heads import Head
@@ -49,6 +59,15 @@ OPEN_TIMEOUT = 60.0  # seconds to wait for the reply to a delivery request while
 MAX_REOPEN_DELAY = 1.0  # seconds
 
 
+class Rewind(NamedTuple):
+    """Start about `frames` frames or `size` bytes before sequence `after`, and stop at `through`. None is the end."""
+
+    after: int | None
+    frames: int
+    size: int
+    through: int | None
+
+
 class RoomReader:
     """Reads one room for one identity.
 
@@ -56,8 +75,9 @@ class RoomReader:
         context: The client's shared components.
         room: The room id.
         on_rejected: Called for rejected and missing frames.
-        since: Read after this position, or only new messages if None.
+        since: Read after this position, from this time or distance, or only new messages if None.
         follow: Keep waiting for messages after those that are already stored.
+        send: Sends replies to the room.
         clock: Returns Unix seconds.
     """
 
@@ -66,11 +86,14 @@ class RoomReader:
         context: ClientContext,
         room: str,
         on_rejected: Callable[[RejectedFrame], None],
-        since: Position | None,
+        since: Position | datetime | Rewind | None,
         *,
         follow: bool,
+        send: SendFunction | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
+        self.started_after: int | None = None  # set when the first delivery opens
+        self._send = send
         self._clock = clock
         self._context = context
         self._connections = context.connections
@@ -90,7 +113,12 @@ class RoomReader:
         self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
         self._failure: UnibusError | None = None
-        self._end_sequence = 0 if follow else None  # the sequence to reach before stopping, when not following
+        self._end_sequence: int | None = None  # the room's last frame when reading began, if not following
+
+    @property
+    def start_position(self) -> Position:
+        """The position after which this reader began, once `started_after` is set."""
+        return self._since if isinstance(self._since, Position) else Position((self.started_after or 0) + 1, -1)
 
     def fail(self, error: UnibusError) -> None:
         """Make `messages` raise `error` after the frames that are already buffered."""
@@ -98,43 +126,50 @@ class RoomReader:
         self._inbox.put(None)
 
     async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
-        """Yield the messages of each frame. See `Room.messages` for the errors."""
-        since = self._since
+        """Yield an empty batch once reading has begun, then each frame's messages. `Room.messages` lists the errors."""
+        since = self._since if isinstance(self._since, Position) else None
+        through = self._since.through if isinstance(self._since, Rewind) else None
         remaining: int | None = None
-        after = None if since is None else max(0, since.sequence - 1)
-        async with aclosing(self._frames(after)) as frames:
-            async for frame in frames:
-                if isinstance(frame, Idle):
-                    remaining, sequence = 0, frame.sequence
-                else:
-                    first_offset = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
-                    yield await self._process_with_retry(frame, first_offset)
-                    remaining, sequence = (
-                        frame.pending if remaining is None else min(remaining - 1, frame.pending),
-                        frame.sequence,
-                    )
-                if not self._follow and remaining <= 0 and sequence >= (self._end_sequence or 0):
-                    return
+        try:
+            async with aclosing(self._frames(None if since is None else max(0, since.sequence - 1))) as frames:
+                async for frame in frames:
+                    if frame is None:
+                        yield ()
+                        continue
+                    if through is not None and frame.sequence > through:
+                        return
+                    if isinstance(frame, Idle):
+                        remaining = 0
+                    else:
+                        first_offset = since.offset + 1 if since is not None and frame.sequence == since.sequence else 0
+                        yield await self._process_with_retry(frame, first_offset)
+                        remaining = frame.pending if remaining is None else min(remaining - 1, frame.pending)
+                    # A lagging replica has nothing pending before the end that the leader reported.
+                    if not self._follow and remaining <= 0 and frame.sequence >= (self._end_sequence or 0):
+                        return
+        finally:
+            if self._token is not None:
+                self._context.finished_deliveries.append(self._token)
 
-    async def _frames(self, after: int | None) -> AsyncGenerator[DeliveredFrame | Idle, None]:
-        """Yield frames and idle notices, reopening the delivery as needed."""
-        backoff, lagging_nodes, started = backoff_delays(cap=MAX_REOPEN_DELAY), 0, False
+    async def _frames(self, after: int | None) -> AsyncGenerator[DeliveredFrame | Idle | None, None]:
+        """Yield None when the first delivery opens, then frames and idle notices, reopening it as needed."""
+        backoff, lagging_nodes = backoff_delays(cap=MAX_REOPEN_DELAY), 0
         while True:
             connection = await self._connections.acquire()
             self._inbox = Inbox(IDLE_TIMEOUT)
             if self._failure is not None:
                 raise copy(self._failure)
             try:
-                await self._find_end_sequence(connection)
                 async with AsyncExitStack() as stack:
                     state = await self._open_delivery(connection, after, self._inbox, stack)
                     after, lagging_nodes, self._denials = state.last_sequence, 0, 0
-                    self._report_jumps(state, resumed=started or self._since not in (None, START))
-                    if not started:
-                        self._validator.start(after)
-                        started = True
+                    self._report_jumps(state)
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
+                    if self.started_after is None:
+                        self.started_after = after
+                        self._validator.start(after)
+                        yield None
                     async with aclosing(self._receive(connection, state)) as frames:
                         async for frame in frames:
                             after = after if isinstance(frame, Idle) else frame.sequence
@@ -153,8 +188,9 @@ class RoomReader:
                 self._connections.report_timeout(connection)
                 await asyncio.sleep(next(backoff))
 
-    def _report_jumps(self, state: DeliveryState, *, resumed: bool) -> None:
+    def _report_jumps(self, state: DeliveryState) -> None:
         """Tell a reader that continues from a position, once, about each data loss that it will read past."""
+        resumed = self.started_after is not None or (isinstance(self._since, Position) and self._since != START)
         for _, number in state.numbering.jumps:
             if resumed and number > max(state.last_sequence, self._last_jump):
                 error = FrameMissingError(
@@ -163,16 +199,6 @@ class RoomReader:
                 )
                 self._on_rejected(RejectedFrame(self._room, number + 1, None, error))
             self._last_jump = max(self._last_jump, number)
-
-    async def _find_end_sequence(self, connection: BrokerConnection) -> None:
-        """Get the end of the stream from its leader, because a lagging replica would stop the read early."""
-        if self._end_sequence is not None:
-            return
-        if self._replica.node_count == 1:
-            self._end_sequence = 0
-            return
-        async with AsyncExitStack() as stack:
-            self._end_sequence = (await self._open_delivery(connection, None, Inbox(IDLE_TIMEOUT), stack)).last_sequence
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and return if it is worth a retry.
@@ -204,20 +230,35 @@ class RoomReader:
 
         This is not an `asynccontextmanager`, because a stopping event loop closes async generators in arbitrary order.
         """
-        previous_token, token = self._token, b64u(secrets.token_bytes(16))
+        finished = self._context.finished_deliveries
+        previous_token = self._token or (finished.pop() if finished else None)
+        token = b64u(secrets.token_bytes(16))
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         stack.push_async_callback(_unsubscribe, subscription)
         inbox.partial_bytes = partial(connection.nats.partial_bytes, subscription)
-        request = dump_json({"room": self._room, "token": token, "after": after, "instead": previous_token})
+        request = dump_json({"room": self._room, "token": token, "instead": previous_token, **self._range(after)})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
-        start, numbering = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
+        start, numbering, last = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
         if after is not None and start != after:
             raise FrameMissingError(
                 f"the stream ends at frame {start}, before {after}: "
                 "frames are missing, or the position is from another bus"
             )
+        if isinstance(self._since, Rewind) and after is None and 0 < (self._since.after or 0) <= start:
+            raise VerificationError(f"the server did not go back in the history from frame {self._since.after}")
+        if self._end_sequence is None:
+            self._end_sequence = last
         return DeliveryState(start, numbering)
+
+    def _range(self, after: int | None) -> dict[str, object]:
+        """Return the fields of a delivery request that select its frames."""
+        fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
+        if after is None and isinstance(self._since, Rewind):
+            fields |= {"after": self._since.after, "rewind": {"frames": self._since.frames, "bytes": self._since.size}}
+        elif after is None and isinstance(self._since, datetime):
+            fields["time"] = max(0, int(self._since.timestamp() * 1000))
+        return fields
 
     async def _receive(
         self, connection: BrokerConnection, state: DeliveryState
@@ -225,6 +266,8 @@ class RoomReader:
         inbox = self._inbox
         watcher = asyncio.create_task(_end_on_disconnect(connection, inbox), name="delivery watch")
         try:
+            if self._end_sequence is not None and state.last_sequence >= self._end_sequence:
+                yield Idle(state.last_sequence)  # without waiting for a heartbeat
             while True:
                 started_at, action = self._clock(), None
                 try:
@@ -288,12 +331,15 @@ class RoomReader:
             self._report_missing(frame, envelope, gap)
         try:
             self._decryptor.accept(envelope, content, frame.sequence)
+            handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
+            messages = iter_frame_messages(
+                self._room, sender, handle, sent_at, frame.sequence, content.messages, first_offset, self._send
+            )
         except VerificationError as error:
             return self._reject(frame, sender, error)
         self._validator.advance(frame.sequence, rejected=False)
         self._context.flusher.mark_dirty()
-        handle, sent_at = self._replica.directory.handle_of(sender), from_unix_ms(content.sent_at)
-        return iter_frame_messages(self._room, sender, handle, sent_at, frame.sequence, content.messages, first_offset)
+        return messages
 
     def _reject(self, frame: DeliveredFrame, sender: str | None, error: UnibusError) -> Iterable[Message]:
         self._validator.advance(frame.sequence, rejected=True)
@@ -324,8 +370,8 @@ async def _end_on_disconnect(connection: BrokerConnection, inbox: Inbox) -> None
     inbox.put(None)
 
 
-def parse_delivery_reply(data: bytes) -> tuple[int, Numbering]:
-    """Parse the reply to a delivery request into the sequence it starts after and the stream's numbering.
+def parse_delivery_reply(data: bytes) -> tuple[int, Numbering, int | None]:
+    """Parse the reply to a delivery request into its start, the stream's numbering and the room's last frame.
 
     Raises:
         VerificationError: The reply is malformed.
@@ -337,6 +383,7 @@ def parse_delivery_reply(data: bytes) -> tuple[int, Numbering]:
         reply = None
     match reply:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
+            last = rest.get("last")
             with contextlib.suppress(ValueError):
-                return start, Numbering.from_json(rest.get("jumps", []))
+                return start, Numbering.from_json(rest.get("jumps", [])), last if isinstance(last, int) else None
     raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")

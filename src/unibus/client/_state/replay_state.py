@@ -87,7 +87,7 @@ class SessionWindow:
         if shift >= 0:
             self.bitmap = (self.bitmap << shift | other.bitmap) & _MASK if shift < COUNTER_WINDOW else other.bitmap
             self.max_counter = other.max_counter
-        else:
+        elif -shift < COUNTER_WINDOW:  # a sender could otherwise make the shift allocate 512 MiB
             self.bitmap = (self.bitmap | other.bitmap << -shift) & _MASK
         self.sequence, self.sent_at = max(self.sequence, other.sequence), max(self.sent_at, other.sent_at)
         for counter, sequence in other.sequences.items():

@@ -78,6 +78,11 @@ class TrustStore:
         self._rooms = state.rooms
         self.fork_evidence = state.fork_evidence
 
+    @property
+    def path(self) -> Path | None:
+        """The state file, if there is one."""
+        return self._path
+
     def pin_bus(self, bus: str) -> bool:
         """Pin the bus id, and return whether this is the first contact.
 

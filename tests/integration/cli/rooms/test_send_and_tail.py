@@ -143,8 +143,8 @@ def test_no_follow_stops_at_last_message(ada: CliUser, room: str) -> None:
         "ada  one",
         "ada  two",
     ]
-    output = ada.run_error("tail", room, "--no-follow", status=2)
-    assert output == "--no-follow requires a starting point, such as --since start: see unibus tail --help"
+    output = ada.run_error("tail", room, "-n", "3", "--since", "1h", status=2)
+    assert output == "-n cannot be combined with --since: see unibus tail --help"
     output = ada.run_error("tail", room, "--no-follow", "--signals", status=2)
     assert output == "signals are not stored, so --no-follow does not apply: see unibus tail --help"
 

@@ -306,6 +306,6 @@ async def test_history_read_waits_for_lagging_node(
         server.nats_port = broker.port
     broker.late_batches = [[broker.frames.pop()]]
     last_sequence = broker.late_batches[0][0][0]
-    broker.build_reply = lambda request: {"after": last_sequence if request["after"] is None else request["after"]}
+    broker.build_reply = lambda request: {"after": request["after"], "last": last_sequence}
     async with asyncio.timeout(20), connect(urls(*servers), identity("bob"), bus=world.bus) as client:
         assert await read_texts(client) == ["m0", "m1"]

@@ -112,7 +112,7 @@ async def test_invalid_arguments_fail_only_their_own_call(endpoint: BusEndpoint)
     async with endpoint.connect_as("ada") as ada:
         await ada.add_user("cyd", identity("cyd").card() + "\n")  # as read from a file
         room = await ada.create_room("ops")
-        invalid_send = room.send({"a": 1})  # type: ignore[arg-type]  # deliberate
+        invalid_send = room.send({"a", 1})  # type: ignore[arg-type]  # deliberate
         results = await asyncio.gather(room.send("one"), invalid_send, room.send("two"), return_exceptions=True)
         assert [type(result) for result in results] == [Position, InvalidInputError, Position]
         with pytest.raises(InvalidInputError, match="utf-8"):

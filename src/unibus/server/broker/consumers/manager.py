@@ -10,6 +10,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from weakref import WeakValueDictionary
 
 from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
@@ -18,13 +19,15 @@ from unibus.crypto.encoding import dump_json
 from unibus.errors import BrokerUnavailableError, NotFoundError, UnibusError
 from unibus.model import subjects
 from unibus.model.api.problem import to_error_reply
+from unibus.model.numbering import Numbering
 from unibus.model.rate_limit import TokenBuckets
-from unibus.server.broker.consumers import registry
+from unibus.server.broker.consumers import registry, seek
 from unibus.server.broker.consumers.listing import consumer_host, list_consumer_names
 from unibus.server.broker.process.posture import fetch_leader
 from unibus.server.broker.settings.cluster import NodeIdentity
 from unibus.server.broker.settings.options import BusAuth
 from unibus.server.broker.stream import rooms_stream
+from unibus.server.broker.stream.frame_sizes import last_before
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.broker.workers import WorkerPool
 from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook
@@ -38,6 +41,9 @@ MAX_CONCURRENT_REQUESTS = 2 * MAX_USER_REQUESTS
 """Higher than the limit per user, so that one user cannot block the others."""
 OPEN_RATE, OPEN_BURST = 20, 2000
 """Per second and user, because creating a consumer delays writes. The burst is twice a user's delivery limit."""
+MAX_CONCURRENT_SEEKS = 4
+"""At most one per user. A seek loads a frame of up to 1 MB and may create several temporary consumers."""
+_MAX_SEEK_TIME = 2**33  # Unix seconds; nats-server's timestamps overflow soon after
 _MAX_TRACKED_USERS = 10_000
 DELETE_TIMEOUT = 2.0
 """Seconds that JetStream has to delete a consumer before its user is disconnected instead."""
@@ -89,6 +95,8 @@ class ConsumerManager:
         self._workers = WorkerPool("delivery", MAX_CONCURRENT_REQUESTS, log)
         self._in_flight: Counter[str] = Counter()
         self._open_rates = TokenBuckets(OPEN_RATE, OPEN_BURST, _MAX_TRACKED_USERS)
+        self._seek_slots = asyncio.Semaphore(MAX_CONCURRENT_SEEKS)
+        self._seek_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def __len__(self) -> int:
         return len(self._registry)
@@ -151,7 +159,7 @@ class ConsumerManager:
                 and (previous := self._registry.remove_owned(user, request.replaces)) is not None
             ):
                 await self._delete(previous, revoked=False)  # otherwise it counts until it expires
-            response = await self._open(request.delivery, request.after)
+            response = await self._open(request)
         except UnibusError as error:
             self._on_delivery_rejected(user, room, error)
             response = to_error_reply(error)
@@ -162,24 +170,31 @@ class ConsumerManager:
             self._in_flight -= Counter({user: 1})
         await reply(dump_json(response))
 
-    async def _open(self, delivery: registry.Delivery, requested_after: int | None) -> dict[str, object]:
+    async def _open(self, request: registry.DeliveryRequest) -> dict[str, object]:
+        delivery = request.delivery
         await self._authorize(delivery)
         self._registry.add(delivery)
         try:
-            return await self._create_consumer(delivery, requested_after)
+            return await self._create_consumer(request)
         except BaseException as error:
             # Distinguish a rejection or concurrent revocation from a timeout.
             revoked = self._registry.remove(delivery.token) is None or not isinstance(error, BrokerUnavailableError)
             await self._delete(delivery, revoked=revoked)
             raise
 
-    async def _create_consumer(self, delivery: registry.Delivery, requested_after: int | None) -> dict[str, object]:
+    async def _create_consumer(self, request: registry.DeliveryRequest) -> dict[str, object]:
         """Create the consumer, which pushes the room's frames to the reader, and return the response."""
         state = await rooms_stream.fetch_state(self._conns)
-        numbering = state.numbering
+        delivery, numbering = request.delivery, state.numbering
         last = numbering.end(state.last)
         # Starting beyond the end would skip the next frames to arrive.
-        after = last if requested_after is None else min(requested_after, last)
+        after = last if request.after is None else min(request.after, last)
+        response: dict[str, object] = {"jumps": numbering.to_json()} if numbering.jumps else {}
+        if request.wants_last or request.rewind or request.time is not None:
+            async with self._seek_locks.setdefault(delivery.user, asyncio.Lock()), self._seek_slots:
+                self._check_open(delivery)
+                after, response["last"] = await self._seek(request, after, numbering)
+        self._check_open(delivery)  # a consumer starts delivering at once
         # nats.js cannot send the action "create", which stops a user from taking over an existing consumer.
         info = await self._conns.js.request_or_none(
             f"CONSUMER.CREATE.{subjects.STREAM}.{delivery.token}.{subjects.room_messages(delivery.room)}",
@@ -192,10 +207,24 @@ class ConsumerManager:
         if after < last:  # damage on disk cannot affect a reader who wants only new messages
             await self._check_replica(consumer_host(info))
         # Access may have been revoked meanwhile, either in the registry or so far only in the policy.
+        self._check_open(delivery)
+        await self._authorize(delivery)
+        return {"after": after, **response}
+
+    def _check_open(self, delivery: registry.Delivery) -> None:
         if delivery not in self._registry:
             raise NotFoundError
-        await self._authorize(delivery)
-        return {"after": after, "jumps": numbering.to_json()} if numbering.jumps else {"after": after}
+
+    async def _seek(self, request: registry.DeliveryRequest, after: int, numbering: Numbering) -> tuple[int, int]:
+        """Return the frame number to start after, and that of the room's last frame."""
+        conns, room = self._conns, request.delivery.room
+        last = await seek.find_last(conns, room)
+        if request.time is not None:
+            after = numbering.number(await last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
+        if request.rewind is not None:
+            start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind)
+            after = numbering.number(start)
+        return after, numbering.number(last)
 
     async def _authorize(self, delivery: registry.Delivery) -> None:
         if self._mode is BusAuth.OFF:

@@ -20,6 +20,15 @@ _MAX_REQUEST_BYTES = 512
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 
 
+class Rewind(BaseModel):
+    """How far to move a delivery's start back: until it covers this many more frames or bytes of the room."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+    frames: int = Field(ge=1, lt=2**53)
+    bytes: int = Field(ge=1, lt=2**53)
+
+
 class _RequestBody(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True)
 
@@ -27,6 +36,9 @@ class _RequestBody(BaseModel):
     token: str
     after: int | None = Field(default=None, ge=0, lt=2**53)
     instead: str | None = None
+    time: int | None = Field(default=None, ge=0, lt=2**53)
+    rewind: Rewind | None = None
+    last: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -40,11 +52,18 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class DeliveryRequest:
-    """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token."""
+    """A delivery that starts after the sequence `after` (None for now) and optionally `replaces` another token.
+
+    `time` (Unix milliseconds) overrides `after`, `rewind` moves the start back, and `wants_last` asks for the number of
+    the room's last frame.
+    """
 
     delivery: Delivery
     after: int | None
     replaces: str | None
+    time: int | None
+    rewind: Rewind | None
+    wants_last: bool
 
 
 def parse_request(user: str, data: bytes) -> DeliveryRequest:
@@ -60,7 +79,7 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_token(request.token))
-    return DeliveryRequest(delivery, request.after, request.instead)
+    return DeliveryRequest(delivery, request.after, request.instead, request.time, request.rewind, request.last)
 
 
 def build_consumer_request(delivery: Delivery, after: int, server_id: str | None = None) -> dict[str, object]:

@@ -35,9 +35,9 @@ class FrameSize(NamedTuple):
 
 
 async def frames_after(
-    conns: SystemConnections, room: str, after: int, time_limit: float = math.inf
+    conns: SystemConnections, room: str, after: int, time_limit: float = math.inf, limit: int | None = None
 ) -> list[FrameSize]:
-    """Read up to `MAX_SCAN_FRAMES` frames of `room` (`*` for all rooms) after the sequence `after`.
+    """Read up to `limit` or `MAX_SCAN_FRAMES` frames of `room` (`*` for all rooms) after the sequence `after`.
 
     The scan stops early after `time_limit` seconds, because nats-server reads whole frames from disk.
 
@@ -52,7 +52,7 @@ async def frames_after(
     try:
         start = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
         async with _header_consumer(conns, room, start) as (name, _, pending):
-            while remaining := min(MAX_SCAN_FRAMES, pending) - len(frames):
+            while remaining := min(limit or MAX_SCAN_FRAMES, pending) - len(frames):
                 async with asyncio.timeout(_IDLE_TIMEOUT):
                     frames += await fetch_frames(conns, name, inbox, min(batch, remaining))
                 batch = min(2 * batch, _MAX_BATCH)
@@ -61,6 +61,17 @@ async def frames_after(
     finally:
         await inbox.unsubscribe()
     return frames
+
+
+async def count_after(conns: SystemConnections, room: str, after: int) -> int:
+    """Count the frames of `room` after the sequence `after`.
+
+    Raises:
+        BrokerUnavailableError: The request to nats-server failed.
+    """
+    start = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=after + 1)
+    async with _header_consumer(conns, room, start) as (_, _, pending):
+        return pending
 
 
 async def last_before(conns: SystemConnections, room: str, timestamp: float) -> int:

@@ -1,0 +1,154 @@
+"""Turns verified records into membership events. An announcement only says which log to fetch."""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Literal
+
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._context import ClientContext
+from unibus.errors import NotFoundError, RoomMissingError, UnibusError
+from unibus.model.bodies import (
+    RoomAdd,
+    RoomArchive,
+    RoomCreate,
+    RoomLeave,
+    RoomRemove,
+    RoomRename,
+    RoomSetRole,
+    UserRevoke,
+)
+from unibus.model.directory import Directory
+from unibus.model.records import Record
+from unibus.model.room import VerifiedRoom
+from unibus.tasks import cancel_tasks
+
+EventKind = Literal["added", "removed", "role_changed", "renamed", "archived"]
+MAX_ANNOUNCED_ROOMS = 64
+"""New rooms to fetch one by one. Beyond that, all rooms are listed instead."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """A verified change to one of this identity's rooms, as yielded by `Client.events`.
+
+    Attributes:
+        kind: "added", "removed" or "role_changed" for a member; "renamed" or "archived" for the room. Creating a room
+            counts as being added. Leaving it or being revoked from the bus counts as being removed.
+        room_id: The room's id, for `Client.room`.
+        user: The affected member's public nkey, which equals `Client.user` if it is this identity. None if the change
+            concerns the room.
+        handle: That member's handle.
+        actor: The handle of the user who made the change.
+    """
+
+    kind: EventKind
+    room_id: str
+    user: str | None
+    handle: str | None
+    actor: str
+
+
+def _changes(record: Record) -> Iterator[tuple[EventKind, str | None]]:
+    match record.body:
+        case RoomCreate():
+            yield "added", record.signer
+        case RoomAdd(user=user):
+            yield "added", user
+        case RoomRemove(user=user) | UserRevoke(user=user):
+            yield "removed", user
+        case RoomLeave(successor=successor):
+            if successor is not None:
+                yield "role_changed", successor
+            yield "removed", record.signer
+        case RoomSetRole(user=user):
+            yield "role_changed", user
+        case RoomRename():
+            yield "renamed", None
+        case RoomArchive():
+            yield "archived", None
+
+
+class EventStream:
+    """The state of one `Client.events` iterator."""
+
+    def __init__(self, context: ClientContext) -> None:
+        self._context = context
+        self._events: deque[Event] = deque()
+        self._to_fetch: set[str | None] = {None}  # room ids; None stands for all rooms
+        self._wake = asyncio.Event()
+
+    async def events(self) -> AsyncGenerator[Event, None]:
+        """Yield events until the client fails or closes."""
+        context = self._context
+        context.replica.observers.add(self._on_records)
+        context.follower.watchers.add(self._request_fetch)
+        try:
+            while True:
+                while self._events:
+                    yield self._events.popleft()
+                connection = await context.connections.acquire()  # subscribe before fetching, to miss nothing
+                self._wake.clear()
+                if self._to_fetch:
+                    await self._fetch_with_retry()
+                elif not self._events:
+                    waiters = [asyncio.create_task(event.wait()) for event in (self._wake, connection.closed)]
+                    try:
+                        await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
+                    finally:
+                        await cancel_tasks(*waiters)
+        finally:
+            context.replica.observers.discard(self._on_records)
+            context.follower.watchers.discard(self._request_fetch)
+
+    def _request_fetch(self, room_id: str | None) -> None:
+        self._to_fetch.add(room_id if len(self._to_fetch) < MAX_ANNOUNCED_ROOMS else None)
+        self._wake.set()
+
+    async def _fetch_with_retry(self) -> None:
+        room_ids, self._to_fetch = self._to_fetch, set()
+        for delay in backoff_delays():
+            try:
+                await self._fetch(room_ids)
+            except UnibusError as error:
+                if error.status not in TRANSIENT_STATUSES:
+                    raise
+            else:
+                return
+            await self._context.connections.acquire()  # raises once the client is closed
+            await asyncio.sleep(delay)
+
+    async def _fetch(self, room_ids: set[str | None]) -> None:
+        replica = self._context.replica
+        if None in room_ids:
+            await replica.sync_directory()
+            listed = {room.id for room in await self._context.resolver.fetch_all()}
+            # Another process that shares the state file may have seen a removal first.
+            room_ids = {room.id for room in replica.rooms.values() if replica.user in room.roles} - listed
+        for room_id in filter(None, room_ids):
+            with suppress(NotFoundError, RoomMissingError):  # the listing has logged a missing room
+                await replica.sync_room(room_id)
+
+    def _on_records(self, state: Directory | VerifiedRoom, records: Sequence[Record]) -> None:
+        me = self._context.user
+        if isinstance(state, VerifiedRoom) and records[0].sequence == 1:
+            if not self._context.resolver.has_listed:
+                return  # the first listing is the baseline
+            last_absent = max((item.sequence for item in records if not state.role_at(me, item.sequence)), default=0)
+            records = records[last_absent:]
+        for record in records:
+            if isinstance(state, VerifiedRoom):
+                if state.role_at(me, record.sequence) or state.role_at(me, record.sequence - 1):
+                    self._emit(state.id, record)
+            elif isinstance(record.body, UserRevoke):
+                for room in self._context.replica.rooms.values():
+                    if me in room.roles and record.body.user in room.roles:
+                        self._emit(room.id, record)
+
+    def _emit(self, room_id: str, record: Record) -> None:
+        handle_of = self._context.directory.handle_of
+        for kind, user in _changes(record):
+            self._events.append(Event(kind, room_id, user, user and handle_of(user), handle_of(record.signer)))
+            self._wake.set()

@@ -1,0 +1,46 @@
+"""Reads a page of a room's history.
+
+The server cannot count encrypted messages, so it goes back by frames. If those hold too few messages, a longer range is
+read. A page always comes from one forward pass, so it gets the same order, gap and replay checks as any other read.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import AbstractContextManager, aclosing
+
+from unibus.client._reading.reader import Rewind, RoomReader
+from unibus.client.messages import Message, Position, RejectedFrame
+from unibus.errors import InvalidInputError
+from unibus.model.numbering import MAX_NUMBER
+
+EXPECTED_MESSAGE_BYTES = 2048
+MAX_REJECTIONS = 1000  # reported per page
+_GROWTH = 4
+
+
+async def read_page(
+    open_reader: Callable[[Callable[[RejectedFrame], None], Rewind], AbstractContextManager[RoomReader]],
+    limit: int,
+    before: Position | None,
+    on_rejected: Callable[[RejectedFrame], None],
+) -> list[Message]:
+    """Return the last `limit` messages before a position; see `Room.history`."""
+    if not 1 <= limit <= MAX_NUMBER:
+        raise InvalidInputError(f"limit must be between 1 and {MAX_NUMBER}, got {limit}")
+    # The frame of `before` is read again, which reveals a gap between two pages.
+    start = through = None if before is None else before.sequence
+    frames = limit if before is None else limit + 1
+    while True:
+        page, rejections = deque[Message](maxlen=limit), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
+        size = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER)
+        with open_reader(rejections.append, Rewind(start, min(frames, MAX_NUMBER), size, through)) as reader:
+            async with aclosing(reader.messages()) as batches:
+                async for batch in batches:
+                    page.extend(message for message in batch if before is None or message.position < before)
+        start, frames = reader.started_after, frames * _GROWTH
+        if len(page) == limit or not start:
+            break
+    for rejection in rejections:
+        if len(page) < limit or rejection.sequence >= page[0].position.sequence:
+            on_rejected(rejection)
+    return list(page)

@@ -1,0 +1,82 @@
+"""Message headers, which are encrypted and signed together with the payload.
+
+A message with headers is a two-byte big-endian length, that many bytes of JSON, and the payload.
+"""
+
+from typing import Annotated
+
+from pydantic import ConfigDict, Field, ValidationError
+
+from unibus.crypto.blobs import MAX_PLAINTEXT_BYTES
+from unibus.crypto.encoding import dump_json, load_json
+from unibus.crypto.frames import MessageWithHeaders
+from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
+from unibus.model.blobs import BlobName
+from unibus.model.bodies import Digest, StrictModel
+from unibus.model.numbering import MAX_NUMBER
+
+MAX_HEADER_BYTES = 16 * 1024
+_Number = Annotated[int, Field(ge=0, le=MAX_NUMBER)]
+_Name = Annotated[str, Field(pattern=r"^[\x21-\x7e]{1,64}$")]
+_Value = Annotated[str, Field(max_length=MAX_HEADER_BYTES)]  # a constraint also makes pydantic reject lone surrogates
+
+
+class Attachment(StrictModel):
+    """A message's reference to a file in the same room. Download it with `Room.get_blob(attachment.id, path)`.
+
+    Attributes:
+        id: The blob id.
+        name: The file name, according to the message's sender. It never contains a path.
+        size: The size in bytes, according to the message's sender.
+    """
+
+    model_config = ConfigDict(extra="ignore")
+
+    id: Digest
+    name: BlobName
+    size: Annotated[int, Field(ge=0, le=MAX_PLAINTEXT_BYTES)]
+
+
+class HeaderBlock(StrictModel):
+    """The headers of one message. Unknown fields are ignored, so that later versions can add some."""
+
+    model_config = ConfigDict(extra="ignore")
+
+    content_type: Annotated[str, Field(max_length=255, pattern=r"^[\x21-\x7e]+/[\x20-\x7e]+$")] | None = None
+    reply_to: Annotated[list[_Number], Field(min_length=2, max_length=2)] | None = None
+    attachment: Attachment | None = None
+    headers: dict[_Name, _Value] | None = None
+
+
+def add_headers(fields: dict[str, object], payload: bytes) -> MessageWithHeaders:
+    """Validate the fields of a `HeaderBlock` and put them before `payload`.
+
+    Raises:
+        InvalidInputError: A field is invalid.
+        TooLargeError: The headers exceed `MAX_HEADER_BYTES`.
+    """
+    try:
+        block = dump_json(HeaderBlock.model_validate(fields).model_dump(exclude_none=True))
+    except ValidationError as error:
+        problem = error.errors()[0]
+        raise InvalidInputError(f"invalid {problem['loc'][0]} {problem['input']!r:.80}: {problem['msg']}") from error
+    if len(block) > MAX_HEADER_BYTES:
+        raise TooLargeError(f"headers are at most {MAX_HEADER_BYTES} bytes, got {len(block)}; move data to the payload")
+    return MessageWithHeaders(len(block).to_bytes(2) + block + payload)
+
+
+def split_headers(message: bytes) -> tuple[HeaderBlock | None, bytes]:
+    """Return the headers, if any, and the payload of a message from a decrypted frame.
+
+    Raises:
+        FrameInvalidError: The headers are malformed.
+    """
+    if not isinstance(message, MessageWithHeaders):
+        return None, message
+    size = int.from_bytes(message[:2])
+    if size > min(MAX_HEADER_BYTES, len(message) - 2):
+        raise FrameInvalidError(f"invalid length of message headers: {size} bytes")
+    try:
+        return HeaderBlock.model_validate(load_json(message[2 : 2 + size])), message[2 + size :]
+    except (ValidationError, InvalidInputError) as error:
+        raise FrameInvalidError("a message has malformed headers") from error

@@ -1,0 +1,76 @@
+"""Finds where a delivery should start and end.
+
+JetStream reads only forwards, but it can count a room's frames after any sequence. Going back a number of frames is
+therefore a search over those counts, which takes a few requests however many frames other rooms have stored.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+import nats.errors
+
+from unibus.errors import BrokerUnavailableError
+from unibus.model.subjects import STREAM, room_messages
+from unibus.server.broker.consumers.registry import Rewind
+from unibus.server.broker.stream.frame_sizes import FrameSize, count_after, frames_after
+from unibus.server.broker.system_connections import SystemConnections
+
+MAX_MEASURED_FRAMES = 1_000
+"""Longer ranges are not trimmed, because nats-server reads each frame from disk to report its size."""
+MAX_OVERSHOOT = 4
+_SPAN_GROWTH = 16
+
+
+async def find_last(conns: SystemConnections, room: str) -> int:
+    """Ask the stream's leader for the sequence of the room's last frame, which is 0 if there is none."""
+    message = await conns.js.get_message(STREAM, subject=room_messages(room))
+    return 0 if message is None else message.sequence
+
+
+async def rewind_from(conns: SystemConnections, room: str, end: int, last: int, rewind: Rewind) -> int:
+    """Return the sequence before the latest frames up to `end`. `last` is the result of `find_last`.
+
+    The result is below `end`, or 0. The distance is approximate while frames are being stored or a replica lags.
+
+    Raises:
+        BrokerUnavailableError: A request to nats-server failed.
+    """
+    end = min(end, last)
+    if end == 0:
+        return 0
+    later = await count_after(conns, room, end) if end < last else 0
+
+    async def count(after: int) -> int:
+        return await count_after(conns, room, after) - later
+
+    start, total = await search_start(count, end, rewind.frames)
+    if not 1 < total <= MAX_MEASURED_FRAMES:
+        return start
+    try:
+        frames = await frames_after(conns, room, start, limit=total)
+    except (nats.errors.Error, TimeoutError, OSError) as error:
+        raise BrokerUnavailableError(f"cannot scan the history of room {room}: try again") from error
+    return trim_start([frame for frame in frames if frame.sequence <= end], rewind) or start
+
+
+async def search_start(count: Callable[[int], Awaitable[int]], end: int, frames: int) -> tuple[int, int]:
+    """Find a sequence whose `count` is 1 to `MAX_OVERSHOOT` times `frames`, or else 0. Return it and its count."""
+    low, high = max(0, end - frames), end
+    while (total := await count(low)) < frames and low > 0:
+        low, high = max(0, end - (end - low) * _SPAN_GROWTH), low
+    while total > MAX_OVERSHOOT * frames and high - low > 1:
+        middle = (low + high) // 2
+        if (middle_total := await count(middle)) < frames:
+            high = middle
+        else:
+            low, total = middle, middle_total
+    return low, total
+
+
+def trim_start(frames: Sequence[FrameSize], rewind: Rewind) -> int | None:
+    """Return the sequence of the newest frame that is not needed to reach either of the limits of `rewind`."""
+    size = 0
+    for count, frame in enumerate(reversed(frames)):
+        if count >= rewind.frames or size >= rewind.bytes:
+            return frame.sequence
+        size += frame.size
+    return None

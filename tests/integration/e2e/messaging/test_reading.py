@@ -1,0 +1,204 @@
+"""Headers, history, durable cursors and events, on one shared daemon."""
+
+import asyncio
+import io
+import pickle
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from pydantic import BaseModel
+
+from tests.support.builders import identity
+from tests.support.cli import CliDaemon
+from tests.support.clients import BusEndpoint
+from tests.support.internals import context_of, session_of
+from unibus import Client, Event, RejectedFrame, Room
+from unibus.client._sending.batching import MAX_MESSAGE_BYTES
+from unibus.crypto.frames import MessageWithHeaders
+from unibus.errors import CursorInUseError, FrameInvalidError, InvalidInputError, KeyStoreError, UnknownUserError
+from unibus.model.records import room_log
+
+
+class Reading(BaseModel):
+    celsius: float
+
+
+@pytest.fixture(scope="module")
+def bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BusEndpoint]:
+    daemon = CliDaemon(tmp_path_factory.mktemp("daemon"))
+    try:
+        endpoint = BusEndpoint(daemon.url, daemon.data_dir)
+        asyncio.run(endpoint.bootstrap("bob", "cyd"))
+        yield endpoint
+    finally:
+        assert daemon.stop() == 0
+
+
+@pytest.fixture
+async def ada(bus: BusEndpoint, tmp_path: Path) -> AsyncIterator[Client]:
+    async with bus.connect_as("ada", tmp_path / "state") as client:
+        yield client
+
+
+@pytest.fixture
+async def room(ada: Client) -> Room:
+    return await ada.create_room("ops")
+
+
+async def test_headers_arrive_and_are_encrypted(bus: BusEndpoint, room: Room) -> None:
+    blob = await room.blob(await room.put_blob(io.BytesIO(b"12345"), "secret-name.txt"))
+    room.send_nowait("plain")
+    room.send_nowait({"a": [1]}, headers={"title": "secret-title"})
+    room.send_nowait(Reading(celsius=21.5))
+    await room.send(b"\xff", content_type="image/png", attachment=blob)
+    plain, mapping, model, binary = await room.history()
+    assert (plain.text, plain.headers) == ("plain", {})
+    assert plain.content_type is plain.reply_to is plain.attachment is None
+    assert (mapping.json(), mapping.headers) == ({"a": [1]}, {"title": "secret-title"})
+    assert (model.json(), model.content_type) == ({"celsius": 21.5}, "application/json")
+    assert (binary.data, binary.content_type) == (b"\xff", "image/png")
+    assert binary.attachment is not None
+    assert binary.attachment.model_dump() == {"id": blob.id, "name": "secret-name.txt", "size": 5}
+    assert pickle.loads(pickle.dumps(binary)) == binary  # noqa: S301 - our own data
+    with pytest.raises(InvalidInputError, match="from ada is not valid JSON"):
+        plain.json()
+    await mapping.reply("seen", attachment=binary.attachment)
+    (reply,) = await room.history(1)
+    assert (reply.text, reply.reply_to, reply.attachment) == ("seen", mapping.position, binary.attachment)
+    assert b"secret-" not in bus.bytes_on_disk()
+
+
+async def test_malformed_headers_reject_only_their_frame(room: Room) -> None:
+    await room.send("before")
+    bad = await session_of(room).outbox.enqueue(MessageWithHeaders(b"\x00\x02[]"))
+    await room.send("after")
+    rejected = list[RejectedFrame]()
+    assert [message.text for message in await room.history(2, on_rejected=rejected.append)] == ["before", "after"]
+    assert [(item.sequence, type(item.error)) for item in rejected] == [(bad.sequence, FrameInvalidError)]
+
+
+async def test_history_pages_through_frames_and_epochs(ada: Client, room: Room) -> None:
+    other = await ada.create_room("busy")
+    assert await room.history() == []
+    sent = []
+    for size in (1, 1, 17, 1, 1, 1, 1, 1, 1, 1, 1, 5, 1):
+        sent += [await future for future in [room.send_nowait("x") for _ in range(size)]]
+        for _ in range(size):
+            await other.send("noise")
+        if size > 1:
+            await room.rotate()
+    rejected, before, remaining = list[RejectedFrame](), None, sent
+    while page := await room.history(4, before, on_rejected=rejected.append):
+        assert [message.position for message in page] == remaining[-4:]
+        before, remaining = page[0].position, remaining[:-4]
+    assert remaining == []
+    assert [item.position async for item in room.messages("start", follow=False, on_rejected=rejected.append)] == sent
+    assert rejected == []
+
+
+async def test_history_of_largest_messages(room: Room) -> None:
+    sent = [await room.send(bytes(MAX_MESSAGE_BYTES)) for _ in range(4)]
+    assert [message.position for message in await room.history(3)] == sent[1:]
+
+
+async def test_history_omits_messages_from_before_joining(bus: BusEndpoint, ada: Client) -> None:
+    room = await ada.create_room("private", "since-join")
+    for _ in range(5):
+        await room.send("earlier")
+    await room.add("bob")
+    await room.send("later")
+    async with bus.connect_as("bob") as bob:
+        assert [message.text for message in await (await bob.room(room.id)).history(2)] == ["later"]
+
+
+async def test_read_since_time(room: Room) -> None:
+    await room.send("old")
+    await asyncio.sleep(0.002)  # times are sent in milliseconds
+    middle = datetime.now(UTC)
+    await room.send("new")
+    for since, expected in ((middle, ["new"]), (middle.replace(1904), ["old", "new"]), (middle.replace(9004), [])):
+        assert [message.text async for message in room.messages(since, follow=False)] == expected
+
+
+async def read_durable(room: Room, name: str = "worker", limit: int | None = None) -> list[str]:
+    return [message.text async for message in room.messages(durable=name, follow=False, limit=limit)]
+
+
+async def test_durable_cursor_repeats_only_the_unfinished_message(room: Room) -> None:
+    await room.send("before the cursor")
+    assert await read_durable(room) == []
+    await asyncio.gather(*(room.send(text) for text in "abcd"))
+    async with aclosing(room.messages(durable="worker")) as messages:
+        assert [(await anext(messages)).text for _ in range(2)] == ["a", "b"]
+        with pytest.raises(CursorInUseError, match="'worker' is in use"):
+            await read_durable(room)
+        assert await read_durable(room, "other") == []
+    assert await read_durable(room, limit=2) == ["b", "c"]
+    assert await read_durable(room) == ["d"]
+    assert await read_durable(room) == []
+
+
+async def test_invalid_cursor_is_an_error(room: Room, tmp_path: Path) -> None:
+    with pytest.raises(InvalidInputError, match="invalid durable name"):
+        await read_durable(room, "../escape")
+    await read_durable(room)
+    (path,) = (tmp_path / "state.cursors").glob("*.json")
+    path.write_text("[1")
+    for _ in range(2):  # the lock is released
+        with pytest.raises(KeyStoreError, match="is damaged"):
+            await read_durable(room)
+    assert path.read_text() == "[1"
+
+
+async def next_event(events: AsyncIterator[Event], room: Room) -> tuple[str, str | None, str]:
+    async with asyncio.timeout(30):
+        event = await anext(events)
+    assert event.room_id == room.id
+    return event.kind, event.handle, event.actor
+
+
+async def test_events_follow_membership(bus: BusEndpoint, ada: Client, room: Room) -> None:
+    for name in ("dan", "eve"):
+        await ada.add_user(name, identity(name).card())
+    await (await ada.create_room("known")).add("dan")
+    await room.add("eve")
+    async with bus.connect_as("dan") as dan, aclosing(dan.events()) as events:
+        await dan.rooms()
+        await room.add("dan")  # before the iterator has started
+        assert await next_event(events, room) == ("added", "dan", "ada")
+        await room.set_role("eve", "reader")
+        assert await next_event(events, room) == ("role_changed", "eve", "ada")
+        await ada.revoke_user("eve")
+        assert await next_event(events, room) == ("removed", "eve", "ada")
+        announced = await ada.create_room("announced")
+        await announced.add("dan")
+        assert await next_event(events, announced) == ("added", "dan", "ada")
+        await room.remove("dan")
+        assert await next_event(events, room) == ("removed", "dan", "ada")
+        await room.add("bob")  # while dan is not a member
+        await room.add("dan")
+        assert await next_event(events, room) == ("added", "dan", "ada")
+        await ada.revoke_user("dan")
+        with pytest.raises(UnknownUserError):
+            await next_event(events, room)
+
+
+async def test_events_survive_forged_and_lost_announcements(bus: BusEndpoint, ada: Client, room: Room) -> None:
+    foreign = await ada.create_room("foreign")
+    async with bus.connect_as("cyd") as cyd, aclosing(cyd.events()) as events:
+        await cyd.rooms()
+        await room.add("cyd")
+        await next_event(events, room)
+        context = context_of(cyd)
+        context.follower.on_announcement({"log": room_log(foreign.id)})
+        await room.rename("renamed")
+        assert await next_event(events, room) == ("renamed", None, "ada")
+        connection = await context.connections.acquire()
+        for subscription in list(connection.nats._subs.values()):  # noqa: SLF001 - loses the next announcement
+            await subscription.unsubscribe()
+        await foreign.add("cyd")
+        await connection.close()
+        assert await next_event(events, foreign) == ("added", "cyd", "ada")

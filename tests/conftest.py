@@ -4,6 +4,7 @@ The summary hook is here because the xdist controller loads only the top-level c
 """
 
 import signal
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -17,6 +18,16 @@ signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 # By default Hypothesis fails an example that takes 200 ms, which can happen to any of them on a busy machine.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("untimed")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def isolate_profiles(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep tests away from the developer's own profiles and bus."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
+        for name in ("PROFILE", "URL", "IDENTITY", "STATE", "CA", "CLIENT_CERT"):
+            patch.delenv(f"UNIBUS_{name}", raising=False)
+        yield
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
+    from unibus.client.bot import Bot
     from unibus.client.client import Client, connect
     from unibus.client.enrollment import Enrollment, init_profile, join_profile
     from unibus.client.identities.bootstrap import create_bus
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
+    from unibus.model.bodies import History, Role, RoomRole
     from unibus.model.directory.state import User
     from unibus.model.headers import Attachment
     from unibus.model.names import check_handle
@@ -43,10 +45,12 @@ __all__ = [
     "START",
     "Attachment",
     "Blob",
+    "Bot",
     "Client",
     "Enrollment",
     "EphemeralMessage",
     "Event",
+    "History",
     "Identity",
     "InviteToken",
     "Message",
@@ -55,7 +59,9 @@ __all__ = [
     "PublishFuture",
     "RejectedFrame",
     "Request",
+    "Role",
     "Room",
+    "RoomRole",
     "UnibusError",
     "User",
     "__version__",
@@ -83,9 +89,11 @@ _EXPORT_MODULES = {
     "START": "unibus.client.messages",
     "Attachment": "unibus.model.headers",
     "Blob": "unibus.client._blobs.manifests",
+    "Bot": "unibus.client.bot",
     "Client": "unibus.client.client",
     "Enrollment": "unibus.client.enrollment",
     "Event": "unibus.client._events",
+    "History": "unibus.model.bodies",
     "Identity": "unibus.crypto.identity",
     "InviteToken": "unibus.crypto.invites",
     "Message": "unibus.client.messages",
@@ -93,9 +101,11 @@ _EXPORT_MODULES = {
     "Profile": "unibus.client.profiles",
     "Request": "unibus.client._signals.requests",
     "RejectedFrame": "unibus.client.messages",
+    "Role": "unibus.model.bodies",
     "Room": "unibus.client.room",
     "PublishFuture": "unibus.client._sending.batching",
     "EphemeralMessage": "unibus.client._signals.rules",
+    "RoomRole": "unibus.model.bodies",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",
     "check_handle": "unibus.model.names",
@@ -119,8 +129,8 @@ _EXPORT_MODULES = {
 
 
 def __getattr__(name: str) -> object:
-    if name == "errors":
-        return import_module("unibus.errors")
+    if name in {"errors", "sync"}:
+        return import_module(f"unibus.{name}")
     if name not in _EXPORT_MODULES:
         raise AttributeError(f"module 'unibus' has no attribute {name!r}")
     return getattr(import_module(_EXPORT_MODULES[name]), name)

@@ -117,6 +117,8 @@ class VerifiedRoom(RoomState):
             self._key_intervals.setdefault(user, []).append(sequence)
 
     def _set_role(self, user: str, role: RoomRole | None, record: Record) -> None:
+        if user not in self.roles:
+            self.added_at[user] = record.at
         if role in WRITERS:
             self._write_ended_at.pop(user, None)
         elif self.roles.get(user) in WRITERS:

@@ -38,6 +38,7 @@ class RoomState:
         self.retention = UNLIMITED_RETENTION
         self.retentions: list[RoomRetention] = []  # all past policies: any of them may explain deleted frames
         self.roles: dict[str, RoomRole] = {}
+        self.added_at: dict[str, int] = {}  # Unix time at which each user last became a member
         self.epochs: dict[int, EpochState] = {}
         self.directory = 0
         self.created = 0

@@ -3,7 +3,6 @@
 import asyncio
 import io
 import json
-import os
 from collections.abc import AsyncGenerator
 from pathlib import Path
 
@@ -118,10 +117,8 @@ async def test_invalid_arguments_fail_only_their_own_call(endpoint: BusEndpoint)
         with pytest.raises(InvalidInputError, match="utf-8"):
             await room.send(json.loads('"\\ud800"'))  # a lone surrogate, which untrusted JSON can contain
         assert repr(room) == f"<Room 'ops', {room.id}>"
-        with pytest.raises(InvalidInputError, match="load_identity"):
-            await connect(endpoint.url, "ada.nk").__aenter__()  # type: ignore[arg-type]  # deliberate
-        with pytest.raises(InvalidInputError, match="invalid node URL None"):
-            await connect(os.environ.get("NO_SUCH"), identity("ada")).__aenter__()  # type: ignore[arg-type]  # deliberate
+        with pytest.raises(InvalidInputError, match="an Identity or a path"):
+            await connect(endpoint.url, b"ada.nk").__aenter__()  # type: ignore[arg-type]  # deliberate
         with pytest.raises(InvalidInputError, match="role"):
             await room.add("bob", "boss")  # type: ignore[arg-type]  # deliberate
         assert [message.text async for message in room.messages(f"{results[0]}\n", follow=False)] == ["two"]

@@ -1,0 +1,342 @@
+"""`Bot`: runs handlers for the messages and requests in an identity's rooms.
+
+Any user can add a bot to a room of their own, so a failure in one room must never affect another.
+"""
+
+import asyncio
+import inspect
+import logging
+import signal
+import sys
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+from unibus.client._backoff import TRANSIENT_STATUSES, backoff_delays
+from unibus.client._signals.requests import Request
+from unibus.client.client import Client, connect
+from unibus.client.messages import Message
+from unibus.client.profiles import Profile, resolve_profile
+from unibus.client.room import Room
+from unibus.errors import (
+    BrokerUnavailableError,
+    CursorInUseError,
+    ForbiddenError,
+    InvalidInputError,
+    KeyStoreError,
+    NoQuorumError,
+    NotFoundError,
+    RoomMissingError,
+    UnibusError,
+    UnknownUserError,
+    UnreachableError,
+    VerificationError,
+    describe_os_error,
+)
+from unibus.files import replace
+from unibus.model.names import HANDLE
+from unibus.tasks import cancel_tasks, resolve_future
+
+SHUTDOWN_TIMEOUT = 8.0  # seconds; Docker sends SIGKILL after ten
+_FATAL_ERRORS = (UnknownUserError, KeyStoreError, CursorInUseError)
+_OUTAGE_ERRORS = (UnreachableError, BrokerUnavailableError, NoQuorumError)
+
+_Handler = Callable[..., Coroutine[Any, Any, Any]]
+_RoomTask = Callable[[Room], Coroutine[Any, Any, None]]
+M = TypeVar("M", bound=Callable[[Message], Coroutine[Any, Any, object]])
+C = TypeVar("C", bound=Callable[[Message, str], Coroutine[Any, Any, object]])
+R = TypeVar("R", bound=Callable[[Request], Coroutine[Any, Any, str | bytes | None]])
+
+log = logging.getLogger("unibus.bot")
+
+
+class Bot:
+    """A program that reacts to messages and requests. Register handlers with the decorators, then call `run`.
+
+    Each room's messages are handled in order and at least once, starting from the bot's first run or from when it was
+    added to the room, whichever is later. A failing handler is logged and skipped, unless it failed because the bus
+    was down: then the message is handled again.
+
+    Args:
+        name: Names the saved cursors. Bots that share an identity need different names.
+        rooms: The names or ids of the only rooms to serve. By default, any user can add the bot to a room.
+        prefix: What commands start with.
+        handler_timeout: Seconds until a handler is cancelled, or None for no limit.
+        include_own: Also handle this identity's own messages.
+        include_removed: Also handle messages whose sender is no longer in the room.
+    """
+
+    def __init__(
+        self,
+        name: str = "bot",
+        *,
+        rooms: Sequence[str] | None = None,
+        prefix: str = "/",
+        handler_timeout: float | None = 300.0,
+        include_own: bool = False,
+        include_removed: bool = False,
+    ) -> None:
+        if not HANDLE.fullmatch(name):
+            raise InvalidInputError(f"invalid bot name {name!r}: use up to 32 characters of a-z 0-9 . _ -")
+        self._name = name
+        self._rooms = [rooms] if isinstance(rooms, str) else rooms
+        self._prefix = prefix
+        self._handler_timeout = handler_timeout
+        self._include_own = include_own
+        self._include_removed = include_removed
+        self._message_handlers: list[_Handler] = []
+        self._commands: dict[str, _Handler] = {}
+        self._request_handler: _Handler | None = None
+        self._client: Client | None = None
+
+    @property
+    def client(self) -> Client:
+        """The running bot's connection, for use in handlers."""
+        if self._client is None:
+            raise InvalidInputError("the bot is not connected: use bot.client inside a handler")
+        return self._client
+
+    def on_message(self, handler: M) -> M:
+        """Register `async def handler(message)` for every message that is not a registered command."""
+        self._message_handlers.append(_check_async(handler))
+        return handler
+
+    def command(self, name: str) -> Callable[[C], C]:
+        """Register `async def handler(message, text)` for messages of the form `/name text`."""
+        if not isinstance(name, str) or name.split() != [name]:
+            raise InvalidInputError('a command needs a one-word name, as in @bot.command("ping")')
+
+        def register(handler: C) -> C:
+            self._commands[self._prefix + name.removeprefix(self._prefix)] = _check_async(handler)
+            return handler
+
+        return register
+
+    def on_request(self, handler: R) -> R:
+        """Register `async def handler(request)`. It returns the reply, or None if it has replied or declined itself."""
+        if self._request_handler is not None:
+            raise InvalidInputError("a bot can have only one request handler")
+        self._request_handler = _check_async(handler)
+        return handler
+
+    def run(self, profile: Profile | str | None = None, **settings: Path | str | None) -> None:
+        """Run `serve` until SIGTERM or Ctrl-C, logging to standard error unless logging is already configured.
+
+        Args:
+            profile: A profile or its name. Defaults to the environment and the current profile.
+            **settings: Overrides, such as `identity="bot.nk"`; see `resolve_profile`.
+
+        Raises:
+            SystemExit: With a one-line message, if the bot cannot continue.
+        """
+
+        async def main() -> None:
+            task = asyncio.create_task(self.serve(resolve_profile(profile, **settings)))
+            with suppress(NotImplementedError):  # Windows has no SIGTERM
+                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+            await task
+
+        logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+        try:
+            with suppress(KeyboardInterrupt, asyncio.CancelledError):
+                asyncio.run(main())
+        except UnibusError as error:
+            sys.exit(f"{self._name}: {error.message}")
+
+    async def serve(
+        self, profile: Profile | str | None = None, *, on_ready: Callable[[], object] = lambda: None
+    ) -> None:
+        """Serve until cancelled, waiting out any outage. Running handlers then get a few seconds to finish.
+
+        Args:
+            profile: A profile or its name. Defaults to the environment and the current profile.
+            on_ready: Called after connecting, once the bot will miss no message or request.
+
+        Raises:
+            UnknownUserError: The identity was revoked.
+            CursorInUseError: A bot with the same name and identity is already running.
+            KeyStoreError: The identity or state file is unusable.
+            VerificationError: The node's certificate or logs are invalid.
+        """
+        if self._client is not None:
+            raise InvalidInputError("this bot is already running")
+        profile = resolve_profile(profile)
+        for delay in backoff_delays(1.0, 10.0):
+            try:
+                async with connect(profile=profile) as self._client:
+                    self._first_run = _record_first_run(profile.state_path, self._name)
+                    self._workers = _Workers()
+                    await self._workers.run(self._follow_rooms(on_ready))
+            except UnibusError as error:
+                if error.status not in TRANSIENT_STATUSES and type(error) is not UnibusError:  # a plain 500
+                    raise
+                log.warning("%s; retrying", error.message)
+            finally:
+                self._client = None
+            await asyncio.sleep(delay)
+
+    async def _follow_rooms(self, on_ready: Callable[[], object]) -> None:
+        rooms = await self._start_workers()
+        if self._request_handler is not None:
+            # The workers report their own errors.
+            await asyncio.gather(*(room.listen() for room in rooms), return_exceptions=True)
+        handle = self.client.directory.handle_of(self.client.user)
+        log.info("running as %s in %s", handle, ", ".join(room.name for room in rooms) or "no rooms yet")
+        on_ready()
+        async with aclosing(self.client.events()) as events:
+            async for event in events:
+                if event.user == self.client.user or event.kind == "renamed":
+                    await self._start_workers()
+
+    async def _start_workers(self) -> list[Room]:
+        rooms = [room for room in await self._select_rooms() if not room.state.archived]
+        for room in rooms:
+            if self._message_handlers or self._commands:
+                self._workers.ensure(self._read_messages, room)
+            if self._request_handler is not None and room.state.may_write(self.client.user, self.client.directory):
+                self._workers.ensure(self._read_requests, room)
+        return rooms
+
+    async def _select_rooms(self) -> list[Room]:
+        rooms = await self.client.rooms()  # also the baseline for `events`
+        if self._rooms is None:
+            return rooms
+        selected = []
+        for name in self._rooms:
+            try:
+                selected.append(await self.client.room(name))  # pins the name, so another room cannot take it over
+            except (NotFoundError, RoomMissingError) as error:
+                log.warning("not serving %s: %s", name, error.message)
+        return selected
+
+    async def _read_messages(self, room: Room) -> None:
+        added_at = min(datetime.fromtimestamp(room.state.added_at[self.client.user], UTC), datetime.now(UTC))
+        async with aclosing(room.messages(max(added_at, self._first_run), durable=self._name)) as messages:
+            async for message in messages:
+                if self._workers.stopping:
+                    return
+                if message.sent_at >= added_at and self._accepts(room, message.sender):
+                    with self._workers.busy():
+                        await self._dispatch(room, message)
+
+    def _accepts(self, room: Room, sender: str) -> bool:
+        if sender == self.client.user:
+            return self._include_own
+        return self._include_removed or room.state.role(sender, self.client.directory) is not None
+
+    async def _dispatch(self, room: Room, message: Message) -> None:
+        label = f"message {message.position} in {room.name}"
+        match message.text.split(maxsplit=1):
+            case [word, *rest] if word in self._commands:
+                await self._call(label, self._commands[word], message, "".join(rest))
+            case _:
+                for handler in self._message_handlers:
+                    await self._call(label, handler, message)
+
+    async def _read_requests(self, room: Room) -> None:
+        async with aclosing(room.requests()) as requests:
+            async for request in requests:
+                if self._workers.stopping:
+                    return
+                with self._workers.busy():
+                    if not await self._call(f"a request in {room.name}", self._respond, request):
+                        await request.decline("the handler failed")  # the exception may contain secrets
+
+    async def _respond(self, request: Request) -> None:
+        if self._request_handler is not None and (reply := await self._request_handler(request)) is not None:
+            await request.respond(reply)
+
+    async def _call(self, label: str, handler: _Handler, *arguments: object) -> bool:
+        """Run a handler and return whether it succeeded."""
+        try:
+            async with asyncio.timeout(self._handler_timeout):
+                await handler(*arguments)
+        except _OUTAGE_ERRORS:
+            raise
+        except (Exception, asyncio.CancelledError, SystemExit):  # argparse exits on a mistyped command
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise
+            log.exception("the handler for %s failed", label)
+            return False
+        return True
+
+
+class _Workers:
+    """The tasks of one connection: restarts them after failures, and lets handlers finish at shutdown."""
+
+    def __init__(self) -> None:
+        self.stopping = False
+        self._tasks: dict[tuple[_RoomTask, Room], asyncio.Task[None]] = {}
+        self._wanted: set[tuple[_RoomTask, Room]] = set()  # to run (again) once the current attempt ends
+        self._busy: set[asyncio.Future[None]] = set()
+        self._failure: asyncio.Future[None] = asyncio.Future()
+
+    async def run(self, main: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(main, name="bot")
+        task.add_done_callback(self._on_done)
+        try:
+            await self._failure
+        finally:
+            self.stopping = True
+            try:
+                if self._busy:
+                    await asyncio.wait(self._busy, timeout=SHUTDOWN_TIMEOUT)
+            finally:
+                await cancel_tasks(task, *self._tasks.values())
+
+    def ensure(self, work: _RoomTask, room: Room) -> None:
+        self._wanted.add((work, room))
+        if (work, room) not in self._tasks and not self.stopping:
+            task = self._tasks[work, room] = asyncio.create_task(self._supervise(work, room), name=f"bot {room.id}")
+            task.add_done_callback(self._on_done)
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        done: asyncio.Future[None] = asyncio.Future()
+        self._busy.add(done)
+        try:
+            yield
+        finally:
+            self._busy.remove(done)
+            done.set_result(None)
+
+    async def _supervise(self, work: _RoomTask, room: Room) -> None:
+        delays = backoff_delays(0.5, 10.0)
+        while (work, room) in self._wanted and not self.stopping:
+            self._wanted.remove((work, room))
+            try:
+                await work(room)
+            except _FATAL_ERRORS:
+                raise
+            except (NotFoundError, ForbiddenError, VerificationError) as error:
+                log.warning("stopped serving %s: %s", room.name, error.message)
+            except UnibusError as error:
+                log.warning("%s: %s; retrying", room.name, error.message)
+                self._wanted.add((work, room))
+                await asyncio.sleep(next(delays))
+        del self._tasks[work, room]
+
+    def _on_done(self, task: "asyncio.Task[None]") -> None:
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            resolve_future(self._failure, error)
+
+
+def _check_async(handler: _Handler) -> _Handler:
+    if not inspect.iscoroutinefunction(handler):
+        raise InvalidInputError(f"{handler!r} must be defined with async def")
+    return handler
+
+
+def _record_first_run(state_path: Path, name: str) -> datetime:
+    """Return when this bot first ran, so that a new bot does not execute old commands."""
+    path = state_path.with_name(f"{state_path.name}.{name}.first-run")
+    try:
+        if not path.exists():
+            replace(path, datetime.now(UTC).isoformat().encode())
+        return datetime.fromisoformat(path.read_text()).astimezone(UTC)
+    except OSError as error:
+        raise KeyStoreError(f"cannot use {path}: {describe_os_error(error)}") from error
+    except ValueError as error:
+        raise KeyStoreError(f"{path} is damaged: delete it") from error

@@ -1,0 +1,131 @@
+"""A pytest plugin with a real, temporary bus. Enable it with `pytest_plugins = ["unibus.testing"]`.
+
+It works in both plain and async tests, and never uses the developer's profiles. Like the daemon, it needs Linux.
+
+PYTEST_DONT_REWRITE: this marker lets a test import the module before enabling the plugin.
+"""
+
+import asyncio
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Self
+
+import pytest
+
+import unibus
+from unibus import sync
+from unibus.deploy.ports import free_ports
+from unibus.errors import StartupError
+from unibus.server.broker.process import launch
+
+__all__ = ["TemporaryBus", "unibus_bus"]
+
+
+class TemporaryBus:
+    """A daemon on loopback ports, with users who share one room. Use it as a context manager.
+
+    Args:
+        directory: An empty directory for the data, the identities and `daemon.log`.
+        users: The users' handles. The first is the admin and owns the room.
+        room: The room's name.
+
+    Attributes:
+        url: The daemon's URL.
+        room: The room, opened by the first user with the blocking client.
+    """
+
+    def __init__(self, directory: Path | str, users: Sequence[str] = ("alice", "bob"), room: str = "ops") -> None:
+        self._directory = Path(directory).absolute()
+        self._users = users
+        self._room_name = room
+        self._http, self._nats = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self._daemon = ExitStack()
+        self.url = f"http://{self._http}"
+
+    def __enter__(self) -> Self:
+        admin, *others = self._users
+        with ExitStack() as stack:
+            stack.callback(self.stop)
+            self.start()
+            identity = unibus.new_identity(self.profile(admin).identity)
+            token = (self._directory / "data" / "bootstrap-token").read_text()
+            with ThreadPoolExecutor(1) as thread:  # this thread may already have an event loop
+                thread.submit(asyncio.run, unibus.create_bus(self.url, identity, token, admin)).result()
+            self._admin = stack.enter_context(sync.connect(profile=self.profile(admin)))
+            self.room = self._admin.create_room(self._room_name)
+            for handle in others:
+                self.add_user(handle)
+                self.room.add(handle)
+            self._cleanup = stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._cleanup.close()
+
+    def profile(self, handle: str) -> unibus.Profile:
+        """Return a user's settings, to pass to `unibus.connect` or `unibus.sync.connect` as `profile`."""
+        return unibus.Profile(handle, self.url, self._directory / f"{handle}.nk")
+
+    def add_user(self, handle: str) -> unibus.Profile:
+        """Add a user to the bus, but not to the room, and return their settings."""
+        profile = self.profile(handle)
+        self._admin.run(self._admin.aio.add_user(handle, unibus.new_identity(profile.identity).card()))
+        return profile
+
+    @contextmanager
+    def run_bot(self, bot: unibus.Bot, handle: str = "bob") -> Iterator[None]:
+        """Run a bot as `handle` in a background thread. The block is entered once the bot is ready."""
+        ready = asyncio.Event()
+
+        async def start() -> asyncio.Task[None]:
+            task = asyncio.create_task(bot.serve(self.profile(handle), on_ready=ready.set))
+            task.add_done_callback(lambda _: ready.set())
+            await ready.wait()
+            if task.done():
+                task.result()
+            return task
+
+        async def stop(task: asyncio.Task[None]) -> None:
+            task.cancel()
+            await asyncio.wait([task])
+            if not task.cancelled():
+                task.result()
+
+        task = self._admin.run(start())
+        try:
+            yield
+        finally:
+            self._admin.run(stop(task))
+
+    def start(self) -> None:
+        """Start the daemon again after `stop`. Raises `StartupError` if it exits."""
+        log_path = self._directory / "daemon.log"
+        options = ["--data-dir", str(self._directory / "data"), "--http-bind", self._http, "--nats-bind", self._nats]
+        with log_path.open("ab") as log:
+            process = subprocess.Popen(  # noqa: S603 - our own daemon
+                [*launch.command_prefix(), sys.executable, "-m", "unibus.server.daemon", *options],
+                env={"PYTHONPATH": os.pathsep.join(sys.path)},  # and no UNIBUS_ variables
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=log,
+            )
+        self._daemon.enter_context(process)
+        self._daemon.callback(process.terminate)
+        if not any(line.split()[:1] == [b"http"] for line in process.stdout or ()):
+            raise StartupError(f"the daemon did not start: {log_path.read_text()[-400:]}")
+
+    def stop(self) -> None:
+        """Stop the daemon, to test an outage."""
+        self._daemon.close()
+
+
+@pytest.fixture
+def unibus_bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemporaryBus]:
+    """A new bus on which alice, the admin, and bob share the room "ops"."""
+    with TemporaryBus(tmp_path_factory.mktemp("unibus")) as bus:
+        yield bus

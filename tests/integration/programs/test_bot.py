@@ -1,0 +1,163 @@
+"""`unibus.Bot` on a real bus."""
+
+import asyncio
+import threading
+import time
+from typing import Any
+
+import pytest
+
+from unibus import Bot, Message, Request, sync
+from unibus.errors import BrokerUnavailableError, CursorInUseError, RequestDeclinedError, UnknownUserError
+from unibus.testing import TemporaryBus
+
+TIMEOUT = 60
+
+
+def echo_bot(**options: Any) -> Bot:
+    bot = Bot(**options)
+
+    @bot.on_message
+    async def echo(message: Message) -> None:
+        await message.reply(message.text)
+
+    return bot
+
+
+def replies(room: sync.Room) -> list[str]:
+    """Wait until the bot has caught up, and return all of its replies."""
+    marker = room.send("marker")
+    next(message for message in room.messages(marker, timeout=TIMEOUT) if message.reply_to == marker)
+    return [message.text for message in room.history() if message.reply_to and message.text != "marker"]
+
+
+def test_resumes_and_skips_old_own_and_removed_senders(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = echo_bot()
+    room.send("before the first run")
+    with bus.run_bot(bot, handle):
+        room.send("one")
+        assert replies(room) == ["one"]
+    room.add("bob")
+    with sync.connect(profile=bus.profile("bob")) as bob:
+        bob.room(room.id).send("from a removed member")
+    room.remove("bob")
+    room.send("two")
+    new_room = room.client.create_room("added while stopped")
+    new_room.add(handle)
+    new_room.send("three")
+    with bus.run_bot(bot, handle):
+        assert (replies(room), replies(new_room)) == (["one", "two"], ["three"])
+
+
+def test_serves_rooms_only_while_it_is_a_member(bus: TemporaryBus, handle: str) -> None:
+    with bus.run_bot(echo_bot(), handle):
+        room = bus.room.client.create_room("new")
+        for _ in range(2):
+            room.send("not a member")
+            time.sleep(1)  # records have timestamps in whole seconds
+            room.add(handle)
+            assert replies(room) == []
+            room.remove(handle)
+
+
+def test_room_with_an_allowed_name_is_not_served(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot = echo_bot(rooms=[room.name])
+    with sync.connect(profile=bus.profile("bob")) as attacker:
+        with bus.run_bot(bot, handle):
+            fake = attacker.create_room(room.name)
+            fake.add(handle)
+            fake.send("attack")
+            replies(room)
+        with bus.run_bot(bot, handle):
+            replies(room)
+        assert [message.handle for message in fake.history()] == ["bob"]
+
+
+def test_failing_handlers(bus: TemporaryBus, room: sync.Room, handle: str, caplog: pytest.LogCaptureFixture) -> None:
+    bot = echo_bot()
+    failures = [ValueError(), asyncio.CancelledError(), SystemExit(), BrokerUnavailableError()]
+
+    @bot.command("fail")
+    async def fail(message: Message, text: str) -> None:
+        if failures:
+            raise failures.pop(0)
+        await message.reply(text)
+
+    @bot.on_request
+    async def parse(request: Request) -> str:
+        return str(int(request.text))
+
+    with bus.run_bot(bot, handle):
+        with pytest.raises(RequestDeclinedError, match=r": the handler failed$"):
+            room.request(handle, "secret", timeout=TIMEOUT)
+        assert room.request(handle, "07", timeout=TIMEOUT) == b"7"
+        for text in ("/fail", "/fail", "/fail", "/fail is retried", "/failure"):
+            room.send(text)
+        assert replies(room) == ["is retried", "/failure"]
+    assert sum(record.name == "unibus.bot" and bool(record.exc_info) for record in caplog.records) == 4
+
+
+def test_hanging_handler_is_cancelled(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot, calls = Bot(handler_timeout=0.01), threading.Semaphore(0)
+
+    @bot.on_message
+    async def hang(_: Message) -> None:
+        calls.release()
+        await asyncio.Future()
+
+    with bus.run_bot(bot, handle):
+        for _ in range(2):
+            room.send("")
+            assert calls.acquire(timeout=TIMEOUT)
+
+
+def test_running_handler_finishes_once_at_shutdown(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    bot, started, finished = echo_bot(), threading.Event(), list[str]()
+
+    @bot.command("slow")
+    async def slow(_: Message, text: str) -> None:
+        started.set()
+        await asyncio.sleep(0.5)
+        finished.append(text)
+
+    with bus.run_bot(bot, handle):
+        room.send("/slow job")
+        assert started.wait(TIMEOUT)
+    assert finished == ["job"]
+    with bus.run_bot(bot, handle):
+        replies(room)
+    assert finished == ["job"]
+
+
+def test_second_instance_fails(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    with bus.run_bot(echo_bot(), handle):
+        replies(room)
+        with pytest.raises(CursorInUseError):
+            asyncio.run(echo_bot().serve(bus.profile(handle)))
+
+
+async def test_revocation_ends_the_bot(bus: TemporaryBus, room: sync.Room, handle: str) -> None:
+    def revoke() -> None:
+        room.client.run(room.client.aio.revoke_user(handle))
+
+    with pytest.raises(UnknownUserError):
+        await echo_bot().serve(bus.profile(handle), on_ready=revoke)
+
+
+@pytest.mark.parametrize("seconds", [0, pytest.param(70, marks=[pytest.mark.slow, pytest.mark.timeout(300)])])
+def test_outlives_an_outage(bus: TemporaryBus, room: sync.Room, handle: str, seconds: int) -> None:
+    late_bot, ready = Bot("late"), threading.Event()
+
+    async def start_during_outage() -> None:
+        task = asyncio.create_task(late_bot.serve(bus.profile(handle), on_ready=ready.set))
+        await asyncio.sleep(seconds + 0.5)
+        bus.start()
+        assert await asyncio.to_thread(ready.wait, TIMEOUT)
+        task.cancel()
+
+    with bus.run_bot(echo_bot(), handle):
+        replies(room)
+        bus.stop()
+        asyncio.run(start_during_outage())
+        room.send("back")
+        assert replies(room) == ["back"]

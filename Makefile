@@ -7,15 +7,15 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 PACKAGES := tests/debian-packages.txt
 HOST_PACKAGES := tests/debian-packages-hosts.txt
-NOT_LONG := not slow and not large and not deploy and not chaos and not faults
+NOT_LONG := not slow and not large and not deploy and not chaos and not faults and not desktop and not container
 # Containers often disable the bytecode cache, which would make every daemon that a test starts recompile unibus.
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-system test-slow test-large test-faults test-deploy chaos check format docs demo demo-cluster bench bench-report lock clean
+.PHONY: help run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-cluster bench bench-report lock clean
 
 help: ## show this list
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
 
 $(STAMP): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "unibus needs python 3.11 or newer: make run PYTHON=python3.12")'
@@ -47,6 +47,15 @@ test-faults: $(STAMP) ## kill and pause nats-server repeatedly under load; sever
 test-deploy: $(STAMP) ## install on real systemd hosts in namespaces; needs root; several minutes
 	@tests/install-packages $(HOST_PACKAGES)
 	$(BIN)/python -m pytest -m deploy
+
+test-desktop: $(STAMP) ## the client under Wine, and its dependencies on other platforms; needs micromamba
+	@tests/install-packages tests/system/platforms/debian-packages-desktop.txt
+	$(BIN)/python -m pip install --quiet uv
+	$(BIN)/python -m pytest -m desktop tests/system/platforms
+
+test-container: $(STAMP) ## run the Dockerfile's steps in a clean root; needs root; several minutes
+	@tests/install-packages tests/system/platforms/debian-packages-container.txt
+	$(BIN)/python -m pytest -m container tests/system/platforms
 
 chaos: $(STAMP) ## inject network, process and disk faults into a cluster; needs root; 20 minutes
 	@tests/system/chaos/run

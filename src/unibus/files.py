@@ -5,13 +5,24 @@ releases SQLite's locks.
 """
 
 import os
+import re
 import shlex
+import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
+
+from unibus.platforms import WINDOWS
+
+T = TypeVar("T")
+_SHARING_RETRY_DELAYS = (0.01, 0.02, 0.05, 0.1, 0.3, 0.5)
 
 
 def shell_quote(word: str | Path) -> str:
     """Quote a path or another argument as printable text that a shell reads back as the same bytes."""
     text = str(word)
+    if WINDOWS and re.fullmatch(r"[\w .:/\\-]+", text):  # cmd.exe has no single quotes
+        return f'"{text}"' if " " in text else text
     if text.isprintable():
         return shlex.quote(text)
     data = os.fsencode(text)
@@ -31,10 +42,11 @@ def write_new(path: Path, content: bytes, *, mode: int = 0o600, fsync: bool = Fa
     Raises:
         OSError: The file exists or cannot be written.
     """
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            os.fchmod(descriptor, mode)
+            if not WINDOWS:
+                os.fchmod(descriptor, mode)
             file.write(content)
             file.flush()
             if fsync:
@@ -57,13 +69,25 @@ def replace(path: Path, content: bytes) -> None:
 def rename_durably(partial: Path, final: Path) -> None:
     """Sync the closed file `partial`, rename it over `final`, and sync the directory."""
     sync(partial)
-    partial.replace(final)
+    retry_while_shared(lambda: partial.replace(final))
     sync(final.parent)
+
+
+def retry_while_shared(operation: Callable[[], T]) -> T:
+    """Run a file operation, retrying briefly on Windows, where reading and replacing a file exclude each other."""
+    for delay in _SHARING_RETRY_DELAYS if WINDOWS else ():
+        try:
+            return operation()
+        except PermissionError:
+            time.sleep(delay)
+    return operation()
 
 
 def sync(path: Path) -> None:
     """Sync a file or directory to disk."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    if WINDOWS and path.is_dir():  # Windows can sync only files, and only if they are open for writing
+        return
+    descriptor = os.open(path, os.O_RDWR if WINDOWS else os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

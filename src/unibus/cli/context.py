@@ -1,7 +1,6 @@
 """Global options and helpers shared by all commands."""
 
 import errno
-import fcntl
 import os
 import stat
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
@@ -16,6 +15,7 @@ import unibus
 from unibus.cli.output import format_table, print_json, print_line, print_note
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import LogRolledBackError
+from unibus.platforms import LINUX
 
 if TYPE_CHECKING:
     import ssl
@@ -106,7 +106,7 @@ class CliContext:
     @property
     def uploads_path(self) -> Path:
         """The directory for resumable uploads. It contains their keys, so it is as sensitive as the identity."""
-        base = self.profile.state or self.identity_path
+        base = self.profile.state or self.state_path.with_suffix("")
         return base.with_name(base.name + ".uploads")
 
     @property
@@ -183,7 +183,10 @@ async def run_until_stdout_closes(operation: Callable[[], Coroutine[Any, Any, T]
     Raises:
         BrokenPipeError: The read end of the pipe was closed.
     """
+    if not LINUX:  # elsewhere, the next write reports the closed pipe
+        return await operation()
     import asyncio
+    import fcntl
 
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(operation())
     closed = False

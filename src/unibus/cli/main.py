@@ -19,6 +19,7 @@ from unibus.cli.context import CliContext
 from unibus.cli.output import print_json, print_note, sanitize, wants_json, with_global_options
 from unibus.cli.start import exit_on_interrupt
 from unibus.errors import UnibusError, UnknownUserError, describe_os_error
+from unibus.platforms import WINDOWS
 from unibus.usage import format_usage_error
 
 PROGRAM = "unibus"
@@ -189,10 +190,10 @@ def main() -> None:
     """Run one command and exit."""
     # Escape characters that the terminal's encoding cannot represent.
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")
+        sys.stdout.reconfigure(encoding="utf-8" if WINDOWS else None, errors="backslashreplace")
     try:
         # Commands return None, so the result is None or the status passed to `context.exit`.
-        sys.exit(group.main(prog_name=PROGRAM, standalone_mode=False))
+        sys.exit(group.main(prog_name=PROGRAM, standalone_mode=False, windows_expand_args=False))
     except click.exceptions.NoArgsIsHelpError as error:
         if not wants_json():
             print_note(error.format_message())

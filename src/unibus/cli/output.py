@@ -10,7 +10,7 @@ import re
 import sys
 import unicodedata
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 
 import click
 from click.core import ParameterSource
@@ -71,7 +71,11 @@ def with_global_options(text: str) -> str:
 
 def local_time(timestamp: float) -> datetime:
     """Convert a Unix timestamp to local time, clamped to the range of `datetime`."""
-    return datetime.fromtimestamp(max(0, min(timestamp, _MAX_TIMESTAMP))).astimezone()
+    utc = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=max(0, min(timestamp, _MAX_TIMESTAMP)))
+    try:
+        return utc.astimezone()
+    except (OSError, OverflowError):  # local time ends in 2038 on 32-bit systems, and in 3001 on Windows
+        return utc
 
 
 def format_duration(seconds: float) -> str:

@@ -7,6 +7,7 @@ NODES = "cluster/nodes.env"
 SECRETS = "cluster/secrets"
 CLUSTER_SECRET = "cluster/secrets/cluster.pass"  # noqa: S105 - a file's name
 BUNDLE = "cluster/build/bundle"
+NATS_SERVER = "cluster/nats-server"
 INSTALLER = "cluster/install-node"
 UNIT = "cluster/membershipd-cluster.service"
 

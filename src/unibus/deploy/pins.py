@@ -1,11 +1,15 @@
 """Extracts the runtime dependencies from `requirements.lock`, leaving out development tools.
 
-The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected.
+The lock file's `# via` comments give the dependency graph. Packages without hashes are rejected. The Dockerfile
+runs this module to print the requirements, so it needs only the standard library.
 """
 
 import re
+import sys
+import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 
 from unibus.errors import InvalidInputError
 
@@ -68,3 +72,9 @@ def _parse_lock(lock: str) -> Mapping[str, Pin]:
 
 def _normalize_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
+
+
+if __name__ == "__main__":
+    _project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))["project"]
+    _pins = runtime_pins(Path("requirements.lock").read_text("utf-8"), _project["dependencies"])
+    sys.stdout.writelines(pin.to_requirement() + "\n" for pin in _pins)

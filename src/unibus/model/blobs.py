@@ -22,6 +22,10 @@ MAX_SIZE = 2**53 - 1
 MAX_NAME_BYTES = 255  # the limit of most file systems
 _UNPRINTABLE = frozenset({"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"})
 """Rejected Unicode categories. Unassigned (Cn) is allowed, because the uploader may have a newer Unicode."""
+_INVISIBLE = re.compile(r"[\u00ad\u200b-\u200f\u202a-\u202c\u2060\u2066-\u2069\ufeff\U000e0020-\U000e007f]")
+"""Joiners, direction marks and tags, which occur in emoji and right-to-left names. Direction overrides stay invalid."""
+_WINDOWS_INVALID = re.compile(r'[<>:"|?*]|[. ]$')
+_WINDOWS_DEVICE = re.compile(r"(CON|PRN|AUX|NUL|CONIN\$|CONOUT\$|(COM|LPT)[0-9¹²³]) *(\.|$)", re.IGNORECASE)
 MAX_MEDIA_TYPE_LENGTH = 127
 _MEDIA_TYPE = r"[\x21-\x7e]+/[\x21-\x7e]+"
 _ID = re.compile(r"[A-Za-z0-9_-]{42}[AEIMQUYcgkosw048]")
@@ -36,6 +40,17 @@ def check_blob_id(text: str) -> str:
     if not _ID.fullmatch(text):
         raise InvalidInputError("a blob id must be 43 characters of base64url")
     return text
+
+
+def normalize_blob_name(text: str) -> str:
+    """Convert a file name to the form that is stored: NFC, with plain spaces and no invisible characters."""
+    visible = _INVISIBLE.sub("", text)
+    return unicodedata.normalize("NFC", "".join(" " if unicodedata.category(c) == "Zs" else c for c in visible))
+
+
+def windows_file_name(name: str) -> str:
+    """Change a blob name so that Windows cannot take it for a drive, a device or an alternate data stream."""
+    return ("_" if _WINDOWS_DEVICE.match(name) else "") + _WINDOWS_INVALID.sub("_", name)
 
 
 def check_blob_name(text: str) -> str:

@@ -17,6 +17,7 @@ from typing import Self
 from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
 from unibus.files import sync, write_new
 from unibus.model.records import DIRECTORY
+from unibus.permissions import directory_problem, inspect_access
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobStore
@@ -60,18 +61,8 @@ def ensure_private_dir(path: Path) -> None:
         OSError: It cannot be created.
     """
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
-    if reason := permission_problem(path, path.stat(), os.geteuid()):
-        raise StartupError(reason)
-
-
-def permission_problem(path: Path, stat: os.stat_result, uid: int) -> str | None:
-    """Return why the directory is unsafe for `uid`, or None if it is safe."""
-    # Anyone with write access could plant a bootstrap token and become the first admin.
-    if stat.st_mode & 0o022:
-        return f"{path} is writable by other users: restrict it with chown and chmod 700"
-    if stat.st_uid not in {0, uid}:  # the owner's daemon could not read files created by root
-        return f"{path} belongs to another user (uid {stat.st_uid}): run this as that user"
-    return None
+    if problem := directory_problem(path, inspect_access(path, path.stat()), os.geteuid()):
+        raise StartupError(f"{path} {problem}")
 
 
 class DataDir:

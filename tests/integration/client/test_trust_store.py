@@ -44,7 +44,7 @@ def test_state_round_trip(path: Path) -> None:
     reloaded = TrustStore(path)
     assert (reloaded.bus, reloaded.heads) == (BUS, {"directory": head(3)})
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert [entry.name for entry in path.parent.iterdir()] == [path.name]
+    assert set(path.parent.iterdir()) == {path, Path(f"{path}.lock")}
 
 
 def test_head_never_goes_back(path: Path) -> None:
@@ -166,7 +166,7 @@ def test_full_disk_keeps_old_state(tmp_path: Path) -> None:
     with full_disk():
         trust_store.save()
     assert path.read_bytes() == before
-    assert list(tmp_path.iterdir()) == [path]
+    assert set(tmp_path.iterdir()) == {path, Path(f"{path}.lock")}
 
 
 def test_pinned_name_is_saved_after_disk_recovers(path: Path) -> None:
@@ -211,14 +211,14 @@ def test_concurrent_writers_lose_nothing(path: Path) -> None:
     reloaded = TrustStore(path)
     assert {f"room/{name}{number}" for name in names for number in range(1, 101)} == set(reloaded.heads)
     assert [reloaded.get_replay_state(name).last_sequence for name in names] == [100, 100, 100]
-    assert [item.name for item in path.parent.iterdir()] == [path.name]
+    assert set(path.parent.iterdir()) == {path, Path(f"{path}.lock")}
 
 
 def test_lock_times_out(path: Path) -> None:
     create_store(path, directory=head(1))
     trust_store = TrustStore(path, lock_timeout=0.05)
     trust_store.record_head("directory", head(2))
-    holder = os.open(path.parent, os.O_RDONLY)
+    holder = os.open(f"{path}.lock", os.O_RDONLY)
     try:
         fcntl.flock(holder, fcntl.LOCK_EX)
         with pytest.raises(KeyStoreError, match="another process holds"):

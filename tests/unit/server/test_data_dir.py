@@ -1,13 +1,12 @@
 """The data directory: permissions, the bootstrap token and crash recovery."""
 
-import os
 from pathlib import Path
 
 import pytest
 
 from tests.support.full_disk import full_disk
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.server.data_dir import RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir, permission_problem
+from unibus.server.data_dir import RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
 
@@ -37,16 +36,6 @@ def test_readable_directory_is_accepted(tmp_path: Path, mode: int) -> None:
     path.chmod(mode)
     with DataDir(path) as data_dir:
         assert data_dir.bootstrap_token() == data_dir.bootstrap_token()
-
-
-def test_foreign_directory_is_rejected_even_for_root(tmp_path: Path) -> None:
-    tmp_path.chmod(0o700)
-    stat = tmp_path.stat()
-    foreign_stat = os.stat_result((*stat[:4], 998, *stat[5:]))
-    assert [permission_problem(tmp_path, foreign_stat, uid) for uid in (998, 0, 1000)] == [
-        None,
-        *[f"{tmp_path} belongs to another user (uid 998): run this as that user"] * 2,
-    ]
 
 
 def test_empty_token_is_regenerated(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
+from unibus.cli.node.verify import note_partial_check
 from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import BackupInvalidError
@@ -26,7 +27,7 @@ def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: 
     FILE is created only if it passes verification, so exit status 0 means that it can be restored. It contains no
     identity files: users back up their own.
     """
-    from unibus.server.backup.restore import verify_backup
+    from unibus.server.backup.verify_file import verify_backup
 
     async def check(download: Path) -> None:
         if damage := await verify_backup(download, progress=progress, nats_server=nats_server, scratch=file.parent):
@@ -42,6 +43,7 @@ def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: 
 
     with progress_bar() as progress:
         bus_id, size = run(download_backup())
+    note_partial_check()
     cli.print_result(
         {"bus": bus_id, "path": str(file), "bytes": size}, f"wrote {sanitize(str(file))}, {format_size(size)}"
     )

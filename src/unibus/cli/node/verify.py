@@ -5,9 +5,16 @@ from pathlib import Path
 import click
 
 from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
-from unibus.cli.output import examples, format_table
+from unibus.cli.output import examples, format_table, print_note
 from unibus.cli.progress import progress_bar
 from unibus.errors import DataDamagedError
+from unibus.platforms import SERVER_SUPPORTED
+
+
+def note_partial_check() -> None:
+    """Tell the user if this system cannot test-restore a backup's messages."""
+    if not SERVER_SUPPORTED:
+        print_note("messages were checked by hash only: to test restoring them, run unibus verify FILE on 64-bit Linux")
 
 
 @click.command(
@@ -27,9 +34,10 @@ def command(cli: CliContext, backup: Path | None, nats_server: Path | None) -> N
         if backup is None:
             damage = cli.run_with_client(lambda client: client.verify_storage(progress=progress))
         else:
-            from unibus.server.backup.restore import verify_backup
+            from unibus.server.backup.verify_file import verify_backup
 
             damage = run(verify_backup(backup, progress=progress, nats_server=nats_server))
+            note_partial_check()
     rows = [(item.kind, item.name or "-", item.detail) for item in damage]
     lines = format_table(("kind", "name", "problem"), rows) if damage else ["no damage found"]
     cli.print_result({"ok": not damage, "damage": [item.model_dump() for item in damage]}, *lines)

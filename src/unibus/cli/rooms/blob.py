@@ -12,8 +12,9 @@ from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.files import shell_quote
-from unibus.model.blobs import check_blob_name
+from unibus.model.blobs import check_blob_name, normalize_blob_name, windows_file_name
 from unibus.model.sizes import format_size
+from unibus.platforms import WINDOWS
 
 if TYPE_CHECKING:
     from unibus.client._blobs.manifests import Blob
@@ -36,7 +37,7 @@ _ID_PREFIX = "id:"
 
 def _default_name(path: str) -> str:
     try:
-        return check_blob_name(Path(path).absolute().name)
+        return check_blob_name(normalize_blob_name(Path(path).absolute().name))
     except InvalidInputError as error:
         raise InvalidInputError(f"{error.message}: choose another with --name") from error
 
@@ -65,7 +66,7 @@ def put(cli: CliContext, room: str, path: str, name: str | None, media_type: str
     """
     if path == "-" and name is None:
         raise click.UsageError("--name is required when reading from standard input")
-    blob_name = _default_name(path) if name is None else name
+    blob_name = _default_name(path) if name is None else normalize_blob_name(name)
 
     async def upload(target_room: "Room") -> str:
         source = sys.stdin.buffer if path == "-" else Path(path)
@@ -157,7 +158,8 @@ async def _find_blob(room: "Room", text: str) -> "Blob":
     text = text.removeprefix(_ID_PREFIX)
     if _is_id(text):
         return await room.blob(text)
-    matches = [blob for blob in await room.blobs(on_rejected=_report_rejected) if blob.name == text]
+    name = normalize_blob_name(text)
+    matches = [blob for blob in await room.blobs(on_rejected=_report_rejected) if blob.name == name]
     hint = f"see unibus blob list {shell_quote(room.name)}"
     if len(matches) == 1:
         return matches[0]
@@ -173,7 +175,7 @@ def _destination_path(name: str, path: Path | None) -> Path:
     if name[0] in ".-~":
         # The uploader chose the name: it could create a shell startup file, or be mistaken for an option later.
         raise InvalidInputError(f"the blob's name {name!r} is unsafe as a file name: pass a destination PATH")
-    return (path or Path()) / name
+    return (path or Path()) / (windows_file_name(name) if WINDOWS else name)
 
 
 def _to_json(blob: "Blob") -> dict[str, object]:

@@ -1,7 +1,5 @@
 """`unibus identity export|import|fingerprint`."""
 
-import os
-import stat
 import sys
 from pathlib import Path
 
@@ -10,7 +8,7 @@ import click
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import examples
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
-from unibus.files import shell_quote
+from unibus.permissions import read_secret
 
 _passphrase_file_option = click.option(
     "--passphrase-file",
@@ -109,11 +107,7 @@ def _read_passphrase(file: Path | None, *, confirm: bool) -> bytes:
 
 def _read_passphrase_file(path: Path) -> str:
     try:
-        with path.open("rb") as file:
-            mode = os.fstat(file.fileno()).st_mode
-            line = file.readline(4096)
+        line = read_secret(path, "passphrase file").partition(b"\n")[0]
     except OSError as error:
         raise KeyStoreError(f"cannot read the passphrase in {path}: {describe_os_error(error)}") from error
-    if stat.S_ISREG(mode) and mode & 0o077:
-        raise KeyStoreError(f"passphrase file {path} is accessible to other users: run chmod 600 {shell_quote(path)}")
     return line.rstrip(b"\r\n").decode(errors="surrogateescape")

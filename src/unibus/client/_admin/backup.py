@@ -77,7 +77,7 @@ def _create_partial(path: Path, partial: Path) -> int:
     if os.path.lexists(path):
         raise InvalidInputError(f"{path} already exists; choose another path")
     try:
-        return os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        return os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError as error:
         raise InvalidInputError(f"{partial} already exists; remove it unless another backup is running") from error
     except OSError as error:

@@ -29,7 +29,14 @@ from unibus.crypto.encoding import b64u, unb64u
 from unibus.crypto.frames import FrameDecryptionError, read_envelope
 from unibus.errors import ForbiddenError, InvalidInputError, NotFoundError, UnibusError, VerificationError
 from unibus.model.api.schemas import BlobComplete, BlobsPage, BlobView
-from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name, check_media_type, manifest_purpose
+from unibus.model.blobs import (
+    BlobManifest,
+    check_blob_id,
+    check_blob_name,
+    check_media_type,
+    manifest_purpose,
+    normalize_blob_name,
+)
 
 
 def ignore_progress(_done: int, _total: int) -> None:
@@ -53,7 +60,7 @@ class RoomBlobs:
         progress: TransferProgress = ignore_progress,
     ) -> str:
         """Implement `Room.put_blob`."""
-        check_blob_name(name)
+        name = check_blob_name(normalize_blob_name(name))
         if media_type is not None:
             check_media_type(media_type)
         source = Path(source) if isinstance(source, str) else source

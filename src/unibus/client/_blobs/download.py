@@ -6,11 +6,11 @@ change to that file between attempts. An existing destination is never overwritt
 
 import asyncio
 import contextlib
-import fcntl
 import os
 import stat
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
+from io import FileIO
 from pathlib import Path
 
 import aiohttp
@@ -30,6 +30,7 @@ from unibus.crypto.blobs import (
 from unibus.crypto.encoding import b64u
 from unibus.errors import BlobInvalidError, InvalidInputError, UnibusError, describe_os_error
 from unibus.file_streaming import DoubleBuffer, start_writeback
+from unibus.platforms import O_NOFOLLOW, WINDOWS
 
 _DECRYPT_SIZE = 8 * CHUNK_BYTES
 """Bytes decrypted at a time: few enough to stay in the CPU cache until they are written."""
@@ -41,9 +42,9 @@ _STREAM_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read
 class BlobDownload:
     """Decrypts one blob into a file. `position` counts ciphertext bytes. The synchronous methods block."""
 
-    def __init__(self, blob: Blob, descriptor: int) -> None:
+    def __init__(self, blob: Blob, file: FileIO) -> None:
         self._blob = blob
-        self._descriptor = descriptor
+        self._file = file
         self._hasher = sha256()
         self.size = sealed_size(blob.size)
         self.position = 0
@@ -53,15 +54,15 @@ class BlobDownload:
 
     def resume(self) -> None:
         """Resume after the whole chunks of an earlier attempt, encrypting them again to restore the hash."""
-        file_size = os.fstat(self._descriptor).st_size
+        file_size = os.fstat(self._file.fileno()).st_size
         complete_chunks = min(file_size, max(0, self._blob.size - 1)) // CHUNK_BYTES
-        os.ftruncate(self._descriptor, complete_chunks * CHUNK_BYTES)
+        self._file.truncate(complete_chunks * CHUNK_BYTES)
         encryptor, ciphertext = (
             BlobEncryptor(self._blob.key),
             memoryview(bytearray(COMMITMENT_BYTES + SEALED_CHUNK_BYTES)),
         )
         for number in range(complete_chunks):
-            plaintext = os.pread(self._descriptor, CHUNK_BYTES, number * CHUNK_BYTES)
+            plaintext = self._file.read(CHUNK_BYTES)
             size = encryptor.encrypt_chunk(number, plaintext, ciphertext, last=False)
             self._hasher.update(ciphertext[:size])
             self.position += size
@@ -101,7 +102,7 @@ class BlobDownload:
         self._write(self._plaintext[:filled])
         # Include earlier data in the range, so that pages which have reached the disk are released.
         start = max(0, self._writeback_offset - _PAGE_CACHE_BYTES)
-        start_writeback(self._descriptor, start, self._written - start)
+        start_writeback(self._file.fileno(), start, self._written - start)
         self._writeback_offset = self._written
 
     def finish(self) -> None:
@@ -109,12 +110,12 @@ class BlobDownload:
         self._write(self._plaintext[: self._decryptor.finish(self._plaintext)])
         if b64u(self._hasher.digest()) != self._blob.id or self._written != self._blob.size:
             raise BlobInvalidError("the downloaded data decrypts, but its hash does not match the blob id")
-        os.fsync(self._descriptor)
+        os.fsync(self._file.fileno())
 
     def _write(self, view: memoryview) -> None:
         try:
             while view:
-                written = os.pwrite(self._descriptor, view, self._written)
+                written = self._file.write(view)
                 view, self._written = view[written:], self._written + written
         except OSError as error:
             raise InvalidInputError(f"cannot write the blob: {describe_os_error(error)}") from error
@@ -123,42 +124,53 @@ class BlobDownload:
 async def download_blob(api: ControlApi, room: str, blob: Blob, path: Path, progress: TransferProgress) -> None:
     """Download `blob` to a new file at `path`. See `Room.get_blob` for the errors."""
     partial = path.with_name(f".{path.name[:50]}.{blob.id[:16]}.part")  # file names have 255 bytes, a character up to 4
-    with _open_partial(path, partial) as descriptor:
-        download = BlobDownload(blob, descriptor)
+    with _open_partial(path, partial) as file:
+        download = BlobDownload(blob, file)
         try:
             await asyncio.to_thread(download.resume)
             await _receive(api, room, blob, download, progress)
             await asyncio.to_thread(download.finish)
         except BlobInvalidError:
+            _close_on_windows(file)
             partial.unlink()
             raise
+        _close_on_windows(file)
         _rename_exclusive(partial, path)
 
 
+def _close_on_windows(file: FileIO) -> None:
+    """Windows cannot rename or delete an open file. Elsewhere the file stays open, to keep its lock."""
+    if WINDOWS:
+        file.close()
+
+
 @contextlib.contextmanager
-def _open_partial(path: Path, partial: Path) -> Iterator[int]:
+def _open_partial(path: Path, partial: Path) -> Iterator[FileIO]:
+    from filelock import lock_descriptor  # slow to import
+
     if os.path.lexists(path):
         raise InvalidInputError(f"{path} already exists; choose another path")
     try:
-        descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        file = FileIO(partial, "r+", opener=lambda name, flags: os.open(name, flags | os.O_CREAT | O_NOFOLLOW, 0o600))
     except OSError as error:
         raise InvalidInputError(f"cannot create a temporary file next to {path}: {describe_os_error(error)}") from error
-    try:
-        status = os.fstat(descriptor)
-        if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid() or status.st_nlink != 1:
+    with file:
+        status = os.fstat(file.fileno())
+        foreign = partial.is_symlink() if WINDOWS else status.st_uid != os.geteuid()
+        if foreign or not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
             # Another user could have planted it, to read the plaintext or to have a linked file overwritten.
             raise InvalidInputError(f"{partial} exists and was not created by unibus; remove it or choose another path")
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield descriptor
-    except BlockingIOError as error:
-        raise InvalidInputError(f"another process is downloading this blob to {path}") from error
-    finally:
-        os.close(descriptor)
+        if not lock_descriptor(file.fileno(), blocking=False):
+            raise InvalidInputError(f"another process is downloading this blob to {path}")
+        yield file
 
 
 def _rename_exclusive(partial: Path, path: Path) -> None:
-    # A plain rename would overwrite a file that was created in the meantime.
+    # Except on Windows, a plain rename would overwrite a file that was created in the meantime.
     try:
+        if WINDOWS:
+            partial.rename(path)
+            return
         try:
             os.link(partial, path)
         except OSError:  # no hard links, as on FAT

@@ -75,7 +75,7 @@ class FileUploadJournal(UploadJournal):
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         partial = self._path.with_suffix(f".{secrets.token_hex(4)}")
         write_new(partial, dump_json({"key": b64u(self.key), "name": self.name}) + b"\n")
-        partial.rename(self._path)
+        partial.replace(self._path)
         self._persisted = True
 
     def discard(self) -> None:

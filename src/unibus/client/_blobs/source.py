@@ -5,6 +5,7 @@ that the caller provides. This module blocks; call it in a thread.
 """
 
 import contextlib
+import io
 import os
 import stat
 import tempfile
@@ -22,6 +23,7 @@ from unibus.crypto.blobs import (
 )
 from unibus.errors import InvalidInputError, describe_os_error
 from unibus.model.blobs import MAX_PART_BYTES
+from unibus.platforms import O_NONBLOCK
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -107,7 +109,7 @@ class SpooledSource:
 def file_source(path: Path, key: bytes) -> Iterator[PartSource]:
     """Open a regular file as a part source."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        descriptor = os.open(path, os.O_RDONLY | O_NONBLOCK)
     except OSError as error:
         raise InvalidInputError(f"cannot read {path}: {describe_os_error(error)}") from error
     try:
@@ -146,6 +148,8 @@ def _read_chunk(stream: BinaryIO) -> bytes:
 def _read_into(descriptor: int, buffer: memoryview, start: int) -> int:
     """Fill `buffer` from offset `start` and return the length, which is short only at the end of the file."""
     filled = 0
-    while filled < len(buffer) and (size := os.preadv(descriptor, [buffer[filled:]], start + filled)):
-        filled += size
+    with io.FileIO(descriptor, closefd=False) as file:  # on Windows this also selects binary mode
+        file.seek(start)
+        while filled < len(buffer) and (size := file.readinto(buffer[filled:])):
+            filled += size
     return filled

@@ -5,10 +5,7 @@ atomically under a lock, so processes with the same identity can share it.
 """
 
 import contextlib
-import fcntl
 import json
-import os
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,7 +16,7 @@ from unibus.client._state.replay_state import ReplayState, load_replay_state
 from unibus.crypto.encoding import load_json, unb64u
 from unibus.crypto.heads import Head
 from unibus.errors import InvalidInputError, KeyStoreError, WrongBusError, describe_os_error
-from unibus.files import replace
+from unibus.files import replace, retry_while_shared
 from unibus.model.names import check_room_id
 
 LOCK_TIMEOUT = 5.0
@@ -209,32 +206,24 @@ class TrustStore:
 
 @contextlib.contextmanager
 def _locked(path: Path, lock_timeout: float) -> Iterator[None]:
-    """Lock the parent directory. A lock on the file would be lost when the file is replaced."""
+    """Lock a separate file. A lock on the state file would be lost when it is replaced."""
+    from filelock import FileLock, Timeout  # slow to import, and many commands change no state
+
+    lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        held = lock.acquire(timeout=lock_timeout, poll_interval=0.005)
+    except Timeout as error:
+        raise KeyStoreError(f"another process holds the lock on {path}; stop it or use another state file") from error
     except OSError as error:
         raise _write_error(path, error) from error
-    try:
-        deadline = time.monotonic() + lock_timeout
-        while True:
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError as error:
-                if time.monotonic() > deadline:
-                    raise KeyStoreError(
-                        f"another process holds the lock on {path.parent}; stop it or use another state directory"
-                    ) from error
-                time.sleep(0.005)
+    with held:
         yield
-    finally:
-        os.close(descriptor)
 
 
 def _read(path: Path) -> bytes | None:
     try:
-        return path.read_bytes()
+        return retry_while_shared(path.read_bytes)
     except FileNotFoundError:
         return None
     except OSError as error:

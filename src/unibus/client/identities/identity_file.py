@@ -1,40 +1,33 @@
 """Identity files, which hold one secret seed.
 
-A file is never overwritten, and is rejected if other users can access it.
+A file is never overwritten, and `unibus.permissions` decides whether it is safe to use.
 """
 
 import errno
 import os
 import secrets
-import stat
 from pathlib import Path
 
 from unibus.crypto.identity import Identity
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
-from unibus.files import shell_quote, write_new
+from unibus.files import write_new
+from unibus.permissions import is_read_only_mount, read_secret
 
 
 def load_identity(path: Path | str) -> Identity:
     """Load an identity from a file.
 
     Args:
-        path: The identity file.
+        path: The identity file, or a pipe from a secret manager.
 
     Returns:
         The identity.
 
     Raises:
-        KeyStoreError: The file is missing, invalid, or accessible to other users.
+        KeyStoreError: The file is missing, invalid, or has an unsafe owner or mode.
     """
     try:
-        # O_NONBLOCK keeps a FIFO from blocking before it is rejected.
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
-            status = os.fstat(file.fileno())
-            if not stat.S_ISREG(status.st_mode):
-                raise KeyStoreError(f"{path} is not a file")
-            if status.st_mode & 0o077:
-                raise KeyStoreError(f"other users can access the identity {path}; run chmod 600 {shell_quote(path)}")
-            text = file.read(256).decode("ascii", errors="replace").strip()
+        text = read_secret(Path(path), "the identity")[:256].decode("ascii", errors="replace").strip()
     except FileNotFoundError as error:
         raise KeyStoreError(f"there is no identity at {path}: create one with unibus identity new") from error
     except OSError as error:
@@ -86,5 +79,16 @@ def write_private(path: Path, content: bytes) -> None:
 
 
 def state_path(identity_path: Path) -> Path:
-    """Return the default state file for an identity file."""
-    return identity_path.with_name(identity_path.name + ".state")
+    """Return the default state file for an identity file.
+
+    It is next to the identity, or in the user's state directory if the identity is a mounted secret or a pipe.
+    """
+    adjacent = identity_path.with_name(identity_path.name + ".state")
+    # Never abandon an existing state file: it pins the bus.
+    if os.path.lexists(adjacent) or not os.access(identity_path, os.R_OK):
+        return adjacent
+    if identity_path.is_file() and os.access(adjacent.parent, os.W_OK) and not is_read_only_mount(identity_path):
+        return adjacent
+    from platformdirs import user_state_path
+
+    return user_state_path("unibus", appauthor=False) / f"{load_identity(identity_path).user}.state"

@@ -1,4 +1,4 @@
-"""Offline restore and verification of backup files.
+"""Offline restore of backup files.
 
 A backup is unpacked and verified in a subdirectory of the data directory, then committed with one rename. An
 interruption before that leaves the data directory unchanged.
@@ -9,9 +9,7 @@ import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from unibus.crypto.encoding import unb64u
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
@@ -24,13 +22,13 @@ from unibus.errors import (
     is_disk_full,
 )
 from unibus.files import sync_tree
-from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
+from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import MANIFEST, BackupSignature, BlobPart, MessagesPart, RecordsPart
-from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
 from unibus.server.backup.restore_log import record_restore
-from unibus.server.backup.verify import VerifiedState, verify
-from unibus.server.broker.process.temporary import restore_stream, trial_restore
+from unibus.server.backup.verify import verify
+from unibus.server.backup.verify_file import check_signer
+from unibus.server.broker.process.temporary import restore_stream
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import BLOBS_DIR, RESTORING_DIR, STORE_FILE, DataDir
 from unibus.server.services.audit import AuditLog
@@ -91,65 +89,6 @@ async def restore(
     return summary
 
 
-async def verify_backup(
-    path: Path, *, progress: ProgressHandler, nats_server: Path | None = None, scratch: Path | None = None
-) -> list[Damage]:
-    """Run the checks of `restore` on a backup file, continuing past damage where possible.
-
-    Args:
-        path: The backup.
-        progress: Called as the checks advance.
-        nats_server: The binary that test-restores the messages; by default the installed one.
-        scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
-
-    Returns:
-        The damaged items. If there are none, the backup can be restored.
-    """
-    findings: list[Damage] = []
-    report = findings.append
-    with TemporaryDirectory(prefix=".unibus-verify-", dir=scratch) as directory, catch_damage(report, "archive"):
-        work_dir = Path(directory)
-        manifest = Manifest(work_dir / MANIFEST)
-        signature = _extract_for_checks(path, work_dir, progress, report)
-        with catch_damage(report, "database"):
-            bus = manifest.header().bus
-            verified = verify(manifest, work_dir / "store.sqlite3", bus, partial(progress, "checking records"), report)
-            if signature is not None and DIRECTORY not in verified.damaged_logs:
-                with catch_damage(report, "archive"):
-                    _check_signer(verified, *signature)
-        with catch_damage(report, "messages"):
-            progress("checking messages", 0, None)
-            messages = manifest.messages()
-            await trial_restore(work_dir / messages.name, stream_state(messages), nats_server)
-    return list({(damage.kind, damage.name): damage for damage in findings}.values())
-
-
-def _extract_for_checks(
-    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
-) -> tuple[str, BackupSignature] | None:
-    """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
-    size, signature = path.stat().st_size, None
-    with path.open("rb") as file:
-        archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
-        archive.extract_manifest(work_dir / MANIFEST)
-        for part in Manifest(work_dir / MANIFEST).parts():
-            if isinstance(part, BlobPart):
-                for _ in archive.read_member(part):
-                    pass
-            else:
-                archive.extract(part, work_dir / part.name)
-        with catch_damage(on_damage, "archive"):
-            signature = archive.signature()
-    return signature
-
-
-def _check_signer(verified: VerifiedState, signer: str, signature: BackupSignature) -> None:
-    if signature.bus != verified.directory.bus:
-        raise BackupInvalidError("the backup was signed for another bus")
-    if not verified.directory.is_admin(signer):
-        raise BackupInvalidError("the backup is not signed by an admin of its bus")
-
-
 @contextlib.contextmanager
 def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
     """Lock a data directory that has no bus. On error, remove what this function created."""
@@ -187,7 +126,7 @@ class _RestoreJob:
             header.bus,
             lambda done, total: self._progress("verifying", done, total),
         )
-        _check_signer(verified, signer, signature)
+        check_signer(verified, signer, signature)
         now = int(self._clock())
         # This clock sets the replay cutoff, so it must not be behind any time that the backed-up node has seen.
         if max(header.at, verified.latest_audit_time) > now + MAX_CLOCK_SKEW:

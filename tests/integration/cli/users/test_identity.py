@@ -69,7 +69,7 @@ def test_rejects_unsafe_permissions(cli_user: CliUser, mode: int) -> None:
     cli_user.run_ok("identity", "new")
     cli_user.identity.chmod(mode)
     output = cli_user.run_error("identity", "show", "--seed")
-    assert output == f"other users can access the identity {cli_user.identity}; run chmod 600 {cli_user.identity}"
+    assert output == f"the identity {cli_user.identity} can be read by others: chmod 600 {cli_user.identity}"
 
 
 @pytest.mark.parametrize(
@@ -83,9 +83,11 @@ def test_invalid_file_is_rejected_without_echoing_it(cli_user: CliUser, content:
     assert path.read_bytes() == content
 
 
-def test_rejects_fifo(cli_user: CliUser) -> None:
+def test_rejects_pipe_without_writer(cli_user: CliUser) -> None:
     os.mkfifo(cli_user.home / "pipe.nk", 0o600)
-    assert cli_user.run_error("--identity", "pipe.nk", "identity", "show") == "pipe.nk is not a file"
+    assert cli_user.run_error("--identity", "pipe.nk", "identity", "show").startswith(
+        "the identity pipe.nk is an empty pipe"
+    )
 
 
 def test_unwritable_path(cli_user: CliUser) -> None:
@@ -103,7 +105,7 @@ def test_state_option_leaves_identity_directory_untouched(ada: CliUser, room: st
     assert service.run("send", room, "and the second").err == ""
     service.run_ok("blob", "put", room, "secrets/ada.nk", "--name", "a file")
     assert [path.name for path in service.home.joinpath("secrets").iterdir()] == ["ada.nk"]
-    assert {path.name for path in service.home.joinpath("kept").iterdir()} == {"ada", "ada.uploads"}
+    assert {path.name for path in service.home.joinpath("kept").iterdir()} == {"ada", "ada.lock", "ada.uploads"}
 
 
 def test_nats_seed_works_with_standard_client(ada: CliUser, daemon: CliDaemon) -> None:

@@ -135,7 +135,7 @@ def test_rejects_invalid_passphrase(cli_user: CliUser, phrase: bytes, output: st
 def test_rejects_world_readable_passphrase_file(cli_user: CliUser) -> None:
     cli_user.write("a phrase", PASSPHRASE, 0o644)
     output = cli_user.run_error("identity", "export", "me.pem", "--passphrase-file", "a phrase")
-    assert output == "passphrase file a phrase is accessible to other users: run chmod 600 'a phrase'"
+    assert output == "passphrase file a phrase can be read by others: chmod 600 'a phrase'"
 
 
 def test_export_never_overwrites(cli_user: CliUser) -> None:

@@ -16,7 +16,8 @@ from unibus.client._admin.backup import fetch_backup
 from unibus.crypto.encoding import b64u
 from unibus.errors import BackupInvalidError, StartupError
 from unibus.model.backup import MANIFEST, SIGNATURE, TAR_BLOCK_BYTES, TAR_TRAILER, LogHead, member_header
-from unibus.server.backup.restore import restore, verify_backup
+from unibus.server.backup.restore import restore
+from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import open_node
 
 

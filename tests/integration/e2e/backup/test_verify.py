@@ -17,7 +17,7 @@ from tests.support.clients import BusEndpoint
 from tests.support.node_options import node_options
 from unibus import Client
 from unibus.errors import DataDamagedError, StorageUnavailableError
-from unibus.server.backup.restore import verify_backup
+from unibus.server.backup.verify_file import verify_backup
 from unibus.server.daemon.node import Node, open_node
 
 

@@ -16,12 +16,12 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from unibus.crypto.nkeys import SigningKey, decode_seed, encode_seed
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
-from unibus.files import shell_quote, sync, write_new
+from unibus.files import sync, write_new
+from unibus.permissions import inspect_access, secret_problem
 from unibus.server.broker.settings.keys import BrokerKeys
 
 KEY_FILE_NAME = "bus-keys"
 _MAX_FILE_BYTES = 4096
-_GROUP_AND_OTHER_BITS = 0o077
 
 
 class _Seeds(BaseModel):
@@ -72,10 +72,10 @@ def _read(path: Path) -> bytes:
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
     with os.fdopen(fd, "rb") as file:
         stats = os.fstat(fd)
-        if not stat.S_ISREG(stats.st_mode) or stats.st_uid != os.geteuid():
+        if not stat.S_ISREG(stats.st_mode) or stats.st_uid not in {0, os.geteuid()}:
             raise KeyStoreError(f"{path} is not a regular file owned by you: run as its owner, or chown it")
-        if stats.st_mode & _GROUP_AND_OTHER_BITS:
-            raise KeyStoreError(f"{path} can be read by others: chmod 600 {shell_quote(path)}")
+        if problem := secret_problem(path, inspect_access(path, stats), os.geteuid()):
+            raise KeyStoreError(f"{path} {problem}")
         return file.read(_MAX_FILE_BYTES)
 
 

@@ -1,6 +1,6 @@
 """Reads certificate and secret files, and passes them to nats-server as memory files (memfd_create(2)).
 
-Secret files that other users can read are rejected. Errors never include a file's contents.
+Secret files with an unsafe owner or mode are rejected. Errors never include a file's contents.
 """
 
 import ctypes
@@ -8,10 +8,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from unibus.errors import StartupError, describe_os_error
-from unibus.files import shell_quote
+from unibus.errors import KeyStoreError, StartupError, describe_os_error
+from unibus.permissions import read_secret
 
-GROUP_OTHER_MASK = 0o077
 MAX_FILE_BYTES = 1 << 20
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC of memfd_create(2)
 
@@ -57,16 +56,15 @@ def read_file(path: Path, flag: str, *, private: bool = False) -> bytes:
     """Read up to 1 MiB of the file given by `flag`.
 
     Raises:
-        StartupError: The file is unreadable, or is `private` and accessible to other users.
+        StartupError: The file is unreadable, or is `private` and has an unsafe owner or mode.
     """
     try:
+        if private:
+            return read_secret(path, flag)
         with path.open("rb") as file:
-            stat = os.fstat(file.fileno())
-            if private and stat.st_mode & GROUP_OTHER_MASK:
-                raise StartupError(f"{flag} {path} can be read by others: chmod 600 {shell_quote(path)}")
-            if private and stat.st_uid not in {0, os.geteuid()}:
-                raise StartupError(f"{flag} {path} belongs to another user, who can change it: chown it")
             return file.read(MAX_FILE_BYTES)
+    except KeyStoreError as error:
+        raise StartupError(error.message) from error
     except OSError as error:
         raise StartupError(f"cannot read {flag} {path}: {describe_os_error(error)}") from error
 

@@ -1,0 +1,24 @@
+# One unibus node. See docs/how-to/containers.md.
+FROM debian:bookworm-slim
+
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates python3-venv \
+    && rm -rf /var/lib/apt/lists/*
+
+WORKDIR /usr/src/unibus
+COPY pyproject.toml requirements.lock README.md LICENSE ./
+COPY src src
+RUN python3 -m venv /opt/unibus \
+    && PYTHONPATH=src python3 -B -m unibus.deploy.pins >requirements.txt \
+    && /opt/unibus/bin/pip install --no-cache-dir --no-deps --require-hashes -r requirements.txt \
+    && /opt/unibus/bin/pip install --no-cache-dir --no-deps .
+
+# Any user id can use a new volume. The daemon keeps its data in the private subdirectory local_files.
+RUN install -d -m 1777 /data
+ENV PATH=/opt/unibus/bin:/usr/local/bin:/usr/bin:/bin HOME=/data
+WORKDIR /data
+VOLUME /data
+USER 10001:10001
+EXPOSE 8470 4250
+HEALTHCHECK --interval=30s --timeout=15s --start-period=5m CMD ["unibus", "health"]
+CMD ["unibus-membershipd"]

@@ -1,0 +1,79 @@
+"""Verifies a backup file. Admins run this on their own machines, so it must import on every client platform."""
+
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from unibus.errors import (
+    BackupInvalidError,
+)
+from unibus.model.api.damage import Damage, DamageHandler, ProgressHandler, catch_damage
+from unibus.model.backup import MANIFEST, BackupSignature, BlobPart
+from unibus.model.records import DIRECTORY
+from unibus.platforms import SERVER_SUPPORTED
+from unibus.server.backup.archive import ArchiveReader, Manifest, stream_state
+from unibus.server.backup.verify import VerifiedState, verify
+from unibus.server.broker.process.temporary import trial_restore
+
+
+async def verify_backup(
+    path: Path, *, progress: ProgressHandler, nats_server: Path | None = None, scratch: Path | None = None
+) -> list[Damage]:
+    """Run the checks of `restore` on a backup file, continuing past damage where possible.
+
+    On a system that cannot run a node, messages are checked only against their hash.
+
+    Args:
+        path: The backup.
+        progress: Called as the checks advance.
+        nats_server: The binary that test-restores the messages; by default the installed one.
+        scratch: Where to keep temporary copies of records and messages; by default the system's temporary directory.
+
+    Returns:
+        The damaged items. If there are none, the backup can be restored.
+    """
+    findings: list[Damage] = []
+    report = findings.append
+    with TemporaryDirectory(prefix=".unibus-verify-", dir=scratch) as directory, catch_damage(report, "archive"):
+        work_dir = Path(directory)
+        manifest = Manifest(work_dir / MANIFEST)
+        signature = _extract_for_checks(path, work_dir, progress, report)
+        with catch_damage(report, "database"):
+            bus = manifest.header().bus
+            verified = verify(manifest, work_dir / "store.sqlite3", bus, partial(progress, "checking records"), report)
+            if signature is not None and DIRECTORY not in verified.damaged_logs:
+                with catch_damage(report, "archive"):
+                    check_signer(verified, *signature)
+        with catch_damage(report, "messages"):
+            progress("checking messages", 0, None)
+            messages = manifest.messages()
+            if SERVER_SUPPORTED:
+                await trial_restore(work_dir / messages.name, stream_state(messages), nats_server)
+    return list({(damage.kind, damage.name): damage for damage in findings}.values())
+
+
+def _extract_for_checks(
+    path: Path, work_dir: Path, progress: ProgressHandler, on_damage: DamageHandler
+) -> tuple[str, BackupSignature] | None:
+    """Hash every member, and extract all but the blobs into `work_dir`. Return the signature if it is valid."""
+    size, signature = path.stat().st_size, None
+    with path.open("rb") as file:
+        archive = ArchiveReader(file, lambda done: progress("reading", done, size), on_damage)
+        archive.extract_manifest(work_dir / MANIFEST)
+        for part in Manifest(work_dir / MANIFEST).parts():
+            if isinstance(part, BlobPart):
+                for _ in archive.read_member(part):
+                    pass
+            else:
+                archive.extract(part, work_dir / part.name)
+        with catch_damage(on_damage, "archive"):
+            signature = archive.signature()
+    return signature
+
+
+def check_signer(verified: VerifiedState, signer: str, signature: BackupSignature) -> None:
+    """Raise `BackupInvalidError` unless an admin of the backup's own bus signed it."""
+    if signature.bus != verified.directory.bus:
+        raise BackupInvalidError("the backup was signed for another bus")
+    if not verified.directory.is_admin(signer):
+        raise BackupInvalidError("the backup is not signed by an admin of its bus")

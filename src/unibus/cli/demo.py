@@ -18,6 +18,7 @@ import click
 from unibus.cli.context import CliContext, pass_cli, run
 from unibus.cli.output import print_json, print_line
 from unibus.errors import NotFoundError, StartupError, UnibusError
+from unibus.platforms import require_server_support
 from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ def command(cli: CliContext) -> None:
 
     Three users share an encrypted room, then one is removed. Takes a few seconds and cleans up after itself.
     """
+    require_server_support()
     run(_run_demo(StepReporter(as_json=cli.json)))
 
 

@@ -5,7 +5,7 @@ from pydantic import ValidationError
 
 from unibus.crypto.encoding import b64u
 from unibus.errors import InvalidInputError
-from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name
+from unibus.model.blobs import BlobManifest, check_blob_id, check_blob_name, normalize_blob_name, windows_file_name
 
 ID = b64u(bytes(32))
 
@@ -60,3 +60,30 @@ def test_invalid_id(text: str) -> None:
 def test_invalid_manifest(text: str) -> None:
     with pytest.raises(ValidationError):
         BlobManifest.model_validate_json(text % ID)
+
+
+@pytest.mark.parametrize(
+    ("name", "stored"),
+    [
+        ("9.41\u202fAM.png", "9.41 AM.png"),
+        ("cafe\u0301.txt", "caf\u00e9.txt"),
+        ("a\u00a0b\u3000c", "a b c"),
+        ("\u200e👩\u200d💻.jpg", "👩💻.jpg"),
+    ],
+)
+def test_everyday_name_is_normalized(name: str, stored: str) -> None:
+    assert check_blob_name(normalize_blob_name(name)) == stored
+
+
+@pytest.mark.parametrize("name", [".\u200d.", "\u200b", "a\u202egnp.exe", "a\nb"], ids=ascii)
+def test_normalizing_does_not_admit_dangerous_names(name: str) -> None:
+    with pytest.raises(InvalidInputError):
+        check_blob_name(normalize_blob_name(name))
+
+
+@pytest.mark.parametrize(
+    ("name", "safe"),
+    [("C:x", "C_x"), ("nul.txt", "_nul.txt"), ("COM1", "_COM1"), ("a.exe.", "a.exe_"), ("console", "console")],
+)
+def test_windows_file_name(name: str, safe: str) -> None:
+    assert windows_file_name(name) == safe

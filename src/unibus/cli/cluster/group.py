@@ -9,6 +9,7 @@ from unibus.cli.cluster.demo import demo
 from unibus.cli.cluster.generate import certs, env, nodes
 from unibus.cli.cluster.hosts import bundle, deploy, roll
 from unibus.cli.cluster.local import local
+from unibus.platforms import WINDOWS, require_server_support
 
 
 @click.group("cluster")
@@ -23,6 +24,9 @@ from unibus.cli.cluster.local import local
 @click.pass_context
 def command(context: click.Context, base: Path) -> None:
     """Configure, deploy and restart the cluster described by cluster/nodes.env, or try one on this machine."""
+    name = context.invoked_subcommand
+    if name in {"local", "demo"} or (WINDOWS and name not in {"scale", "remove"}):
+        require_server_support()
     context.meta["unibus.deploy"] = base
 
 

@@ -7,6 +7,7 @@ import click
 
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples
+from unibus.platforms import require_server_support
 
 
 @click.command(
@@ -29,6 +30,7 @@ def command(cli: CliContext, data_dir: Path) -> None:
     Run this on the daemon's host, as the daemon's user. The output contains only public keys. The private keys are
     generated on the first run and stay in the data directory.
     """
+    require_server_support()
     from unibus.server.broker.external.config import render
     from unibus.server.broker.external.key_file import load_or_create_keys
     from unibus.server.broker.settings.options import BrokerOptions

@@ -9,6 +9,7 @@ from unibus.cli.context import CliContext, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, local_time
 from unibus.cli.progress import progress_bar
 from unibus.files import shell_quote
+from unibus.platforms import require_server_support
 
 
 @click.command(
@@ -31,6 +32,7 @@ def command(cli: CliContext, file: Path, data_dir: Path, nats_server: Path | Non
 
     The whole backup is verified first. If verification fails, the directory is left unchanged.
     """
+    require_server_support()
     from unibus.server.backup.restore import restore
 
     with progress_bar() as progress:

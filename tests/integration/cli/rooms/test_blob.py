@@ -100,3 +100,10 @@ def test_id_may_start_with_dash(ada: CliUser, room: str) -> None:
     blob = "-" + "h" * 41 + "A"
     for arguments in (["get", room, blob], ["get", room, blob, "here"], ["rm", room, blob], ["rm", room, "id:" + blob]):
         assert "no such blob" in ada.run_error("blob", *arguments)
+
+
+def test_macos_file_name(ada: CliUser, room: str, tmp_path: Path) -> None:
+    name = ada.write("cafe\u0301 9.41\u202fAM.png", "picture").name
+    ada.run_ok("blob", "put", room, name)
+    ada.run_ok("blob", "get", room, name, str(tmp_path))
+    assert (tmp_path / "caf\u00e9 9.41 AM.png").read_text() == "picture"

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
     from unibus.client._events import Event
+    from unibus.client._http.health import fetch_health
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from unibus.client.client import Client, connect
     from unibus.client.enrollment import Enrollment, init_profile, join_profile
     from unibus.client.identities.bootstrap import create_bus
+    from unibus.client.identities.identity_export import export_identity, import_identity
     from unibus.client.identities.identity_file import load_identity, new_identity
     from unibus.client.join import join_bus
     from unibus.client.messages import START, Message, Position, RejectedFrame, parse_position
@@ -31,7 +33,8 @@ if TYPE_CHECKING:
         save_profile,
         use_profile,
     )
-    from unibus.client.room import Room
+    from unibus.client.room import Room, StartPosition
+    from unibus.crypto.fingerprint import fingerprint
     from unibus.crypto.identity import Identity
     from unibus.crypto.invites import InviteToken, read_token
     from unibus.errors import UnibusError
@@ -62,6 +65,7 @@ __all__ = [
     "Role",
     "Room",
     "RoomRole",
+    "StartPosition",
     "UnibusError",
     "User",
     "__version__",
@@ -70,6 +74,10 @@ __all__ = [
     "create_bus",
     "current_profile_name",
     "errors",
+    "export_identity",
+    "fetch_health",
+    "fingerprint",
+    "import_identity",
     "init_profile",
     "join_bus",
     "join_profile",
@@ -106,12 +114,17 @@ _EXPORT_MODULES = {
     "PublishFuture": "unibus.client._sending.batching",
     "EphemeralMessage": "unibus.client._signals.rules",
     "RoomRole": "unibus.model.bodies",
+    "StartPosition": "unibus.client.room",
     "UnibusError": "unibus.errors",
     "User": "unibus.model.directory.state",
     "check_handle": "unibus.model.names",
     "connect": "unibus.client.client",
     "create_bus": "unibus.client.identities.bootstrap",
     "current_profile_name": "unibus.client.profiles",
+    "export_identity": "unibus.client.identities.identity_export",
+    "fetch_health": "unibus.client._http.health",
+    "fingerprint": "unibus.crypto.fingerprint",
+    "import_identity": "unibus.client.identities.identity_export",
     "init_profile": "unibus.client.enrollment",
     "join_bus": "unibus.client.join",
     "join_profile": "unibus.client.enrollment",

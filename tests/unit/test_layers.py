@@ -31,6 +31,7 @@ FORBIDDEN_IMPORTS = (
     ("unibus.client._logs", "unibus.server.store"),
     ("unibus.server.daemon", "unibus.client._http"),
     ("unibus.apps", "unibus.client.room"),
+    ("unibus.cli.rooms", "unibus.client._http"),
     # Within a package.
     ("unibus.server.store", "unibus.server.services"),
     ("unibus.server.http", "unibus.server.broker"),

@@ -12,7 +12,7 @@ REFERENCE = (ROOT / "docs" / "reference" / "library.md").read_text()
 def test_reference_matches_exports() -> None:
     assert [name for name in unibus.__all__ if not re.search(rf"\b{name}\b", REFERENCE)] == []
     mentioned = set(re.findall(r"\bunibus\.(\w+)", GUIDE + REFERENCE)) - {"bot", "client"}  # loggers
-    assert mentioned <= {*unibus.__all__, "sync", "testing"}
+    assert mentioned <= {*unibus.__all__, "formats", "sync", "testing"}
 
 
 def test_error_table() -> None:

@@ -25,8 +25,7 @@ def configure_logging() -> None:
 
 def enable_wait_notice() -> None:
     """On a terminal, print a notice the first time the client has to wait for the bus, which can take a minute."""
-    from unibus.client._backoff import wait_log
-
+    wait_log = logging.getLogger("unibus.client.waits")
     if sys.stderr.isatty():
         wait_log.setLevel(logging.INFO)
         wait_log.addHandler(_FirstWaitHandler())

@@ -166,7 +166,8 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
     file may mean another bus, so in that case the current profile's bus id and TLS files apply only if it is named.
 
     Args:
-        source: A profile's name. Defaults to the current profile, if any. For a `Profile`, the environment is ignored.
+        source: A profile's name. Defaults to the one saved for the given identity, or else the current one.
+            For a `Profile`, the environment is ignored.
         **overrides: Values for `url`, `identity`, `ca`, `client_cert` and `state`. None is ignored.
 
     Returns:
@@ -180,8 +181,8 @@ def resolve_profile(source: Profile | str | None = None, **overrides: Path | str
     if isinstance(source, Profile):
         base, settings = source, _without_none(overrides)
     else:
-        base = load_profile(source) if source or _selected_name() else _blank_profile(DEFAULT_NAME)
         settings = _with_environment(overrides)
+        base = load_profile(source) if source else _implied_profile(settings.get("identity"))
     profile = replace(base, **settings)
     if profile.identity.resolve() != base.identity.resolve():
         profile = replace(profile, state=settings.get("state"))
@@ -217,6 +218,17 @@ def save_ca(profile: Profile, pem: str) -> Path:
 def default_identity_path() -> Path:
     """Return the identity file that is used if nothing names another."""
     return _config_dir() / "identity.nk"
+
+
+def _implied_profile(identity: Path | str | None) -> Profile:
+    """Return the profile that was saved for `identity`, or else the current one."""
+    if _selected_name() is None:
+        return _blank_profile(DEFAULT_NAME)
+    current = load_profile()
+    if identity is None:
+        return current
+    path = Path(identity).resolve()
+    return next((profile for profile in (current, *list_profiles()) if profile.identity.resolve() == path), current)
 
 
 def _blank_profile(name: str) -> Profile:

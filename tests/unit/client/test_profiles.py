@@ -37,6 +37,11 @@ def test_another_identity_has_its_own_state() -> None:
     assert resolve_profile(identity="b.nk") == replace(WORK, identity=Path("b.nk"), state=None)
 
 
+def test_identity_selects_its_own_profile() -> None:
+    save_profile(home := Profile("home", "https://home", Path("/b.nk")))
+    assert resolve_profile(identity="/b.nk") == home
+
+
 def test_trust_does_not_carry_over_to_another_bus() -> None:
     assert resolve_profile(url="https://other", identity="b.nk") == Profile("work", "https://other", Path("b.nk"))
     assert resolve_profile("work", url="https://other", identity="b.nk").ca == WORK.ca

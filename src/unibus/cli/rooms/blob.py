@@ -12,14 +12,11 @@ from unibus.cli.output import examples, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.files import shell_quote
-from unibus.model.blobs import check_blob_name, normalize_blob_name, windows_file_name
-from unibus.model.sizes import format_size
+from unibus.formats import check_blob_id, check_blob_name, format_size, normalize_blob_name, windows_file_name
 from unibus.platforms import WINDOWS
 
 if TYPE_CHECKING:
-    from unibus.client._blobs.manifests import Blob
-    from unibus.client.messages import RejectedFrame
-    from unibus.client.room import Room
+    from unibus import Blob, RejectedFrame, Room
 
 
 class BlobIdCommand(click.Command):
@@ -145,8 +142,6 @@ def remove(cli: CliContext, room: str, blob: str) -> None:
 
 
 def _is_id(text: str) -> bool:
-    from unibus.model.blobs import check_blob_id
-
     try:
         check_blob_id(text)
     except InvalidInputError:

@@ -19,9 +19,7 @@ from unibus.cli.rooms.room_changes import (
 )
 
 if TYPE_CHECKING:
-    from unibus.client.client import Client
-    from unibus.client.room import Room
-    from unibus.model.bodies import History, RoomRole
+    from unibus import Client, History, Room, RoomRole
 
 
 @click.group("room")

@@ -8,12 +8,10 @@ import click
 from unibus.cli.context import CliContext, pass_cli
 from unibus.cli.output import examples, format_duration
 from unibus.cli.users.invite import parse_duration
-from unibus.model.names import check_room_id
-from unibus.model.sizes import format_size, parse_size
+from unibus.formats import check_room_id, format_size, parse_size
 
 if TYPE_CHECKING:
-    from unibus.client.room import Room
-    from unibus.model.bodies import RoomRole
+    from unibus import Room, RoomRole
 
 same_name_option = click.option(
     "--same-name", is_flag=True, help="Allow a name that one of your rooms has. The name still refers to that room."

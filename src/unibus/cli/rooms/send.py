@@ -22,10 +22,7 @@ from unibus.errors import TooLargeError, UnibusError
 from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
-    from unibus import Blob
-    from unibus.client._sending.batching import PublishFuture
-    from unibus.client.messages import Position
-    from unibus.client.room import Room
+    from unibus import Blob, Position, PublishFuture, Room
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 READ_SIZE = 2**16
@@ -165,7 +162,7 @@ async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[],
 
 async def _diagnose_stall(cli: CliContext) -> str:
     """Return the problems that the node's health endpoint reports."""
-    from unibus.client._http.health import fetch_health
+    from unibus import fetch_health
 
     try:
         health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls)

@@ -12,12 +12,10 @@ from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_close
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, text_or_base64
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import InvalidInputError
-from unibus.model.sizes import format_size
+from unibus.formats import format_size
 
 if TYPE_CHECKING:
-    from unibus.client._signals.rules import EphemeralMessage
-    from unibus.client.messages import Message, RejectedFrame
-    from unibus.client.room import Room, StartPosition
+    from unibus import EphemeralMessage, Message, RejectedFrame, Room, StartPosition
 
 DEFAULT_LAST = 10
 

@@ -19,7 +19,7 @@ def new(cli: CliContext) -> None:
 
     Only you can read the file. An existing identity is never overwritten.
     """
-    from unibus.client.identities.identity_file import new_identity
+    from unibus import new_identity
 
     identity = new_identity(cli.identity_path)
     cli.print_result(
@@ -35,15 +35,13 @@ def new(cli: CliContext) -> None:
 @pass_cli
 def show(cli: CliContext, field: str | None) -> None:
     """Show your public key, card or seed."""
-    from unibus.client._state.trust_store import TrustStore
-
     identity = cli.load_identity()
     if field == "card":
         cli.print_result({"card": identity.card()}, identity.card())
     elif field == "seed":
         cli.print_result({"seed": identity.seed}, identity.seed)
     else:
-        bus_id = TrustStore(cli.state_path).bus
+        bus_id = cli.profile.pinned_bus()
         cli.print_result(
             {"user": identity.user, "path": str(cli.identity_path), "bus": bus_id},
             f"user  {identity.user}",
@@ -65,14 +63,13 @@ def nats_seed(cli: CliContext, token: bool) -> None:
     inbox prefix _INBOX_<your public key>; --json prints all three. The login key cannot decrypt or sign messages, or
     change membership.
     """
-    from unibus.client._state.trust_store import TrustStore
-    from unibus.model.subjects import inbox_prefix
+    from unibus.formats import inbox_prefix
 
     async def fetch_bus_id() -> str:
         async with cli.connect() as client:
             return client.id
 
-    login = cli.load_identity().nats_login(TrustStore(cli.state_path).bus or run(fetch_bus_id()))
+    login = cli.load_identity().nats_login(cli.profile.pinned_bus() or run(fetch_bus_id()))
     cli.print_result(
         {
             "seed": login.seed,

@@ -10,6 +10,7 @@ from unibus.cli.output import examples
 from unibus.errors import InvalidInputError, KeyStoreError, describe_os_error
 from unibus.permissions import read_secret
 
+_MAX_EXPORT_BYTES = 16_384
 _passphrase_file_option = click.option(
     "--passphrase-file",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -26,7 +27,7 @@ def export(cli: CliContext, file: Path, passphrase_file: Path | None) -> None:
 
     FILE is written as encrypted PKCS#8, which openssl can read.
     """
-    from unibus.client.identities.identity_export import export_identity
+    from unibus import export_identity
 
     identity = cli.load_identity()
     if file.exists():
@@ -51,11 +52,11 @@ def import_(cli: CliContext, file: Path, passphrase_file: Path | None) -> None:
 
     An existing identity is never overwritten.
     """
-    from unibus.client.identities.identity_export import import_identity, read_export
+    from unibus import import_identity
 
     if cli.identity_path.exists():
         raise KeyStoreError(f"{cli.identity_path} already exists: choose another path with --identity")
-    content = read_export(file)
+    content = _read_export(file)
     identity = import_identity(content, cli.identity_path, _read_passphrase(passphrase_file, confirm=False))
     cli.print_result(
         {"user": identity.user, "path": str(cli.identity_path)},
@@ -75,7 +76,7 @@ def fingerprint(cli: CliContext, handle: str | None) -> None:
 
     Compare fingerprints over another channel, such as a phone call. If they match, nobody has substituted the keys.
     """
-    from unibus.crypto.fingerprint import fingerprint as compute_fingerprint
+    from unibus import fingerprint as compute_fingerprint
 
     async def fetch_keys(handle: str) -> tuple[str, bytes]:
         async with cli.connect() as client:
@@ -92,17 +93,23 @@ def fingerprint(cli: CliContext, handle: str | None) -> None:
     cli.print_result({"user": user, "fingerprint": " ".join(groups)}, *lines)
 
 
-def _read_passphrase(file: Path | None, *, confirm: bool) -> bytes:
-    from unibus.crypto.pkcs8 import passphrase_bytes
+def _read_export(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(_MAX_EXPORT_BYTES)
+    except OSError as error:
+        raise KeyStoreError(f"cannot read {path}: {describe_os_error(error)}") from error
 
+
+def _read_passphrase(file: Path | None, *, confirm: bool) -> str:
     if file is not None:
-        return passphrase_bytes(_read_passphrase_file(file))
+        return _read_passphrase_file(file)
     if not sys.stdin.isatty():
         raise InvalidInputError("cannot prompt for the passphrase without a terminal: use --passphrase-file")
     passphrase: str = click.prompt(
         "passphrase", hide_input=True, confirmation_prompt="repeat passphrase" if confirm else False, err=True
     )
-    return passphrase_bytes(passphrase)
+    return passphrase
 
 
 def _read_passphrase_file(path: Path) -> str:

@@ -13,8 +13,7 @@ from unibus.cli.output import examples, local_time, print_json, print_line, prin
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus.client.client import Client
-    from unibus.model.bodies import Role
+    from unibus import Client, Role
 
 _UNITS = {"m": 60, "h": 3600, "d": 86400}
 _MAX_QR_BYTES = 2331  # version 40 with error correction level M
@@ -62,7 +61,7 @@ def invite(
     Anyone who has the token can join the bus, so treat it like a password. If you use a private CA, the token
     includes its certificate.
     """
-    from unibus.client._http.nodes import is_local, parse_urls
+    from unibus.formats import is_local, parse_urls
 
     seconds = parse_duration(expires)
     token = cli.run_with_client(

@@ -13,7 +13,7 @@ from unibus.cli.users.profile import print_enrollment
 @click.command("join", epilog=examples("unibus join unibus1.… --handle cyd"))
 @click.argument("token")
 @click.option("--handle", help="Your user name on the bus, unless the invite sets one.")
-@click.option("--at", "url", metavar="URL", help="Use this daemon address instead of the one in the invite.")
+@click.option("--at", "--url", "url", metavar="URL", help="Use this daemon address instead of the one in the invite.")
 @pass_cli
 def command(cli: CliContext, token: str, handle: str | None, url: str | None) -> None:
     """Join a bus with an invite.

@@ -12,8 +12,7 @@ from unibus.cli.users.invite import invite, invites, role_option, withdraw
 from unibus.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from unibus.client.client import Client
-    from unibus.model.bodies import Role
+    from unibus import Client, Role
 
 
 @click.group("user")

@@ -16,6 +16,6 @@ def command(cli: CliContext) -> None:
         user = client.find_user(client.user)
         return {"handle": user.handle, "role": user.role, "user": user.user, "bus": client.id}
 
-    name = cli.profile_name or unibus.current_profile_name()
+    name = next((saved.name for saved in unibus.list_profiles() if saved.name == cli.profile.name), None)
     info = cli.run_with_client(describe) | {"url": cli.url, "identity": str(cli.identity_path), "profile": name}
     cli.print_result(info, *(f"{key:8}  {sanitize(value or 'none')}" for key, value in info.items()))

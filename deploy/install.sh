@@ -5,6 +5,8 @@ set -euo pipefail
 
 UNIT=unibus-membershipd.service
 units=${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user
+# `systemctl disable` removes the unit's links from $units. This one stays, so that `enable` finds the unit again.
+unit_link=${XDG_DATA_HOME:-$HOME/.local/share}/systemd/user/$UNIT
 dropin=$units/$UNIT.d/10-install.conf
 checkout=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.." && pwd -P)
 stamp=.venv/.deployed
@@ -53,10 +55,12 @@ check_checkout() {
 	case $checkout in
 	*[\"\'\\:\$%]* | *$'\n'*) fail "cannot use $checkout in a unit file: move it to a path without quotes or : \\ \$ %" ;;
 	esac
-	local linked
-	linked=$(readlink -f -- "$units/$UNIT" || true)
-	[ ! -e "$units/$UNIT" ] || [ "$linked" = "$checkout/deploy/$UNIT" ] ||
-		fail "$UNIT is installed from $linked: remove that one first (install.sh --uninstall there)"
+	local path linked
+	for path in "$units/$UNIT" "$unit_link"; do
+		linked=$(readlink -f -- "$path" || true)
+		[ ! -e "$path" ] || [ "$linked" = "$checkout/deploy/$UNIT" ] ||
+			fail "$UNIT is installed from $linked: remove that one first (install.sh --uninstall there)"
+	done
 }
 
 # A copied virtual environment would still import the code from its original location.
@@ -99,9 +103,14 @@ link() {
 		if [ -n "$desired" ]; then printf '%s\n' "$desired" >"$dropin"; else rm -f -- "$dropin"; fi
 		changes+=("updated $dropin")
 	fi
+	if [ ! -e "$unit_link" ]; then
+		mkdir -p -- "$(dirname -- "$unit_link")"
+		ln -sf -- "$checkout/deploy/$UNIT" "$unit_link"
+		changes+=("linked $unit_link")
+	fi
 	if ! user_systemctl is-enabled "$UNIT" 2>/dev/null; then
 		user_systemctl enable "$checkout/deploy/$UNIT"
-		changes+=("linked and enabled $UNIT")
+		changes+=("enabled $UNIT")
 	fi
 	if [ ${#changes[@]} -gt 0 ] || [ "$(property NeedDaemonReload)" = yes ]; then user_systemctl daemon-reload; fi
 }
@@ -174,8 +183,8 @@ install() {
 uninstall() {
 	cd -- "$checkout"
 	check_checkout
-	[ ! -e "$units/$UNIT" ] || user_systemctl disable --now "$UNIT"
-	rm -f -- "$dropin" "$stamp"
+	if [ -e "$units/$UNIT" ] || [ -e "$unit_link" ]; then user_systemctl disable --now "$UNIT"; fi
+	rm -f -- "$unit_link" "$dropin" "$stamp"
 	rmdir -- "$(dirname -- "$dropin")" 2>/dev/null || true
 	user_systemctl daemon-reload
 	echo "removed $UNIT; the data is still in $checkout/local_files"

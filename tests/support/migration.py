@@ -3,7 +3,6 @@
 import asyncio
 import os
 import shutil
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,7 +14,6 @@ from tests.support.clients import BusEndpoint, tail
 from unibus import connect
 from unibus.client.messages import Position
 from unibus.errors import NotFoundError, UnibusError
-from unibus.server.backup.migration_marker import MigrationMarker, write_marker
 
 TIMEOUT = 60.0
 PART_SIZE = 8 * 2**20
@@ -33,12 +31,9 @@ class SourceBus:
     blob: str
     positions: list[Position]
 
-    def copy(self, destination: Path, *, stopped_for: float = 0.0) -> Path:
-        """Copy the data directory. With `stopped_for`, record a migration attempt that many seconds ago."""
+    def copy(self, destination: Path) -> Path:
+        """Copy the data directory."""
         shutil.copytree(self.data_dir, destination)
-        if stopped_for:
-            at = int(time.time() - stopped_for)
-            write_marker(destination, MigrationMarker(bus=self.bus, to="http://127.0.0.1:1", at=at, done=False))
         return destination
 
 

@@ -91,7 +91,7 @@ def plan_certificates(
 
 def node_hosts(node: NodeSpec) -> list[IpAddress | str]:
     """Return the subject alternative names for a node's certificates."""
-    return [node.public, node.wireguard, node.name]
+    return [host for host in (node.public, node.wireguard, node.name) if host is not None]
 
 
 def check_certificates(cluster: ClusterSpec, existing: FileContents, now: float) -> list[CertificateCheck]:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import PurePosixPath
 
+from unibus.crypto.nkeys import decode_public
 from unibus.deploy.host_facts import STATE_PATH
 from unibus.errors import InvalidInputError
 from unibus.model.names import NODE
@@ -18,6 +19,9 @@ from unibus.model.names import NODE
 IpAddress = IPv4Address | IPv6Address
 
 MAX_NODES = 9
+NO_WIREGUARD = "-"
+_RESERVED_NAME = "unibus"  # the daemon's default, which it rejects in a cluster
+_SSH_PORT = 22
 _USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 _HOST = re.compile(r"(?=.{1,253}\Z)(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _PATH = re.compile(r"(?:/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}")
@@ -29,7 +33,7 @@ _FORBIDDEN_PARENTS = (STATE_PATH, "/var/tmp")  # noqa: S108 - a deny list
 """The service could replace programs that root runs in the first, and cannot see the second."""
 _PLACEHOLDER = re.compile(r"<[^<>\s]*>")
 _DEFAULT_PORTS = {"HTTP_PORT": 8470, "NATS_PORT": 4250, "ROUTE_PORT": 6250}
-_SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", *_DEFAULT_PORTS})
+_SETTINGS = frozenset({"CLUSTER_NAME", "KV_REPLICAS", "NATS_OPERATOR", *_DEFAULT_PORTS})
 _COLUMNS = ("name", "public address", "wireguard address", "user", "path")
 
 
@@ -39,7 +43,7 @@ class NodeSpec:
 
     name: str
     public: IpAddress | str
-    wireguard: IpAddress
+    wireguard: IpAddress | None
     user: str
     path: PurePosixPath
 
@@ -55,6 +59,16 @@ class ClusterSpec:
     replicas: int
     nodes: tuple[NodeSpec, ...]
     warnings: tuple[str, ...]
+    operators: tuple[str, ...] = ()
+
+    @property
+    def uses_wireguard(self) -> bool:
+        """Whether routes use WireGuard. Every node dials every other, so all of them must have it."""
+        return all(node.wireguard is not None for node in self.nodes)
+
+    def route_host(self, node: NodeSpec) -> IpAddress | str:
+        """Return the address at which the other nodes reach `node`."""
+        return node.wireguard if node.wireguard is not None and self.uses_wireguard else node.public
 
     @property
     def majority(self) -> int:
@@ -87,12 +101,13 @@ def parse(text: str) -> ClusterSpec:
     name = settings.get("CLUSTER_NAME", "")
     if not NODE.fullmatch(name):
         errors.append(f"CLUSTER_NAME must be 1 to 63 characters (a-z, 0-9, -) starting with a letter, not {name!r}")
-    if not rows:
-        errors.append("at least one NODE row is required")
+    if len(rows) < 2:
+        errors.append("a cluster needs at least two NODE rows (install a single node with deploy/install.sh)")
     elif len(rows) > MAX_NODES:
         errors.append(f"a cluster can have at most {MAX_NODES} nodes, not {len(rows)}")
     if len(set(ports.values())) < len(ports):
         errors.append("HTTP_PORT, NATS_PORT and ROUTE_PORT must differ")
+    operators = _parse_operators(settings.get("NATS_OPERATOR", ""), errors)
     errors += _find_duplicates(nodes)
     replicas_text = settings.get("KV_REPLICAS", "1" if len(rows) < 3 else "3")
     if replicas_text not in {"1", "3", "5"} or int(replicas_text) > max(len(rows), 1):
@@ -107,6 +122,7 @@ def parse(text: str) -> ClusterSpec:
         int(replicas_text),
         tuple(nodes),
         tuple(_find_warnings(nodes, int(replicas_text))),
+        operators,
     )
 
 
@@ -129,9 +145,21 @@ def _split_lines(lines: list[tuple[int, str]]) -> tuple[Mapping[str, str], list[
 
 def _parse_port(text: str, key: str, errors: list[str]) -> int:
     if text.isascii() and text.isdigit() and len(text) < 6 and 0 < int(text) < 65536:
+        if int(text) == _SSH_PORT:
+            errors.append(f"{key} cannot be {_SSH_PORT}, which ssh uses")
         return int(text)
     errors.append(f"{key} must be a port from 1 to 65535, not {text!r}")
     return 0
+
+
+def _parse_operators(text: str, errors: list[str]) -> tuple[str, ...]:
+    keys = tuple(text.split())
+    for key in keys:
+        try:
+            decode_public(key)
+        except InvalidInputError:  # the value may be a seed, so it is not shown
+            errors.append("NATS_OPERATOR must be public user nkeys (U…) separated by spaces, never a seed")
+    return keys
 
 
 def _parse_row(number: int, row: str, errors: list[str]) -> NodeSpec | None:
@@ -144,8 +172,9 @@ def _parse_row(number: int, row: str, errors: list[str]) -> NodeSpec | None:
         f"line {number}: {value!r} is not a valid {label}"
         for label, value, valid in (
             ("name (1 to 63 characters of a-z, 0-9 and -, starting with a letter)", name, NODE.fullmatch(name)),
+            ("name (it is reserved for a single node)", name, name != _RESERVED_NAME),
             ("IP address or host name", public, _parse_address(public) or _HOST.fullmatch(public)),
-            ("IP address", wireguard, _parse_address(wireguard)),
+            ("IP address (use - without WireGuard)", wireguard, wireguard == NO_WIREGUARD or _parse_address(wireguard)),
             ("user", user, _USER.fullmatch(user)),
             ("path (use a dedicated directory such as /opt/unibus)", path, _is_dedicated_path(path)),
         )
@@ -154,7 +183,7 @@ def _parse_row(number: int, row: str, errors: list[str]) -> NodeSpec | None:
     errors += row_errors
     if row_errors:
         return None
-    return NodeSpec(name, _parse_address(public) or public, ip_address(wireguard), user, PurePosixPath(path))
+    return NodeSpec(name, _parse_address(public) or public, _parse_address(wireguard), user, PurePosixPath(path))
 
 
 def _parse_address(text: str) -> IpAddress | None:
@@ -163,7 +192,7 @@ def _parse_address(text: str) -> IpAddress | None:
         address = ip_address(text)
     except ValueError:
         return None
-    scoped = isinstance(address, IPv6Address) and address.scope_id is not None
+    scoped = isinstance(address, IPv6Address) and (address.scope_id is not None or address.is_link_local)
     return None if address.is_unspecified or address.is_multicast or address.is_reserved or scoped else address
 
 
@@ -175,7 +204,7 @@ def _is_dedicated_path(path: str) -> bool:
 
 def _find_duplicates(nodes: list[NodeSpec]) -> Iterator[str]:
     names = Counter(node.name for node in nodes)
-    addresses = Counter(str(address) for node in nodes for address in (node.public, node.wireguard))
+    addresses = Counter(str(address) for node in nodes for address in (node.public, node.wireguard) if address)
     yield from (f"the name {name} appears {count} times" for name, count in names.items() if count > 1)
     yield from (f"the address {ip} appears {count} times" for ip, count in addresses.items() if count > 1)
 
@@ -187,6 +216,9 @@ def _find_warnings(nodes: list[NodeSpec], replicas: int) -> Iterator[str]:
     if replicas < 3:
         yield f"with KV_REPLICAS={replicas} the loss of one node can lose data or stop the bus"
     for node in nodes:
+        if node.wireguard is None:
+            yield f"{node.name} has no WireGuard, so all routes use public addresses: limit ROUTE_PORT to the nodes"
+            return
         if node.wireguard.is_loopback:
             yield f"{node.name}: {node.wireguard} is a loopback address: suitable only for a single-host trial"
         elif node.wireguard.is_global:

@@ -63,6 +63,12 @@ def find_faults(nodes: Sequence[NodeReport]) -> list[str]:
     return [*(fault for node in nodes for fault in _node_faults(node)), *_differences(nodes), *_duplicate_names(nodes)]
 
 
+def find_availability_problem(nodes: Sequence[NodeReport]) -> str | None:
+    """Explain why the bus is not highly available, or return None if every node that responds confirms that it is."""
+    problems = [node.health.availability_problem for node in nodes if node.health] or ["no node responds"]
+    return next((f"not highly available: {problem}" for problem in problems if problem), None)
+
+
 def _node_faults(report: NodeReport) -> Iterator[str]:
     health, name = report.health, report.name
     if health is None:

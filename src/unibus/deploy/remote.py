@@ -21,7 +21,7 @@ from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
 from unibus.deploy.rollout import Restart, Start
 from unibus.deploy.settings import render_unit
 from unibus.deploy.staging import UPLOAD_PREFIX
-from unibus.deploy.workspace import read_node_files
+from unibus.deploy.workspace import read_cluster, read_node_files
 from unibus.errors import InvalidInputError, UnreachableError, describe_os_error
 from unibus.files import write_new
 
@@ -120,7 +120,7 @@ def read_upload_files(base: Path, node: NodeSpec) -> dict[str, bytes]:
         unit = (base / layout.UNIT).read_text("utf-8")
     except OSError as error:
         raise InvalidInputError(f"cannot read {base / layout.UNIT}: {describe_os_error(error)}") from error
-    return {**read_node_files(base, node.name), UNIT_PATH: render_unit(node, unit).encode()}
+    return {**read_node_files(base, node.name), UNIT_PATH: render_unit(read_cluster(base), node, unit).encode()}
 
 
 def step_command(step: DeployStep, base: Path, bundle: str, upload_dir: Path, ssh: Ssh) -> list[str]:

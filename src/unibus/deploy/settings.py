@@ -7,8 +7,17 @@ from ipaddress import IPv6Address
 
 from unibus.deploy.certificates import RandomBytes
 from unibus.deploy.nodes import ClusterSpec, NodeSpec, format_host
+from unibus.model.addresses import is_loopback
 
 SECRET_BYTES = 32
+_FIRST_UNPRIVILEGED_PORT = 1024
+_PRIVILEGED_PORT_SETTINGS = """
+# nodes.env has a port below 1024. The capability would have no effect in a user namespace.
+[Service]
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+PrivateUsers=no
+"""
 
 
 def generate_secret(random: RandomBytes) -> bytes:
@@ -19,7 +28,12 @@ def generate_secret(random: RandomBytes) -> bytes:
 def render(cluster: ClusterSpec, node: NodeSpec) -> str:
     """Render a node's `cluster.env` in the format of EnvironmentFile= (systemd.exec(5))."""
     any_host = "[::]" if IPv6Address in {type(node.public), type(node.wireguard)} else "0.0.0.0"  # noqa: S104 - HTTP and NATS are public
-    routes = (f"nats://{format_host(other.wireguard)}:{cluster.route_port}" for other in cluster.others(node.name))
+    routes = (
+        f"nats://{format_host(cluster.route_host(other))}:{cluster.route_port}" for other in cluster.others(node.name)
+    )
+    route_host = cluster.route_host(node)
+    # A public address may be translated (NAT), and then cannot be bound.
+    route_bind = format_host(route_host) if cluster.uses_wireguard or is_loopback(str(route_host)) else any_host
     values = {
         "NODE_NAME": node.name,
         "CLUSTER_NAME": cluster.name,
@@ -29,7 +43,7 @@ def render(cluster: ClusterSpec, node: NodeSpec) -> str:
         "BUS_AUTH": "enforce",
         "STORE": "kv",
         "KV_REPLICAS": cluster.replicas,
-        "CLUSTER_BIND": f"{format_host(node.wireguard)}:{cluster.route_port}",
+        "CLUSTER_BIND": f"{route_bind}:{cluster.route_port}",
         "ROUTES": ",".join(routes),
         "CLUSTER_PASS_FILE": node.path / "cluster.pass",
         "ROUTE_TLS_CERT": node.path / "tls/route.crt",
@@ -38,10 +52,14 @@ def render(cluster: ClusterSpec, node: NodeSpec) -> str:
         "TLS_CERT": node.path / "tls/server.crt",
         "TLS_KEY": node.path / "tls/server.key",
     }
+    if cluster.operators:
+        values["NATS_OPERATOR"] = " ".join(cluster.operators)
     header = f"# {node.name} of cluster {cluster.name}: generated from nodes.env by generate-cluster-env; do not edit\n"
     return header + "".join(f"UNIBUS_{name}={value}\n" for name, value in values.items())
 
 
-def render_unit(node: NodeSpec, unit: str) -> str:
-    """Substitute the node's installation path into the systemd unit."""
+def render_unit(cluster: ClusterSpec, node: NodeSpec, unit: str) -> str:
+    """Adapt the systemd unit to the node's installation path and the cluster's ports."""
+    if min(cluster.http_port, cluster.nats_port, cluster.route_port) < _FIRST_UNPRIVILEGED_PORT:
+        unit += _PRIVILEGED_PORT_SETTINGS
     return unit.replace("/opt/unibus", str(node.path))

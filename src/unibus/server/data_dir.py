@@ -1,7 +1,7 @@
 """The data directory: its layout, its lock and the bootstrap token.
 
 The lock is an flock, so it is released when the process dies. Acquiring it also recovers from a crash: temporary copies
-are deleted, and an interrupted restore is completed or rolled back.
+are deleted, and an interrupted restore or conversion is completed or rolled back.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Self
 
 from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
-from unibus.files import sync, write_new
+from unibus.files import sync, sync_tree, write_new
 from unibus.model.records import DIRECTORY
 from unibus.permissions import directory_problem, inspect_access
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
@@ -39,6 +39,12 @@ MIGRATION_MARKER_FILE = "moved"
 """Records where this directory's bus was migrated to."""
 RESTORING_DIR, RESTORED_DIR = "restoring", "restored"
 """A restore's staging directory, before and after verification."""
+CONVERTING_DIR, CONVERTED_DIR = "converting", "converted"
+"""The staging directory of a conversion to the KV store, before and after verification."""
+CONVERSION_MARKER_FILE = "kv-store"
+"""Records that this directory was converted, so its SQLite store is out of date."""
+OLD_MESSAGES_DIR = "nats-before-kv"
+"""The messages as they were before a conversion."""
 COMMITTED_BLOBS = Path(BLOBS_DIR) / "held"
 _CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
@@ -106,10 +112,12 @@ class DataDir:
         return self
 
     def _recover(self) -> None:
-        for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR):
+        for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):
             shutil.rmtree(self.path / name, ignore_errors=True)
         if (self.path / RESTORED_DIR).is_dir():
             self.finish_restore()
+        if (self.path / CONVERTED_DIR).is_dir():
+            self._finish_conversion()
 
     def __exit__(self, *_: object) -> None:
         if self._lock_fd is not None:
@@ -143,7 +151,8 @@ class DataDir:
     @property
     def has_data(self) -> bool:
         """Whether the directory contains any data of a bus."""
-        return any((self.path / name).exists() for name in (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE))
+        names = (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE, CONVERSION_MARKER_FILE)
+        return any((self.path / name).exists() for name in names)
 
     def commit_restore(self) -> None:
         """Install the staged, synced restore. Once the first rename is durable, a crash no longer rolls it back."""
@@ -165,6 +174,29 @@ class DataDir:
                 (self.path / RESTORED_DIR / name).rename(self.path / name)
         sync(self.path)
         shutil.rmtree(self.path / RESTORED_DIR)
+        sync(self.path)
+
+    def commit_conversion(self) -> None:
+        """Install the staged KV store. Once the first rename is durable, a crash no longer rolls it back."""
+        sync_tree(self.path / CONVERTING_DIR)
+        (self.path / CONVERTING_DIR).rename(self.path / CONVERTED_DIR)
+        sync(self.path)
+        self._finish_conversion()
+
+    def _finish_conversion(self) -> None:
+        """Move the converted files into place. Safe to repeat after an interruption."""
+        staged = self.path / CONVERTED_DIR
+        # The marker moves first. Until then, the messages directory is the old one.
+        if (staged / CONVERSION_MARKER_FILE).exists() and (self.path / MESSAGES_DIR).exists():
+            (self.path / MESSAGES_DIR).rename(self.path / OLD_MESSAGES_DIR)
+            sync(self.path)
+        for name in (CONVERSION_MARKER_FILE, MESSAGES_DIR, REPLICA_FILE):
+            if (staged / name).exists():
+                (staged / name).rename(self.path / name)
+                sync(self.path)
+        (self.path / MIGRATION_MARKER_FILE).unlink(missing_ok=True)
+        sync(self.path)
+        shutil.rmtree(staged)
         sync(self.path)
 
     @property

@@ -138,7 +138,7 @@ def test_ask_prints_reply(ada: CliUser, add_user: UserFactory, room: str) -> Non
 
 def test_health_omits_broker_rows_when_down() -> None:
     health = Health(status="degraded", initialized=True, broker=BrokerStatus(up=False))
-    assert [name for name, _ in summary_rows(health)] == ["status", "node", "records", "access"]
+    assert [name for name, _ in summary_rows(health)] == ["status", "node", "records", "failover", "access"]
 
 
 def test_health_omits_unknown_durability() -> None:

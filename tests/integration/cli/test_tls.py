@@ -40,6 +40,10 @@ def test_tls_environment_applies_to_all_commands(mtls_daemon: CliDaemon, authori
     cli_user.run_ok("send", "ops", "over tls")
     assert "over tls" in cli_user.run_ok("tail", "ops", "--since", "start", "--count", "1")
     assert cli_user.run("--json", "health").json[0]["tls"] is True
+    assert "not highly available" in cli_user.run_ok("health")
+    assert "not highly available" in cli_user.run_ok("posture")
+    required = cli_user.run("posture", "--require-ha")
+    assert (required.status, required.err.startswith("not highly available")) == (1, True)
 
 
 def test_suggested_init_command_includes_tls_options(

@@ -27,7 +27,8 @@ HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
 
 
 def nodes(port: int) -> str:
-    return f"CLUSTER_NAME=trial\nHTTP_PORT={port}\nNODE=ada 127.0.0.1 127.0.2.1 root /opt/unibus\n"
+    rows = "NODE=ada 127.0.0.1 127.0.2.1 root /opt/unibus\nNODE=bob 127.0.0.2 127.0.2.2 root /opt/unibus\n"
+    return f"CLUSTER_NAME=trial\nHTTP_PORT={port}\n{rows}"
 
 
 @pytest.fixture

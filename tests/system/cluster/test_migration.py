@@ -15,9 +15,6 @@ from unibus.server.store.sqlite.snapshot import read_snapshot
 
 pytestmark = pytest.mark.slow
 
-DOWNTIME_SECONDS = 61.0
-"""Longer than the signature window, so that no cooldown applies."""
-
 
 async def create_source_bus(home: Path) -> SourceBus:
     """Create and populate a SQLite bus, then stop its daemon."""
@@ -39,7 +36,7 @@ async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
     async with open_cluster(tmp_path / "cluster") as nodes:
         await nodes.start()
         await asyncio.gather(*(node.running.wait_for_log("this bus has no users yet") for node in nodes.nodes))
-        source = original.copy(tmp_path / "source", stopped_for=DOWNTIME_SECONDS)
+        source = original.copy(tmp_path / "source")
         used_token = nodes.token_path("n2").read_text()
         result = await migrate(source, nodes["n2"].url, nodes.token_path("n2"), options=("--ca", str(nodes.ca)))
         assert (result.status, result.err) == (0, "")

@@ -73,3 +73,11 @@ def test_adding_secret_by_name_fails(clone: Path) -> None:
         assert (clone / name).exists()
         assert git(clone, "add", name).returncode == 1
         assert git(clone, "check-ignore", "--quiet", name).returncode == 0
+
+
+def test_cluster_directory_is_protected_in_another_repository(clone: Path) -> None:
+    (clone / ".gitignore").unlink()
+    shutil.copy(ROOT / "deploy/cluster/.gitignore", clone / "deploy/cluster")
+    (clone / "deploy/cluster/copied.key").touch()
+    assert git(clone, "add", "deploy/cluster").returncode == 0
+    assert git(clone, "ls-files").stdout.splitlines() == ["deploy/cluster/.gitignore", "deploy/cluster/nodes.env"]

@@ -263,6 +263,22 @@ def test_reload_stop_and_uninstall_keep_data(host: ServiceHost) -> None:
     assert "ada" in host.unibus("user", "list").stdout
 
 
+def test_disable_then_enable(host: ServiceHost) -> None:
+    autostart = host.manager.services / "default.target.wants" / UNIT
+    host.install()
+    host.systemctl("disable", "--now", UNIT)
+    assert (host.show("ActiveState"), autostart.exists()) == ("inactive", False)
+    host.systemctl("enable", "--now", UNIT)
+    assert (host.show("ActiveState"), host.show("UnitFileState"), autostart.exists()) == ("active", "enabled", True)
+    assert host.install().stdout.startswith("nothing to change\n")
+
+    host.systemctl("disable", UNIT)
+    assert host.install().stdout.startswith(f"enabled {UNIT}\n")
+    host.systemctl("disable", UNIT)
+    host.install("--uninstall")
+    assert (host.show("LoadState"), host.show("ActiveState")) == ("not-found", "inactive")
+
+
 def test_source_change_restarts_and_lock_change_rebuilds(host: ServiceHost) -> None:
     host.install()
     edited, lock = host.checkout / "src/unibus/edited.py", host.checkout / "requirements.lock"

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from unibus.client._admin.migration_api import parse_target_url
-from unibus.errors import InvalidInputError
+from unibus.errors import InvalidInputError, StartupError
+from unibus.server.daemon.config.broker import parse_migration_url
 
 CA = Path("authority.pem")
 
@@ -53,3 +54,12 @@ def test_multiple_urls_are_rejected() -> None:
 def test_invalid_url_is_rejected(url: str) -> None:
     with pytest.raises(InvalidInputError):
         parse_target_url(url, CA)
+
+
+@pytest.mark.parametrize("scheme", ["nats", "NATS", "tls"])
+@pytest.mark.parametrize("host", ["192.0.2.1", "localhost.example", "[::ffff:192.0.2.1]"])
+def test_remote_nats_server_requires_ca_and_gets_tls(scheme: str, host: str) -> None:
+    with pytest.raises(StartupError, match="--ca is required"):
+        parse_migration_url(f"{scheme}://{host}:4222", None)
+    address = parse_migration_url(f"{scheme}://{host}:4222", CA)
+    assert (address.secure, address.ca) == (True, CA)

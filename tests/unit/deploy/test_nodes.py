@@ -8,9 +8,11 @@ from hypothesis import strategies as st
 
 from tests.support.example_cluster import NODES, example_cluster
 from tests.support.paths import ROOT
+from unibus.crypto.nkeys import encode_seed
 from unibus.deploy.layout import NODES as NODES_FILE
 from unibus.deploy.nodes import format_host, parse
 from unibus.errors import InvalidInputError
+from unibus.server.daemon.config.flags import DEFAULT_NODE_NAME
 
 TEMPLATE = (ROOT / "deploy" / NODES_FILE).read_text()
 
@@ -71,6 +73,8 @@ def test_parses_example() -> None:
         ("next 192.0.2.9 10.9.0.9 root /opt/unibus x", "not 6 values"),
         ("Next 192.0.2.9 10.9.0.9 root /opt/unibus", "'Next' is not a valid name"),
         ("../x 192.0.2.9 10.9.0.9 root /opt/unibus", "'../x' is not a valid name"),
+        (f"{DEFAULT_NODE_NAME} 192.0.2.9 10.9.0.9 root /opt/unibus", "reserved for a single node"),
+        ("next 192.0.2.9 fe80::1 root /opt/unibus", "'fe80::1' is not a valid IP address"),
         # option and command injection
         ("next -oProxyCommand=x 10.9.0.9 root /opt/unibus", "'-oProxyCommand=x' is not a valid IP address"),
         ("next a@b.example 10.9.0.9 root /opt/unibus", "'a@b.example' is not a valid IP address"),
@@ -116,6 +120,7 @@ def test_rejects_unknown_or_duplicate_setting(line: str, reason: str) -> None:
         ("HTTP_PORT=8470", "HTTP_PORT=http", "HTTP_PORT must be a port"),
         ("HTTP_PORT=8470", "HTTP_PORT=٨٤٧٠", "HTTP_PORT must be a port"),
         ("HTTP_PORT=8470", "HTTP_PORT=4250", "must differ"),
+        ("HTTP_PORT=8470", "HTTP_PORT=22", "which ssh uses"),
         ("CLUSTER_NAME=example", "CLUSTER_NAME=", "CLUSTER_NAME must be"),
         ("CLUSTER_NAME=example", 'CLUSTER_NAME="example"', "CLUSTER_NAME must be"),
         ("KV_REPLICAS=3", "KV_REPLICAS=2", "KV_REPLICAS must be 1, 3 or 5"),
@@ -131,8 +136,16 @@ def test_reports_all_errors() -> None:
     assert all(part in message for part in ("line 3: 'WHAT'", "HTTP_PORT", "line 2: a NODE row needs", "CLUSTER_NAME"))
 
 
-def test_requires_a_node() -> None:
-    assert "at least one NODE row is required" in parse_error("CLUSTER_NAME=example\n")
+@pytest.mark.parametrize("rows", ["", "NODE=ada 192.0.2.9 10.9.0.9 root /opt/unibus"])
+def test_requires_two_nodes(rows: str) -> None:
+    assert "at least two NODE rows" in parse_error(f"CLUSTER_NAME=example\n{rows}")
+
+
+def test_operator_seed_is_rejected_and_not_shown() -> None:
+    seed = encode_seed("U", bytes(32))
+    message = parse_error(f"{NODES}NATS_OPERATOR={seed}")
+    assert "NATS_OPERATOR must be public" in message
+    assert seed not in message
 
 
 @pytest.mark.parametrize(
@@ -142,6 +155,7 @@ def test_requires_a_node() -> None:
         (NODES.replace("KV_REPLICAS=3", "KV_REPLICAS=1"), "with KV_REPLICAS=1 the loss of one node"),
         (NODES.replace("10.9.0.1", "9.9.9.9"), "magnus: 9.9.9.9 is a public address"),
         (NODES.replace("10.9.0.1", "127.0.0.1"), "magnus: 127.0.0.1 is a loopback address"),
+        (NODES.replace("10.9.0.1", "-"), "magnus has no WireGuard, so all routes use public addresses"),
     ],
 )
 def test_warnings(text: str, warning: str) -> None:
@@ -151,7 +165,7 @@ def test_warnings(text: str, warning: str) -> None:
 
 @given(st.text(alphabet="NODE=<>/.-:#\n 019abc$;'\"\\\x00\u202e", max_size=200))
 def test_accepted_values_are_shell_safe(text: str) -> None:
-    for candidate in (text, f"{NODES}{text}", f"CLUSTER_NAME=a\nNODE={text}"):
+    for candidate in (text, f"{NODES}{text}", f"{NODES}NODE={text}"):
         try:
             cluster = parse(candidate)
         except InvalidInputError:

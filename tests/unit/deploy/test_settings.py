@@ -1,12 +1,19 @@
 """Tests for the generated `cluster.env`, secret and unit file."""
 
+from pathlib import Path
+
+import click
 import pytest
 
-from tests.support.example_cluster import GOLDEN, NAMES, example_cluster, random_bytes
+from tests.support.builders import identity
+from tests.support.example_cluster import GOLDEN, NAMES, NODES, example_cluster, random_bytes
 from tests.support.paths import ROOT
 from unibus.deploy.layout import UNIT
+from unibus.deploy.nodes import parse
 from unibus.deploy.settings import generate_secret, render, render_unit
-from unibus.server.daemon.config.flags import click_options
+from unibus.files import write_new
+from unibus.server.daemon.config.flags import Flags, click_options
+from unibus.server.daemon.config.options import resolve
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -40,8 +47,34 @@ def test_secret_has_256_random_bits() -> None:
 
 
 def test_unit_differs_only_in_path() -> None:
-    magnus, homer, datardos = example_cluster().nodes
+    cluster = example_cluster()
+    magnus, homer, datardos = cluster.nodes
     template = (ROOT / "deploy" / UNIT).read_text()
-    assert render_unit(magnus, template) == render_unit(datardos, template) == template
-    assert "EnvironmentFile=/srv/unibus/node-2/cluster.env\n" in render_unit(homer, template)
-    assert "/opt/unibus" not in render_unit(homer, template)
+    assert render_unit(cluster, magnus, template) == render_unit(cluster, datardos, template) == template
+    assert "EnvironmentFile=/srv/unibus/node-2/cluster.env\n" in render_unit(cluster, homer, template)
+    assert "/opt/unibus" not in render_unit(cluster, homer, template)
+
+
+def test_privileged_port_gets_the_capability() -> None:
+    cluster = parse(NODES.replace("HTTP_PORT=8470", "HTTP_PORT=443"))
+    unit = render_unit(cluster, cluster.nodes[0], (ROOT / "deploy" / UNIT).read_text())
+    settings = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
+    assert settings["AmbientCapabilities"] == settings["CapabilityBoundingSet"] == "CAP_NET_BIND_SERVICE"
+    assert settings["PrivateUsers"] == "no"
+
+
+def test_daemon_accepts_operators_and_public_routes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    operators = (identity("ada").user, identity("bob").user)
+    cluster = parse(f"{NODES.replace('10.9.0.3', '-')}NATS_OPERATOR={' '.join(operators)}")
+    for line in render(cluster, cluster.nodes[0]).splitlines()[1:]:
+        name, _, value = line.partition("=")
+        monkeypatch.setenv(name, value)
+    write_new(tmp_path / "secret", generate_secret(random_bytes()))
+    command = click.Command("daemon", params=click_options())
+    context = command.make_context("daemon", ["--cluster-pass-file", str(tmp_path / "secret")])
+    options = resolve(Flags.model_validate(context.params))
+    assert options.nats_operators == operators
+    assert options.cluster is not None
+    assert options.cluster.peers == (("homer.example.org", 6250), ("2001:db8::3", 6250))
+    assert options.cluster.bind == (options.http_host, 6250)
+    assert options.cluster.tls is not None

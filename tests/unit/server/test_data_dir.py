@@ -67,3 +67,23 @@ def test_restore_removes_stale_journal_files(tmp_path: Path) -> None:
     with DataDir(tmp_path / "data") as data_dir:
         assert [file.name for file in data_dir.path.glob(f"{STORE_FILE}*")] == [STORE_FILE]
         assert (data_dir.path / STORE_FILE).read_text() == "restored"
+
+
+CONVERSION_RENAMES = (
+    ("converting", "converted"),
+    ("nats", "nats-before-kv"),
+    *((f"converted/{name}", name) for name in ("kv-store", "nats", "replica.sqlite3")),
+)
+
+
+@pytest.mark.parametrize("completed", range(len(CONVERSION_RENAMES) + 1))
+def test_interrupted_conversion_is_rolled_back_or_completed(tmp_path: Path, completed: int) -> None:
+    old, new = {"unibus.sqlite3", "nats/old"}, {"kv-store", "nats/new", "replica.sqlite3"}
+    for name in (*old, *(f"converting/{name}" for name in new)):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    for source, target in CONVERSION_RENAMES[:completed]:
+        (tmp_path / source).rename(tmp_path / target)
+    with DataDir(tmp_path):
+        files = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()} - {"lock"}
+    assert files == ({"unibus.sqlite3", "nats-before-kv/old", *new} if completed else old)

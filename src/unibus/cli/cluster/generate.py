@@ -26,7 +26,9 @@ def nodes(cli: CliContext, base: Path) -> None:
 
     cluster = read_cluster(base)
     print_warnings(cluster.warnings)
-    rows = [(node.name, str(node.public), str(node.wireguard), node.user, str(node.path)) for node in cluster.nodes]
+    rows = [
+        (node.name, str(node.public), str(node.wireguard or "-"), node.user, str(node.path)) for node in cluster.nodes
+    ]
     header = ("node", "public", "wireguard", "user", "path")
     ports = {"http": cluster.http_port, "nats": cluster.nats_port, "routes": cluster.route_port}
     values = [dict(zip(map(str.lower, header), row, strict=True)) for row in rows]

@@ -17,9 +17,10 @@ from unibus.errors import InvalidInputError, describe_os_error
     ),
 )
 @click.argument("nodes", nargs=-1, metavar="URL...|NODES.ENV")
+@click.option("--require-ha", is_flag=True, help="Also exit with status 1 if the bus is not highly available.")
 @pass_cli
 @click.pass_context
-def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...]) -> None:
+def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...], require_ha: bool) -> None:
     """Compare the health and security settings of all nodes.
 
     Takes node URLs or a nodes.env file; the default is --url. Exits with status 1 if a node is unreachable or degraded,
@@ -28,7 +29,7 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...]) -> 
     import asyncio
 
     from unibus.client._http.health import fetch_health
-    from unibus.deploy.posture import HEADER, NodeReport, find_faults, format_row
+    from unibus.deploy.posture import HEADER, NodeReport, find_availability_problem, find_faults, format_row
     from unibus.errors import UnibusError
 
     tls = cli.tls
@@ -44,6 +45,9 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...]) -> 
 
     reports = run(probe_all(_resolve_urls(nodes or tuple(cli.url.split(",")))))
     problems = find_faults(reports)
+    availability_problem = find_availability_problem(reports)
+    if require_ha and availability_problem:
+        problems.append(availability_problem)
     if cli.json:
         for node in reports:
             print_json(
@@ -53,10 +57,12 @@ def command(context: click.Context, cli: CliContext, nodes: tuple[str, ...]) -> 
                     "error": node.error or None,
                 }
             )
-        print_json({"faults": problems})
+        print_json({"faults": problems, "highly_available": availability_problem is None})
     else:
         for line in format_table(HEADER, map(format_row, reports)):
             print_line(line)
+        if availability_problem and not require_ha:
+            print_line(availability_problem)
         for fault in problems:
             print_note(sanitize(fault))
     context.exit(1 if problems else 0)

@@ -57,6 +57,8 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
             [store.engine, *([_describe_durability(store)] if durability_known else []), *_describe_replicas(store)]
         ),
     )
+    problem = health.availability_problem
+    yield "failover", f"not highly available: {problem}" if problem else "highly available"
     access = health.bus_auth
     yield "access", _ACCESS.get(access, access)
     if broker.up:  # unknown while the broker is down

@@ -1,6 +1,7 @@
-"""`unibus migrate-to-kv`: migrate a stopped node's data directory to a cluster."""
+"""`unibus migrate-to-kv`: migrate a stopped node to the KV store, in place or into a cluster."""
 
 import time
+from collections.abc import Callable
 from dataclasses import asdict
 from functools import cache
 from pathlib import Path
@@ -13,6 +14,7 @@ from unibus.cli.output import examples, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.cli.users.init import read_bootstrap_token
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError, UnibusError
+from unibus.files import shell_quote
 from unibus.model.sizes import format_size
 
 if TYPE_CHECKING:
@@ -20,91 +22,151 @@ if TYPE_CHECKING:
 
     from yarl import URL
 
-    from unibus.client._admin.migration import MigrationResult
+    from unibus.client._admin.migration import MigratableBus, MigrationResult
 
 
 @click.command(
     "migrate-to-kv",
     epilog=examples(
-        "unibus --ca authority.pem migrate-to-kv https://n1.example:8470 \\",
+        "unibus migrate-to-kv",
+        "unibus migrate-to-kv --nats-url tls://nats.example:4222 --ca ca.pem",
+        "unibus migrate-to-kv https://n1.example:8470 --ca ca.pem \\",
         "    --from /var/lib/unibus --token-file n1-token --dry-run",
     ),
 )
-@click.argument("url", required=False)
+@click.argument("node_url", metavar="[URL]", required=False)
 @click.option(
     "--from",
+    "--data-dir",
     "data_dir",
-    type=click.Path(path_type=Path, file_okay=False, exists=True),
-    required=True,
+    envvar="UNIBUS_DATA_DIR",
+    show_envvar=True,
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path("local_files"),
+    show_default=True,
     help="Data directory of the source node. Its daemon must be stopped.",
 )
+@click.option("--nats-url", metavar="URL", help="Store the bus in this external nats-server. A remote one needs --ca.")
 @click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
-    default=lambda: Path("local_files") / "bootstrap-token",
-    show_default="local_files/bootstrap-token",
-    help="Bootstrap token file from the target node's data directory, or - for standard input.",
+    help="Bootstrap token file of the cluster node at URL, or - for standard input.",
 )
-@click.option("--dry-run", is_flag=True, help="Verify the source and check the target without changing anything.")
+@click.option("--dry-run", is_flag=True, help="Verify the source and check the target without migrating anything.")
 @nats_server_option
 @pass_cli
 def command(
-    cli: CliContext, url: str | None, data_dir: Path, token_file: Path, dry_run: bool, nats_server: Path | None
+    cli: CliContext,
+    node_url: str | None,
+    data_dir: Path,
+    nats_url: str | None,
+    token_file: Path | None,
+    dry_run: bool,
+    nats_server: Path | None,
 ) -> None:
-    """Migrate a single-node bus to the empty cluster at URL.
+    """Migrate a stopped node to the KV store.
 
-    Records, keys, messages and blobs are verified on both sides and keep their positions, so clients only need the new
-    address. If interrupted, run the command again to resume. The source data is kept, but a daemon will no longer start
-    on it.
+    Without URL, convert its data directory in place; then start the daemon with --store kv. With URL and --token-file,
+    move the bus into that node's empty cluster.
+
+    Records, keys, messages and blobs are verified and keep their positions. The SQLite file is kept, but no daemon will
+    use it again. If interrupted, run the command again.
     """
-    from unibus.client._admin.migration import migrate
-    from unibus.client._admin.migration_api import open_target, parse_target_url
+    if node_url is None and token_file is None:
+        _convert_in_place(cli, data_dir, nats_url, nats_server, dry_run=dry_run)
+    elif nats_url is not None:
+        raise click.UsageError("--nats-url cannot be combined with a cluster node's URL or --token-file")
+    elif token_file is None:
+        raise click.UsageError("moving into a cluster needs --token-file, the bootstrap token of the node at URL")
+    else:
+        _move_to_cluster(cli, data_dir, node_url or cli.url, token_file, nats_server, dry_run=dry_run)
+
+
+def _convert_in_place(
+    cli: CliContext, data_dir: Path, nats_url: str | None, nats_server: Path | None, *, dry_run: bool
+) -> None:
+    import structlog
+    from yarl import URL
+
+    from unibus.server.daemon.config.broker import parse_migration_url
+    from unibus.server.daemon.conversion import convert
+    from unibus.server.data_dir import STORE_FILE
+
+    structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())  # failures are raised instead
+    external = None if nats_url is None else parse_migration_url(nats_url, cli.ca)
+    destination = str(external or f"the KV store in {data_dir}")
+
+    async def transfer(source: "MigratableBus", url: str, token: str) -> "MigrationResult | None":
+        return await _transfer(
+            source, URL(url), lambda: token, None, destination, mark_source=external is not None, dry_run=dry_run
+        )
+
+    bus_id, outcome = run(convert(data_dir, transfer, nats_url=external, nats_server=nats_server, dry_run=dry_run))
+    flags = "--store kv"
+    if external is not None:
+        flags += f" --nats-url {external}" + (f" --nats-ca {shell_quote(external.ca)}" if external.ca else "")
+    next_step = f"{data_dir / STORE_FILE} is kept as a copy; start the daemon with {flags}"
+    _print_outcome(cli, bus_id, destination, outcome, next_step, dry_run=dry_run)
+
+
+def _move_to_cluster(
+    cli: CliContext, data_dir: Path, url: str, token_file: Path, nats_server: Path | None, *, dry_run: bool
+) -> None:
+    from unibus.client._admin.migration_api import parse_target_url
     from unibus.server.backup.migration_source import open_source
 
     get_token = cache(lambda: read_bootstrap_token(token_file))  # standard input can be read only once
-    node = parse_target_url(url or cli.url, cli.ca)
+    node = parse_target_url(url, cli.ca)
+    destination = str(node).rstrip("/")
 
-    async def run_migration() -> "tuple[str, MigrationResult | None]":
-        async with (
-            open_source(data_dir, nats_server=nats_server, clock=time.time) as source,
-            open_target(node, get_token, cli.tls) as target,
-        ):
-            try:
-                with progress_bar() as progress:
-                    return source.bus, await migrate(source, target, progress, dry_run=dry_run)
-            except (StorageUnavailableError, BrokerUnavailableError) as error:
-                raise type(error)(f"{error.message}{await _describe_target_problems(node, cli.tls)}") from error
+    async def move() -> "tuple[str, MigrationResult | None]":
+        async with open_source(data_dir, nats_server=nats_server, clock=time.time) as source:
+            return source.bus, await _transfer(source, node, get_token, cli.tls, destination, dry_run=dry_run)
 
-    bus_id, outcome = run(run_migration())
-    address = str(node).rstrip("/")
+    bus_id, outcome = run(move())
+    next_step = f"{data_dir} is kept as a copy; a daemon will not start on it"
+    _print_outcome(cli, bus_id, destination, outcome, next_step, dry_run=dry_run)
+
+
+async def _transfer(
+    source: "MigratableBus",
+    node: "URL",
+    get_token: Callable[[], str],
+    tls: "SSLContext | None",
+    destination: str,
+    *,
+    mark_source: bool = True,
+    dry_run: bool,
+) -> "MigrationResult | None":
+    from unibus.client._admin.migration import migrate
+    from unibus.client._admin.migration_api import open_target
+
+    async with open_target(node, get_token, tls) as target:
+        try:
+            with progress_bar() as progress:
+                return await migrate(
+                    source, target, progress, destination=destination, mark_source=mark_source, dry_run=dry_run
+                )
+        except (StorageUnavailableError, BrokerUnavailableError) as error:
+            raise type(error)(f"{error.message}{await _describe_target_problems(node, tls)}") from error
+
+
+def _print_outcome(
+    cli: CliContext, bus_id: str, destination: str, outcome: "MigrationResult | None", next_step: str, *, dry_run: bool
+) -> None:
+    summary = {"bus": bus_id, "to": destination, "already_migrated": outcome is None}
     if outcome is None:
-        cli.print_result(
-            {"bus": bus_id, "to": address, "already_migrated": True},
-            f"bus {bus_id} was already migrated to {address}; nothing to do",
-        )
+        cli.print_result(summary, sanitize(f"bus {bus_id} was already migrated to {destination}"), sanitize(next_step))
         return
     totals = outcome.totals
-    target_state = "partly migrated: repeat without --dry-run" if outcome.resumed else "the target is empty and ready"
-    source_state = f"{sanitize(str(data_dir))} is kept as a copy; a daemon will not start on it"
-    footer = (
-        (target_state,)
-        if dry_run
-        else (source_state, "the bus accepts requests one minute after the source node was stopped")
-    )
+    target_state = "partly migrated: repeat without --dry-run" if outcome.resumed else "the target is ready"
     cli.print_result(
-        {
-            "bus": bus_id,
-            "to": address,
-            "already_migrated": False,
-            "dry_run": dry_run,
-            "resumed": outcome.resumed,
-            **asdict(totals),
-        },
-        f"{'would migrate' if dry_run else 'migrated'} bus {bus_id} to {address}",
+        {**summary, "dry_run": dry_run, "resumed": outcome.resumed, **asdict(totals)},
+        f"{'would migrate' if dry_run else 'migrated'} bus {bus_id} to {sanitize(destination)}",
         f"  records  {totals.records} in {totals.logs} logs",
         f"  frames   {totals.messages}, {format_size(totals.message_bytes)}",
         f"  blobs    {totals.blobs}, {format_size(totals.blob_bytes)}",
-        *(f"  {line}" for line in footer),
+        target_state if dry_run else sanitize(next_step),
     )
 
 

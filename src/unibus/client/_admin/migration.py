@@ -77,7 +77,13 @@ class MigrationResult:
 
 
 async def migrate(
-    source: MigratableBus, target: MigrationClient, progress: MigrationProgress, *, dry_run: bool = False
+    source: MigratableBus,
+    target: MigrationClient,
+    progress: MigrationProgress,
+    *,
+    destination: str,
+    mark_source: bool = True,
+    dry_run: bool = False,
 ) -> MigrationResult | None:
     """Migrate a bus into a cluster.
 
@@ -85,6 +91,8 @@ async def migrate(
         source: The stopped bus.
         target: The cluster node that imports it.
         progress: Progress callback.
+        destination: The target's name in errors and in the source's marker.
+        mark_source: Write that marker. Unnecessary if the target is discarded after an interruption.
         dry_run: Run all checks, but change nothing.
 
     Returns:
@@ -95,11 +103,14 @@ async def migrate(
         BootstrapTokenError: The target rejected the token.
         BackupInvalidError: The source failed verification.
     """
-    destination = str(target.url).rstrip("/")
+
+    def mark(*, done: bool) -> None:
+        if mark_source and not dry_run:
+            source.mark_migrated(destination, done=done)
+
     served_bus = await target.fetch_bus_id()
     if served_bus == source.bus:
-        if not dry_run:
-            source.mark_migrated(destination, done=True)
+        mark(done=True)
         return None
     if served_bus is not None:
         raise ConstraintError(f"{destination} already serves another bus ({served_bus}); migrate to an empty cluster")
@@ -114,7 +125,14 @@ async def migrate(
         )
     if dry_run:
         return MigrationResult(totals, resumed)
-    source.mark_migrated(destination, done=False)
+    mark(done=False)
+    await _upload(source, target, progress)
+    await _wait_until_served(source, target)
+    mark(done=True)
+    return MigrationResult(totals, resumed)
+
+
+async def _upload(source: MigratableBus, target: MigrationClient, progress: MigrationProgress) -> None:
     try:
         status = await target.send("manifest", source.manifest, lambda _: None)
         await _send_file(target, "records", source.records, progress)
@@ -125,9 +143,6 @@ async def migrate(
     if not status.messages:
         await _send_file(target, "messages", source.messages, progress)
     await _with_progress(target, target.finish(), progress)
-    await _wait_until_served(source, target)
-    source.mark_migrated(destination, done=True)
-    return MigrationResult(totals, resumed)
 
 
 async def _unmark_if_target_empty(source: MigratableBus, target: MigrationClient) -> None:

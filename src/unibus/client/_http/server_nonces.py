@@ -30,11 +30,14 @@ class ServerNonceCache:
 
     def get(self, node: URL) -> str | None:
         """Return a nonce that `node` is likely to accept, if there is one."""
-        now = self._clock()
-        if now - self._rejected_at.get(node, -REJECTION_COOLDOWN) < REJECTION_COOLDOWN:
+        if self._clock() - self._rejected_at.get(node, -REJECTION_COOLDOWN) < REJECTION_COOLDOWN:
             return None
+        return self.latest(node)
+
+    def latest(self, node: URL) -> str | None:
+        """Return the latest nonce of `node`, even if it recently rejected one."""
         nonce, received_at = self._nonces.get(node, ("", -NONCE_TTL))
-        return nonce if now - received_at < NONCE_TTL else None
+        return nonce if self._clock() - received_at < NONCE_TTL else None
 
     def update(self, node: URL, values: Sequence[str]) -> None:
         """Cache the value of a response's nonce header, if it is exactly one valid nonce."""

@@ -8,8 +8,8 @@ import re
 import secrets
 import ssl
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
 from io import BytesIO
 from typing import NamedTuple
 
@@ -26,6 +26,7 @@ from unibus.errors import (
     CertificateRejectedError,
     NonceUnknownError,
     RateLimitedError,
+    RestoreCooldownError,
     UnibusError,
     UnreachableError,
     VerificationError,
@@ -155,7 +156,7 @@ class SignedSession:
             UnreachableError: The connection failed, possibly while the body was being read.
             UnibusError: The node rejected the request.
         """
-        url, cached_nonce = node.join(path), None if bus is None else self._nonces.get(node)
+        url = node.join(path)
 
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
             session, request_headers = self.require_open(), dict(headers or {})
@@ -184,17 +185,28 @@ class SignedSession:
                 raise response_error(result, await read_body(result))
 
         try:
-            try:
-                response = await send(cached_nonce)
-            except NonceUnknownError:
-                if cached_nonce is None:
-                    raise
-                self._nonces.record_rejection(node)
-                response = await send(None)
+            response = await (send(None) if bus is None else self._send_signed(node, send))
             async with response:
                 yield response
         except (aiohttp.ClientError, OSError) as error:
             raise connection_error(node, error) from error
+
+    async def _send_signed(
+        self, node: URL, send: Callable[[str | None], Awaitable[aiohttp.ClientResponse]]
+    ) -> aiohttp.ClientResponse:
+        """Call `send` with or without a server nonce, whichever the node accepts."""
+        if (nonce := self._nonces.get(node)) is not None:
+            try:
+                return await send(nonce)
+            except NonceUnknownError:
+                self._nonces.record_rejection(node)
+        try:
+            return await send(None)
+        except RestoreCooldownError:  # a bus that was just migrated requires the nonce that came with this error
+            if (nonce := self._nonces.latest(node)) is not None:
+                with suppress(NonceUnknownError):  # a load balancer chose another node
+                    return await send(nonce)
+            raise
 
 
 async def _slices(body: PrehashedBody) -> AsyncGenerator[memoryview, None]:

@@ -145,3 +145,17 @@ class Health(_HealthModel):
     store: StoreStatus = Field(default_factory=StoreStatus)
     broker: BrokerStatus = Field(default_factory=BrokerStatus)
     cluster: ClusterStatus | None = Field(default=None, description="Null on a single node.")
+
+    @property
+    def availability_problem(self) -> str | None:
+        """Why the bus would not survive the loss of one node, or None if it is highly available."""
+        cluster, store = self.cluster, self.store
+        if store.engine == "sqlite" or store.replicas == 1:
+            return "there is only one replica, so losing its node stops the bus"
+        if cluster is None or store.replicas is None or not (store.quorum and cluster.quorum):
+            return "there is no quorum"
+        if not (store.ha and cluster.ha):
+            return "some data has fewer than three replicas"
+        if sum(not node.alive for node in cluster.nodes) >= store.replicas // 2:
+            return "a node is down, and losing another can stop the bus"
+        return None

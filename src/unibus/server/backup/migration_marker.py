@@ -1,6 +1,7 @@
 """The marker file that stops a daemon from starting in a data directory whose bus was migrated.
 
-It is synced to disk before any data is sent, so a crash cannot leave two live copies of the bus.
+It is synced to disk before any data is sent, so a crash cannot leave two live copies of the bus. A directory that was
+converted to the KV store in place has a marker of the same format under another name.
 """
 
 import contextlib
@@ -11,6 +12,9 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from unibus.errors import StartupError
 from unibus.files import replace, sync
 from unibus.server.data_dir import MIGRATION_MARKER_FILE
+
+EMBEDDED = "the embedded nats-server"
+"""The target of a conversion without `--nats-url`."""
 
 
 class MigrationMarker(BaseModel):
@@ -24,13 +28,13 @@ class MigrationMarker(BaseModel):
     done: bool
 
 
-def read_marker(data_dir: Path) -> MigrationMarker | None:
+def read_marker(data_dir: Path, name: str = MIGRATION_MARKER_FILE) -> MigrationMarker | None:
     """Return the marker, if there is one.
 
     Raises:
         StartupError: The marker is unreadable.
     """
-    path = data_dir / MIGRATION_MARKER_FILE
+    path = data_dir / name
     try:
         return MigrationMarker.model_validate_json(path.read_bytes())
     except FileNotFoundError:
@@ -48,7 +52,7 @@ def check_not_migrated(data_dir: Path) -> None:
     marker = read_marker(data_dir)
     if marker is None:
         return
-    if marker.done:
+    if marker.done and marker.to.startswith("http"):  # a conversion to an external server still has to be committed
         raise StartupError(f"the bus {marker.bus} in {data_dir} was migrated to {marker.to}: use that node")
     raise StartupError(
         f"the bus {marker.bus} in {data_dir} is being migrated to {marker.to}: run `unibus migrate-to-kv` again, "
@@ -56,9 +60,9 @@ def check_not_migrated(data_dir: Path) -> None:
     )
 
 
-def write_marker(data_dir: Path, marker: MigrationMarker) -> None:
+def write_marker(data_dir: Path, marker: MigrationMarker, name: str = MIGRATION_MARKER_FILE) -> None:
     """Write the marker durably."""
-    replace(data_dir / MIGRATION_MARKER_FILE, marker.model_dump_json().encode())
+    replace(data_dir / name, marker.model_dump_json().encode())
 
 
 def remove_marker(data_dir: Path) -> None:

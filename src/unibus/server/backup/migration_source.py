@@ -26,6 +26,7 @@ from unibus.server.broker.external.key_file import KEY_FILE_NAME as BUS_KEYS
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryServer, temporary_server
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import (
+    CONVERSION_MARKER_FILE,
     MESSAGES_DIR,
     MIGRATION_DIR,
     REPLICA_FILE,
@@ -34,6 +35,7 @@ from unibus.server.data_dir import (
     open_sqlite,
     was_clustered,
 )
+from unibus.server.services.interfaces import MessageExporter
 from unibus.server.store.blobs.interface import BlobInfo, BlobStore
 from unibus.server.store.blobs.objects.connection import BlobConnection
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
@@ -41,7 +43,7 @@ from unibus.server.store.damage import DamageTracker
 from unibus.server.store.interface import Store
 from unibus.server.store.kv.engine import KvStore
 
-_NODE = "migrate-to-kv"
+NODE_NAME = "migrate-to-kv"
 READY_TIMEOUT = 60.0
 """Seconds to wait for a KV store's replica to catch up."""
 Progress = Callable[[str, int, int | None], object]
@@ -56,7 +58,7 @@ class LocalMigrationSource:
         data_dir: Path,
         store: Store,
         blobs: BlobStore,
-        server: TemporaryServer,
+        messages: MessageExporter,
         bus: str,
         clock: Callable[[], float],
     ) -> None:
@@ -65,7 +67,7 @@ class LocalMigrationSource:
         self._work_dir = data_dir / MIGRATION_DIR
         self._store = store
         self._blobs = blobs
-        self._server = server
+        self._messages = messages
         marker = read_marker(data_dir)
         self._had_marker = marker is not None
         # Reuse the first attempt's timestamp, so that a resumed migration sends the same manifest.
@@ -84,8 +86,8 @@ class LocalMigrationSource:
         """
         progress("copying", 0, None)
         header = BackupHeader(bus=self.bus, at=self._started_at, node="")
-        with _translate_disk_errors(self._data_dir):
-            await write_snapshots(self._work_dir, header, self._server, self._list_blobs(), self._store)
+        with translate_disk_errors(self._data_dir):
+            await write_snapshots(self._work_dir, header, self._messages, self._list_blobs(), self._store)
         return await asyncio.to_thread(self._verify, progress)
 
     @property
@@ -119,7 +121,7 @@ class LocalMigrationSource:
 
     def mark_migrated(self, to: str, *, done: bool) -> None:
         """Write the migration marker, after which no daemon starts in this directory."""
-        with _translate_disk_errors(self._data_dir):
+        with translate_disk_errors(self._data_dir):
             write_marker(self._data_dir, MigrationMarker(bus=self.bus, to=to, at=self._started_at, done=done))
 
     def clear_marker(self) -> None:
@@ -148,7 +150,8 @@ class LocalMigrationSource:
 
 
 @contextlib.contextmanager
-def _translate_disk_errors(data_dir: Path) -> Iterator[None]:
+def translate_disk_errors(data_dir: Path) -> Iterator[None]:
+    """Convert an OSError in the block to a StorageUnavailableError."""
     try:
         yield
     except OSError as error:
@@ -175,40 +178,65 @@ async def open_source(
         StartupError: The directory is in use or has no bus that can be migrated.
         StorageUnavailableError: The data cannot be read.
     """
-    uses_kv = (data_dir / REPLICA_FILE).exists()
-    if not uses_kv and not (data_dir / STORE_FILE).exists():
-        raise StartupError(f"{data_dir} contains no bus: specify the data directory of the source node")
-    async with AsyncExitStack() as stack:
-        stack.enter_context(DataDir(data_dir))
+    check_has_bus(data_dir)
+    with DataDir(data_dir):
         if was_clustered(data_dir):
             raise StartupError(f"{data_dir} already belongs to a cluster: there is nothing to migrate")
-        if (data_dir / BUS_KEYS).exists() or not (data_dir / MESSAGES_DIR).exists():
-            raise StartupError(
-                f"the messages of {data_dir} may be in an external nats-server: make a backup, restore it into a new "
-                "directory, and migrate that"
-            )
+        check_embedded_messages(data_dir)
+        async with read_source(data_dir, nats_server=nats_server, clock=clock) as source:
+            yield source
+
+
+def check_has_bus(data_dir: Path) -> None:
+    """Raise StartupError unless the directory has a record store."""
+    if not _uses_kv(data_dir) and not (data_dir / STORE_FILE).exists():
+        raise StartupError(f"{data_dir} contains no bus: give the source node's data directory with --from")
+
+
+def check_embedded_messages(data_dir: Path) -> None:
+    """Raise StartupError unless the bus's messages are known to be in the directory."""
+    if (data_dir / BUS_KEYS).exists() or not (data_dir / MESSAGES_DIR).exists():
+        raise StartupError(
+            f"the messages of {data_dir} may be in an external nats-server: keep using it with --nats-url, or make a "
+            "backup, restore it into a new directory, and migrate that"
+        )
+
+
+def _uses_kv(data_dir: Path) -> bool:
+    return (data_dir / REPLICA_FILE).exists() or (data_dir / CONVERSION_MARKER_FILE).exists()
+
+
+@asynccontextmanager
+async def read_source(
+    data_dir: Path, *, nats_server: Path | None, clock: Callable[[], float], messages: MessageExporter | None = None
+) -> AsyncIterator[LocalMigrationSource]:
+    """Open the bus in a locked directory, like `open_source`. Pass `messages` if an external server has them."""
+    async with AsyncExitStack() as stack:
         work_dir = data_dir / MIGRATION_DIR
         work_dir.mkdir(mode=0o700)
         stack.callback(shutil.rmtree, work_dir, ignore_errors=True)
-        options = BrokerOptions(data_dir, port=0, binary=nats_server)
-        try:
-            with _translate_disk_errors(data_dir):
-                server = await stack.enter_async_context(temporary_server(options, work_dir / "run"))
-        except BrokerUnavailableError as error:
-            raise StorageUnavailableError(f"the messages in {data_dir} cannot be read: {error.message}") from error
+        server = None
+        if messages is None:
+            options = BrokerOptions(data_dir, port=0, binary=nats_server)
+            try:
+                with translate_disk_errors(data_dir):
+                    messages = server = await stack.enter_async_context(temporary_server(options, work_dir / "run"))
+            except BrokerUnavailableError as error:
+                raise StorageUnavailableError(f"the messages in {data_dir} cannot be read: {error.message}") from error
         damage = DamageTracker()
-        store, blobs = await (
-            _open_kv(data_dir, server, stack, clock) if uses_kv else open_sqlite(data_dir, stack, damage)
-        )
+        if server is not None and _uses_kv(data_dir):
+            store, blobs = await _open_kv(data_dir, server, stack, clock)
+        else:
+            store, blobs = await open_sqlite(data_dir, stack, damage)
         await blobs.scan()  # skips blobs with damaged metadata, which must not be left behind unnoticed
         if damage.summary:
             raise StartupError(f"{data_dir} has damaged blobs: start its daemon and run `unibus verify`")
         first = await store.entries(DIRECTORY, 0, 1)
         if not first:
             raise StartupError(
-                f"the bus in {data_dir} has no users yet: run `unibus init` against the new node instead"
+                f"the bus in {data_dir} has no users yet: start a KV node on an empty directory and run `unibus init`"
             )
-        yield LocalMigrationSource(data_dir, store, blobs, server, b64u(digest(first[0].value)), clock)
+        yield LocalMigrationSource(data_dir, store, blobs, messages, b64u(digest(first[0].value)), clock)
 
 
 async def _open_kv(
@@ -222,7 +250,7 @@ async def _open_kv(
     store = await KvStore.open(
         data_dir / REPLICA_FILE,
         server.connect,
-        node=_NODE,
+        node=NODE_NAME,
         replicas=1,
         log=NULL_LOGGER,
         clock=clock,
@@ -231,9 +259,8 @@ async def _open_kv(
     )
 
     async def close() -> None:
-        with contextlib.suppress(StorageUnavailableError):  # on failure, it is listed as offline until removed
-            await store.remove_node(_NODE)
-        await store.close()
+        with contextlib.suppress(StorageUnavailableError, BrokerUnavailableError):  # it is then listed as offline
+            await store.leave()
 
     stack.push_async_callback(close)
     link = BlobConnection(server.connect)

@@ -28,6 +28,10 @@ class StreamAdmin:
         async with self._loss_detector.purging():
             return await retention.purge_room(conns, room)
 
+    async def state(self) -> StreamState:
+        """Return the stream's current state."""
+        return await rooms_stream.fetch_state(self._supervisor.running().conns)
+
     async def snapshot(self, path: Path) -> StreamState:
         """Export the stream to the new file `path` and return its state."""
         return await snapshot.save(self._supervisor.running().conns, path)

@@ -57,7 +57,7 @@ class NodeHealth:
         )
 
     def _check_cooldown(self) -> None:
-        check_restore_cooldown(self._state.cache.replay_cutoff, time.time())
+        check_restore_cooldown(self._state.cache.restore_cutoff, time.time())
 
 
 def _error_message(check: Callable[[], None]) -> str | None:

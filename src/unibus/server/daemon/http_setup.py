@@ -115,7 +115,8 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
             max_in_flight_bytes=limits.held_bodies,
             charge=limiter.charge_user,
             refund=limiter.refund_user,
-            signature_cutoff=lambda: deps.cache.replay_cutoff,
+            signature_cutoff=lambda: deps.cache.restore_cutoff,
+            migration_cutoff=lambda: deps.cache.migration_cutoff,
         )
 
     user_auth = authenticator(deps.cache.directory.is_active, UnknownUserError)

@@ -12,10 +12,18 @@ from pathlib import Path
 from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.server.backup.migration_marker import check_not_migrated
+from unibus.server.backup.migration_marker import EMBEDDED, check_not_migrated, read_marker
 from unibus.server.broker.cluster.monitor import RECORDS_STREAM
 from unibus.server.daemon.config.options import Options
-from unibus.server.data_dir import COMMITTED_BLOBS, MESSAGES_DIR, REPLICA_FILE, STORE_FILE, open_sqlite, was_clustered
+from unibus.server.data_dir import (
+    COMMITTED_BLOBS,
+    CONVERSION_MARKER_FILE,
+    MESSAGES_DIR,
+    REPLICA_FILE,
+    STORE_FILE,
+    open_sqlite,
+    was_clustered,
+)
 from unibus.server.store.blobs.interface import BlobStore
 from unibus.server.store.blobs.objects.connection import BlobConnection
 from unibus.server.store.blobs.objects.engine import ObjectBlobStore
@@ -57,7 +65,9 @@ async def open_stores(
     Raises:
         StartupError: The data directory does not match the options, or a store cannot be opened.
     """
-    check_data_dir(options.data_dir, options.store, in_cluster=options.cluster is not None)
+    check_data_dir(
+        options.data_dir, options.store, in_cluster=options.cluster is not None, external=options.nats_url is not None
+    )
     try:
         if options.store == "sqlite":
             return Stores(*await open_sqlite(options.data_dir, stack, damage))
@@ -85,17 +95,19 @@ async def open_stores(
     return Stores(kv, blobs, kv, blob_connection)
 
 
-def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool) -> None:
+def check_data_dir(data_dir: Path, store: str, *, in_cluster: bool, external: bool) -> None:
     """Check that `data_dir` is empty or matches the store type and topology.
 
     Raises:
         StartupError: It does not, or its bus has been migrated.
     """
     check_not_migrated(data_dir)
-    if store == "kv" and (data_dir / STORE_FILE).exists():
-        raise StartupError(
-            f"{data_dir} contains a SQLite store: use another --data-dir and migrate with `unibus migrate-to-kv`"
-        )
+    converted = read_marker(data_dir, CONVERSION_MARKER_FILE)
+    if converted is not None and (store != "kv" or external == (converted.to == EMBEDDED)):
+        server = "without --nats-url" if converted.to == EMBEDDED else f"--nats-url {converted.to}"
+        raise StartupError(f"{data_dir} was converted to a KV store: use --store kv {server}")
+    if store == "kv" and converted is None and (data_dir / STORE_FILE).exists():
+        raise StartupError(f"{data_dir} contains a SQLite store: convert it with `unibus migrate-to-kv`")
     if store == "sqlite" and (data_dir / REPLICA_FILE).exists():
         raise StartupError(f"{data_dir} contains a KV store: use --store kv or another --data-dir")
     records = data_dir / STORE_FILE

@@ -82,6 +82,8 @@ class Authenticator:
         refund: Undoes `charge` for a request that someone else may have replayed.
         signature_cutoff: Returns the Unix time up to which signatures are rejected, because a restore loses the record
             of used nonces.
+        migration_cutoff: The same after a migration. It exempts requests with a server nonce, which the source node
+            cannot have accepted.
         max_in_flight_bytes: Limit on the total size of one user's incomplete bodies.
     """
 
@@ -98,6 +100,7 @@ class Authenticator:
         charge: Callable[[str], None] | None = None,
         refund: Callable[[str], None] | None = None,
         signature_cutoff: Callable[[], int] = lambda: 0,
+        migration_cutoff: Callable[[], int] = lambda: 0,
         max_in_flight_bytes: int = MAX_IN_FLIGHT_BYTES,
     ) -> None:
         self._claims = claims
@@ -105,6 +108,7 @@ class Authenticator:
         self._in_flight_bytes: Counter[str] = Counter()
         self._max_in_flight_bytes = max_in_flight_bytes
         self._signature_cutoff = signature_cutoff
+        self._migration_cutoff = migration_cutoff
         self._bus_id = bus_id
         self._is_user = is_user
         self._clock = clock
@@ -234,6 +238,8 @@ class Authenticator:
         now = self._clock()
         httpsig.check_fresh(signed.created, now)
         signature_cutoff = self._signature_cutoff()
+        if signed.server_nonce is None:
+            signature_cutoff = max(signature_cutoff, self._migration_cutoff())
         check_restore_cooldown(signature_cutoff, now)
         if signed.created <= signature_cutoff:
             raise SignatureStaleError(

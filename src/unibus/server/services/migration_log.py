@@ -1,7 +1,8 @@
 """The log that records the start and the end of a migration into this store.
 
 No node serves in between, because the bus is incomplete. Nonces are not migrated. Instead, every request that the
-source could have accepted is rejected: those signed up to `MAX_CLOCK_SKEW` after it stopped.
+source could have accepted is rejected: those signed up to `MAX_CLOCK_SKEW` after it stopped, unless they carry a
+server nonce of the target.
 """
 
 from typing import Literal
@@ -33,7 +34,7 @@ class MigrationEntry(StrictModel):
 
     @property
     def replay_cutoff(self) -> int:
-        """The Unix time up to which signed requests are rejected."""
+        """The Unix time up to which requests without a server nonce are rejected."""
         return self.at + MAX_CLOCK_SKEW if self.stage == "finished" else 0
 
 

@@ -86,9 +86,9 @@ class StateCache:
         return started or self._migrations_reported > self._migrations_read
 
     @property
-    def replay_cutoff(self) -> int:
-        """The Unix time up to which signed requests are rejected, as they may predate a restore or migration."""
-        return max(self.restore_cutoff, self._migration.replay_cutoff if self._migration is not None else 0)
+    def migration_cutoff(self) -> int:
+        """The Unix time up to which requests need a server nonce, as they may predate a migration."""
+        return self._migration.replay_cutoff if self._migration is not None else 0
 
     def check_loaded(self) -> None:
         """Check that the store is up to date and has been loaded.

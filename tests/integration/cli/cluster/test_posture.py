@@ -8,7 +8,8 @@ from tests.support.cli import CliDaemon, CliUser
 def test_reports_missing_tls_and_unreachable_node(outsider: CliUser, daemon: CliDaemon) -> None:
     result = outsider.run("posture", daemon.url, "http://127.0.0.1:9")
     assert result.status == 1
-    header, reachable, unreachable = result.out.splitlines()
+    header, reachable, unreachable, availability = result.out.splitlines()
+    assert availability.startswith("not highly available: there is only one replica")
     assert header.split()[:5] == ["node", "status", "auth", "acl", "tls"]
     assert reachable.split()[:5] == ["unibus", "ok", "enforce", "yes", "no"]
     assert unreachable.split()[:2] == ["http://127.0.0.1:9", "unreachable"]
@@ -23,7 +24,7 @@ def test_json_output(outsider: CliUser, daemon: CliDaemon) -> None:
     assert result.status == 1
     node, summary = result.json
     assert (node["url"], node["health"]["bus_auth"], node["error"]) == (daemon.url, "enforce", None)
-    assert summary == {"faults": ["unibus: clients are not served over TLS"]}
+    assert summary == {"faults": ["unibus: clients are not served over TLS"], "highly_available": False}
 
 
 def test_rejects_invalid_argument(outsider: CliUser, tmp_path: Path) -> None:

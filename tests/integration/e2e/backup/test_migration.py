@@ -29,8 +29,6 @@ from unibus.server.daemon.node import open_node
 
 pytestmark = pytest.mark.slow
 
-PAST_COOLDOWN = 61.0
-"""Seconds after which requests signed before the migration can no longer be replayed."""
 Start = Callable[..., Awaitable[Daemon]]
 
 
@@ -100,8 +98,6 @@ async def test_members_resume_after_migration(source_bus: SourceBus, node: Daemo
     assert (dry_run.status, summary["bus"], summary["blobs"], summary["messages"]) == (0, source_bus.bus, 1, 6)
     assert not (source / "moved").exists()
     assert await migration_stage(node) == "none"
-    shutil.rmtree(source)
-    source_bus.copy(source, stopped_for=PAST_COOLDOWN)
     result = await migrate(source, node.url, token_path(node))
     assert (result.status, result.err) == (0, "")
     assert result.json == [{**summary, "dry_run": False}]
@@ -130,9 +126,8 @@ async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, n
     assert not (await fetch_health(restarted.url, 5.0)).reasons
     await restarted.kill()
     await wait_nats_server_exit(standalone.data_dir)
-    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN - 4)
+    source = source_bus.copy(tmp_path / "source")
     assert (await migrate(source, node.url, token_path(node))).status == 0
-    await asyncio.sleep(4)  # the rest of the cooldown
     await assert_migrated(source_bus, node.url, tmp_path / "members")
     status, stderr = await run_until_exit(source, "--store", "kv")
     assert (status, "was migrated to" in stderr) == (1, True)
@@ -152,7 +147,7 @@ INTERRUPTIONS = (
 async def test_migration_resumes_after_the_command_is_killed(
     source_bus: SourceBus, node: Daemon, tmp_path: Path
 ) -> None:
-    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN)
+    source = source_bus.copy(tmp_path / "source")
     for line, max_bytes in INTERRUPTIONS:
         async with StallingProxy(node.http_port, line, max_bytes) as proxy:
             command = await start_migration(source, proxy.url, token_path(node))
@@ -170,7 +165,7 @@ async def test_migration_resumes_after_the_command_is_killed(
 async def test_migration_resumes_after_the_target_is_killed(
     source_bus: SourceBus, start_named_daemon: Start, node: Daemon, tmp_path: Path, line: str, max_bytes: int | None
 ) -> None:
-    source = source_bus.copy(tmp_path / "source", stopped_for=PAST_COOLDOWN)
+    source = source_bus.copy(tmp_path / "source")
     async with StallingProxy(node.http_port, line, max_bytes) as proxy:
         command = await start_migration(source, proxy.url, token_path(node))
         await proxy.reached.wait()

@@ -32,7 +32,7 @@ class RestartableNode(AsyncExitStack):
 
     async def start(self) -> None:
         node = await self.enter_async_context(open_node(self.options))
-        await asyncio.sleep(max(0, node.state.cache.replay_cutoff + 1 - time.time()))
+        await asyncio.sleep(max(0, node.state.cache.restore_cutoff + 1 - time.time()))
 
     async def restore(self, backup: Path) -> None:
         """Restore with a backdated clock to skip the cooldown."""

@@ -91,7 +91,7 @@ async def test_audit_logs_stay_separate(target: Target, export: Export, node: Se
 
 async def test_sets_replay_cutoff_but_keeps_invites(target: Target, export: Export) -> None:
     await target.migrate(export)
-    assert target.node.cache.replay_cutoff == STOPPED_AT + MAX_CLOCK_SKEW
+    assert target.node.cache.migration_cutoff == STOPPED_AT + MAX_CLOCK_SKEW
     assert target.node.cache.restore_cutoff == 0
 
 

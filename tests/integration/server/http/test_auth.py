@@ -89,7 +89,7 @@ class AuthHarness:
 @pytest.fixture
 async def harness() -> AsyncIterator[AuthHarness]:
     claims, nonces, charged = FakeClaims(), create_nonces(max_claims=4), list[str]()
-    times: dict[str, float] = {"now": NOW, "floor": 0}
+    times: dict[str, float] = {"now": NOW, "floor": 0, "migrated": 0}
     authenticator = Authenticator(
         claims,
         nonces,
@@ -100,6 +100,7 @@ async def harness() -> AsyncIterator[AuthHarness]:
         charge=charged.append,
         refund=charged.remove,
         signature_cutoff=lambda: int(times["floor"]),
+        migration_cutoff=lambda: int(times["migrated"]),
     )
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -119,6 +120,17 @@ async def test_retry_after_covers_the_restore_cooldown(harness: AuthHarness) -> 
     harness.times["now"] += 0.5
     assert await harness.outcome({"created": NOW}) == (401, "signature-stale")
     assert await harness.outcome({"created": NOW + 1}) == (200, None)
+
+
+async def test_only_this_nodes_nonce_passes_the_migration_cutoff(harness: AuthHarness) -> None:
+    harness.times.update(migrated=NOW + 60)
+    assert await harness.outcome({"created": NOW}) == (503, "restore-cooldown")
+    assert await harness.outcome({"server_nonce": create_nonces().current()}) == (401, "nonce-unknown")
+    assert await harness.outcome(harness.with_server_nonce()) == (200, None)
+    assert await harness.outcome(harness.with_server_nonce()) == (401, "nonce-replayed")
+    harness.times["now"] += 61
+    assert await harness.outcome({"created": NOW + 60}) == (401, "signature-stale")
+    assert await harness.outcome({"created": NOW + 61}) == (200, None)
 
 
 @pytest.mark.parametrize("attack", ATTACKS, ids=lambda attack: attack.name)

@@ -143,7 +143,7 @@ class LossDetector:
             BrokerUnavailableError: The stream or the file cannot be read.
         """
         async with self._lock:
-            self._checkpoint = await asyncio.to_thread(_read, self._path)
+            self._checkpoint = await asyncio.to_thread(read_checkpoint, self._path)
             before = self._checkpoint.model_copy(update={"messages": None}) if self._clustered else self._checkpoint
             state = await rooms_stream.fetch_state(conns)
             self._numbering, checkpoint = state.numbering, next_checkpoint(before, state)
@@ -201,7 +201,8 @@ class LossDetector:
             self._log.warning("cannot save the message checkpoint", reason=error.strerror)
 
 
-def _read(path: Path) -> StreamCheckpoint:
+def read_checkpoint(path: Path) -> StreamCheckpoint:
+    """Read a checkpoint file. A missing one is that of an unused stream."""
     try:
         return StreamCheckpoint.model_validate_json(path.read_bytes())
     except FileNotFoundError:

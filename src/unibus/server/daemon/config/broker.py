@@ -3,6 +3,7 @@
 With an external server, flags for the embedded one are rejected rather than ignored.
 """
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,7 +11,7 @@ from urllib.parse import urlsplit
 
 from unibus.crypto.nkeys import decode_public
 from unibus.errors import InvalidInputError, StartupError
-from unibus.model.addresses import is_loopback
+from unibus.model.addresses import host_port, is_loopback
 from unibus.model.sizes import parse_size
 from unibus.server.daemon.config.flags import DEFAULT_NATS_CONNECTIONS, EmbeddedNatsFlags, Flags, changed_flags
 
@@ -31,6 +32,9 @@ class NatsUrl:
     def is_local(self) -> bool:
         """Whether the host is a loopback address."""
         return is_loopback(self.host)
+
+    def __str__(self) -> str:
+        return f"{'tls' if self.secure else 'nats'}://{host_port(self.host, self.port)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,22 @@ def parse_url(text: str, ca: Path | None) -> NatsUrl:
         raise StartupError(f"a remote --nats-url requires TLS: use tls://{address.host}:{address.port}")
     if ca is not None and not address.secure:
         raise StartupError("--nats-ca requires tls:// in --nats-url")
+    return address
+
+
+def parse_migration_url(text: str, ca: Path | None) -> NatsUrl:
+    """Parse the `--nats-url` of a migration. A remote server always gets TLS, verified against an explicit CA.
+
+    Raises:
+        StartupError: The URL is invalid, or the server is remote and there is no `ca`.
+    """
+    address = parse_url(re.sub(r"(?i)^nats://", "tls://", text), ca)
+    if address.is_local:
+        return address if urlsplit(text).scheme == "tls" else parse_url(text, None)
+    if ca is None:
+        raise StartupError(
+            f"--ca is required for {address.host}, because it receives the handles, roles and keys of all users"
+        )
     return address
 
 

@@ -165,7 +165,11 @@ class RouteFlags(_Section):
     cluster_pass_file: Annotated[Path | None, Flag("File containing the cluster secret (mode 600).", _PATH)] = None
     cluster_pass: Annotated[
         Secret | None,
-        Flag("The cluster secret. Avoid: it shows in the process list.", metavar="SECRET", callback=_to_secret),
+        Flag(
+            "The cluster secret. Set UNIBUS_CLUSTER_PASS instead: the flag shows in the process list.",
+            metavar="SECRET",
+            callback=_to_secret,
+        ),
     ] = None
 
 

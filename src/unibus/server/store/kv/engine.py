@@ -147,6 +147,12 @@ class KvStore:
         async with cluster_request(OUTCOME_UNKNOWN):
             await self._node.bucket.delete(node_key(name))
 
+    async def leave(self) -> None:
+        """Close the store and remove this node's heartbeat, so that it is not reported as offline."""
+        await self.close()
+        async with cluster_request(OUTCOME_UNKNOWN):
+            await self._node.remove_heartbeat()
+
     async def sweep_parts(self, before: float) -> int:
         """Delete orphaned parts stored before the Unix time `before`; see `PartSweeper.sweep`."""
         self._require_open()

@@ -142,6 +142,14 @@ class KvNode:
         self.progress.invalidate()
         await self.replica.close()
 
+    async def remove_heartbeat(self) -> None:
+        """Remove this node's heartbeat. Call `close` first, so that no other follows."""
+        client = await self._dial()
+        try:
+            await RecordBucket(client, self._name, self._now).delete(self._key)
+        finally:
+            await nats_compat.close(client)
+
     async def _run(self) -> None:
         attempts, last_logged = 0, ""
         while not self._closing:  # nats-py swallows cancellations while it closes

@@ -1,0 +1,178 @@
+"""Converts a stopped node from SQLite to the KV store, within its own data directory.
+
+This is an ordinary migration whose target is a temporary node that runs in this process, in a staging directory. One
+rename commits the result; see `DataDir.commit_conversion`.
+"""
+
+import asyncio
+import math
+import shutil
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from unibus.errors import ConstraintError, StartupError, StorageUnavailableError
+from unibus.files import shell_quote
+from unibus.server.backup.migration_marker import (
+    EMBEDDED,
+    MigrationMarker,
+    check_not_migrated,
+    read_marker,
+    write_marker,
+)
+from unibus.server.backup.migration_source import (
+    NODE_NAME,
+    READY_TIMEOUT,
+    LocalMigrationSource,
+    check_embedded_messages,
+    check_has_bus,
+    read_source,
+    translate_disk_errors,
+)
+from unibus.server.broker.external.key_file import KEY_FILE_NAME
+from unibus.server.broker.stream.loss import CHECKPOINT_FILE, read_checkpoint
+from unibus.server.daemon.config.broker import NatsUrl
+from unibus.server.daemon.config.options import Options
+from unibus.server.daemon.node import Node, open_node
+from unibus.server.data_dir import (
+    CONVERSION_MARKER_FILE,
+    CONVERTING_DIR,
+    MESSAGES_DIR,
+    OLD_MESSAGES_DIR,
+    REPLICA_FILE,
+    DataDir,
+)
+from unibus.server.services.interfaces import MessageExporter
+
+T = TypeVar("T")
+_LOOPBACK = "127.0.0.1"
+_POLL_INTERVAL = 0.1
+
+
+async def convert(
+    path: Path,
+    transfer: Callable[[LocalMigrationSource, str, str], Awaitable[T]],
+    *,
+    nats_url: NatsUrl | None,
+    nats_server: Path | None,
+    dry_run: bool,
+) -> tuple[str, T | None]:
+    """Convert the data directory at `path`.
+
+    Args:
+        path: The data directory of a stopped daemon.
+        transfer: Migrates a source, given the target's URL and bootstrap token.
+        nats_url: The external server that will store the bus, or None for the embedded one.
+        nats_server: The binary to run, or None for the installed one.
+        dry_run: Do not commit the result.
+
+    Returns:
+        The bus id, and the result of `transfer` or None if the directory was converted earlier.
+
+    Raises:
+        StartupError: The directory cannot be converted, or the external server cannot be used.
+        ConstraintError: The external server has other data.
+    """
+    check_has_bus(path)
+    destination = EMBEDDED if nats_url is None else str(nats_url)
+    with DataDir(path) as data_dir:
+        attempt = read_marker(path)
+        if attempt is not None and attempt.to != destination:
+            check_not_migrated(path)
+        if (converted := read_marker(path, CONVERSION_MARKER_FILE)) is not None and converted.to == destination:
+            return converted.bus, None
+        _check_convertible(path, external=nats_url is not None)
+        staging = path / CONVERTING_DIR
+        try:
+            with translate_disk_errors(path):
+                staging.mkdir(mode=0o700)
+                if nats_url is not None:
+                    shutil.copy(path / KEY_FILE_NAME, staging)
+            async with _temporary_node(staging, nats_url, nats_server) as node:
+                if node.state.initialized and attempt is None:  # even a copy of this bus may lack recent revocations
+                    raise ConstraintError(f"{destination} already has a bus: use a server with an empty store_dir")
+                messages = await _external_messages(path, node) if nats_url is not None else None
+                async with read_source(path, nats_server=nats_server, clock=time.time, messages=messages) as source:
+                    result = await transfer(
+                        source, f"http://{_LOOPBACK}:{node.http_port}", node.state.bootstrap_token() or ""
+                    )
+            if not dry_run:
+                marker = MigrationMarker(bus=source.bus, to=destination, at=int(time.time()), done=True)
+                with translate_disk_errors(path):
+                    write_marker(staging, marker, CONVERSION_MARKER_FILE)
+                    data_dir.commit_conversion()
+        finally:
+            shutil.rmtree(staging, ignore_errors=True)
+        return source.bus, result
+
+
+def _check_convertible(path: Path, *, external: bool) -> None:
+    if (path / REPLICA_FILE).exists() or (path / CONVERSION_MARKER_FILE).exists():
+        raise StartupError(f"{path} already uses the KV store: to move it into a cluster, give a node's URL")
+    if not external:
+        check_embedded_messages(path)
+    elif not (path / KEY_FILE_NAME).exists():
+        raise StartupError(
+            f"{path} has no keys for an external nats-server: configure the server with the output of "
+            f"`unibus nats-config --data-dir {shell_quote(path)}`"
+        )
+    messages = path / MESSAGES_DIR
+    if messages.is_symlink() or messages.is_mount():
+        raise StartupError(
+            f"cannot replace {messages}, which is a link or a mount point: start a second daemon with --store kv and "
+            "give its URL"
+        )
+    if (path / OLD_MESSAGES_DIR).exists():
+        raise StartupError(f"{path / OLD_MESSAGES_DIR} is left from an earlier conversion: move it away")
+
+
+async def _external_messages(path: Path, node: Node) -> MessageExporter | None:
+    """Return the external server's messages if the bus already keeps them there, or None if they are in `path`."""
+    state = await node.broker.messages.state()
+    if state.numbering.end(state.last) == 0 and (path / MESSAGES_DIR).exists():
+        return None
+    if state.last < (expected := read_checkpoint(path / CHECKPOINT_FILE).last):
+        raise ConstraintError(
+            f"the messages in {node.state.options.nats_url} end at {state.last}, but this bus has reached {expected}: "
+            "use the server that the daemon last ran with or, if that was the embedded one, an empty server"
+        )
+    return node.broker.messages
+
+
+@asynccontextmanager
+async def _temporary_node(staging: Path, nats_url: NatsUrl | None, nats_server: Path | None) -> AsyncIterator[Node]:
+    options = Options(
+        http_host=_LOOPBACK,
+        http_port=0,
+        nats_host=_LOOPBACK,
+        nats_port=0,
+        data_dir=staging,
+        bus_auth="enforce",
+        nats_server=nats_server,
+        node_name=NODE_NAME,
+        nats_url=nats_url,
+        store="kv",
+        abandoned_seconds=math.inf,  # the real daemon's --abandoned-days is unknown here
+    )
+    async with open_node(options) as node:
+        try:
+            await _wait_joined(node)
+            yield node
+        finally:
+            await node.tasks.close()
+            if (kv := node.state.stores.kv) is not None:
+                await kv.leave()
+
+
+async def _wait_joined(node: Node) -> None:
+    try:
+        async with asyncio.timeout(READY_TIMEOUT):
+            while not node.state.peers.joined:
+                if node.tasks.failed.done():
+                    node.tasks.failed.result()
+                await asyncio.sleep(_POLL_INTERVAL)
+    except TimeoutError as error:
+        reasons = "; ".join(node.health.readiness_errors())
+        raise StorageUnavailableError(f"the KV store was not ready within {READY_TIMEOUT:g} s: {reasons}") from error

@@ -56,7 +56,7 @@ _SECTIONS = {
     "Clusters": {
         "cluster": ("unibus.cli.cluster.group", "Configure, deploy and restart a cluster."),
         "posture": ("unibus.cli.cluster.posture", "Compare the health and security settings of all nodes."),
-        "migrate-to-kv": ("unibus.cli.node.migrate", "Migrate a single-node bus to a cluster."),
+        "migrate-to-kv": ("unibus.cli.node.migrate", "Migrate a stopped node to the KV store."),
     },
 }
 """The sections of --help, with each command's module and summary."""

@@ -60,7 +60,7 @@ def generate_key(random: RandomBytes) -> bytes:
 def create_ca(name: str, key: bytes, now: float, random: RandomBytes) -> PemPair:
     """Create a self-signed CA that is valid for ten years."""
     private_key = _load_ec_key(key)
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name[-64:])])  # the limit in RFC 5280
     builder = _new_builder(subject, subject, private_key.public_key(), now, CA_VALIDITY, random)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     builder = builder.add_extension(_key_usage(ca=True), critical=True)

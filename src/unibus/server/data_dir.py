@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Self
 
 from unibus.errors import StartupError, StorageUnavailableError, describe_os_error
-from unibus.files import sync, sync_tree, write_new
+from unibus.files import replace, sync, sync_tree, write_new
 from unibus.model.records import DIRECTORY
 from unibus.permissions import directory_problem, inspect_access
 from unibus.server.broker.stream.loss import CHECKPOINT_FILE
@@ -33,6 +33,8 @@ REPLICA_FILE = "replica.sqlite3"
 """The local replica of a cluster's records. It can be rebuilt."""
 BACKUP_DIR = "backup"
 """Temporary copies for a backup in progress."""
+LAST_BACKUP_FILE = "last-backup"
+"""The Unix time at which this node last sent a complete, verified backup."""
 MIGRATION_DIR = "moving"
 """Temporary copies for an incoming or outgoing migration."""
 MIGRATION_MARKER_FILE = "moved"
@@ -222,6 +224,18 @@ class DataDir:
                 f"cannot read or write the bootstrap token {self.token_path}: {describe_os_error(error)}"
             ) from error
         return token
+
+    def record_backup(self, now: float) -> None:
+        """Save the time of a backup. A failure is ignored, because a backup matters most when the disk is failing."""
+        with contextlib.suppress(OSError):
+            replace(self.path / LAST_BACKUP_FILE, f"{int(now)}\n".encode())
+
+    def last_backup(self) -> int:
+        """Return the Unix time of the last backup, or 0 if none is known."""
+        try:
+            return int((self.path / LAST_BACKUP_FILE).read_bytes())
+        except (OSError, ValueError):
+            return 0
 
     def delete_token(self) -> None:
         """Delete the bootstrap token, once the bus exists."""

@@ -75,7 +75,10 @@ class ScanResult:
 
 
 class BackupService:
-    """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs."""
+    """Runs one backup or verification at a time. `work_dir` must be on the same file system as the blobs.
+
+    `on_complete` is called in a thread, with the Unix time, once all contents of a backup have been sent.
+    """
 
     def __init__(
         self,
@@ -90,6 +93,7 @@ class BackupService:
         clock: Callable[[], float],
         node: str,
         work_dir: Path,
+        on_complete: Callable[[float], None],
     ) -> None:
         self._cache = cache
         self._authorizer = authorizer
@@ -101,6 +105,7 @@ class BackupService:
         self._clock = clock
         self._node = node
         self._work_dir = work_dir
+        self._on_complete = on_complete
         self._lock = asyncio.Lock()
 
     @asynccontextmanager
@@ -236,6 +241,7 @@ class BackupService:
                 yield member_header(part.name, part.size)
                 async for block in self._read_member(actor, path, part.size, expected_digest):
                     yield block
+        await asyncio.to_thread(self._on_complete, self._clock())  # after the last byte, a disconnect would cancel this
         yield TAR_TRAILER
 
     async def _read_member(

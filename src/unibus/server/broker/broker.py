@@ -50,6 +50,8 @@ class Broker:
         monotonic: A monotonic clock, in seconds.
         stale_reason: Returns why this node's state may be stale, or None if it is current.
         on_limit_exceeded: Called when a user is banned or exceeds the storage quota.
+        on_frame_stored: Called with the size of each newly stored frame.
+        on_frame_rejected: Called with the error code of each rejected frame.
         peers: Confirms removals with the other nodes; None for a single node.
 
     Attributes:
@@ -72,6 +74,8 @@ class Broker:
         monotonic: Callable[[], float] = time.monotonic,
         stale_reason: Callable[[], str | None] = lambda: None,
         on_limit_exceeded: Callable[[str, UnibusError], None] = lambda _user, _error: None,
+        on_frame_stored: Callable[[int], None] = lambda _size: None,
+        on_frame_rejected: Callable[[str], None] = lambda _code: None,
         peers: PeerConfirmations | None = None,
     ) -> None:
         self._options = options
@@ -107,6 +111,8 @@ class Broker:
             monotonic=monotonic,
             stale_reason=stale_reason,
             on_limit_exceeded=on_limit_exceeded,
+            on_frame_stored=on_frame_stored,
+            on_frame_rejected=on_frame_rejected,
             peers=peers,
         )
         self.supervisor = ServerSupervisor(context)

@@ -81,12 +81,12 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     state = await open_state(options, deferred_broker, stack, log)
 
     broker = _create_broker(state, certificates, metrics)
-    metrics.track(state.cache.directory, broker.status)
     deferred_broker.bind(broker)
     await broker.start()
     stack.push_async_callback(broker.stop)
 
     health = NodeHealth(state, broker, certificates, started_at)
+    metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
     services = _create_services(state, broker, certificates, health, metrics)
     stack.push_async_callback(services.membership.close)
     tasks = BackgroundTasks()
@@ -116,6 +116,8 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
         on_scale=auditor.on_scaled,
         stale_reason=state.store.stale_reason,
         on_limit_exceeded=auditor.on_disconnect,
+        on_frame_stored=metrics.count_stored_frame,
+        on_frame_rejected=metrics.count_rejected_frame,
         peers=peers,
     )
 
@@ -154,6 +156,7 @@ def _create_services(
         clock=time.time,
         node=options.node_name,
         work_dir=options.data_dir / BACKUP_DIR,
+        on_complete=state.data_dir.record_backup,
     )
     migration = MigrationService(
         cache=state.cache,

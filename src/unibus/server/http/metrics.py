@@ -4,45 +4,136 @@ Label values come from fixed sets. A user, room or address is never a label: the
 stays in memory.
 """
 
-from collections.abc import Callable, Iterable
+import asyncio
+import contextlib
+import shutil
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from datetime import datetime
 
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Counter, Gauge, Histogram, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from unibus.errors import UnibusError
-from unibus.model.api.health import BrokerStatus
+from unibus.errors import (
+    BrokerUnavailableError,
+    ForbiddenError,
+    InvalidInputError,
+    QuotaExceededError,
+    RateLimitedError,
+    StorageUnavailableError,
+    TooLargeError,
+    UnibusError,
+)
+from unibus.model.api.health import BrokerStatus, Health
 from unibus.model.directory import Directory
+from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, DataDir
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.services.audit import ACTOR, ANONYMOUS
+from unibus.server.store.damage import DamageTracker
 
 AUTH_STATUSES = {401, 403}
+_FRAME_ERRORS = (
+    BrokerUnavailableError,
+    ForbiddenError,
+    InvalidInputError,
+    QuotaExceededError,
+    RateLimitedError,
+    StorageUnavailableError,
+    TooLargeError,
+)
 
 
 class _StateCollector(Collector):
-    """Reads the directory and the broker's status once per scrape."""
+    """Exports the node's state as of the last `refresh`, because a collector cannot await anything."""
 
-    def __init__(self, directory: Directory, broker_status: Callable[[], BrokerStatus]) -> None:
+    def __init__(
+        self,
+        directory: Directory,
+        data_dir: DataDir,
+        damage: DamageTracker,
+        get_health: Callable[[], Awaitable[Health]],
+    ) -> None:
         self._directory = directory
-        self._broker_status = broker_status
+        self._data_dir = data_dir
+        self._damage = damage
+        self._get_health = get_health
+        self._metrics: list[Metric] = []
+
+    async def refresh(self) -> None:
+        directory, health = self._directory, await self._get_health()
+        damaged = bool(self._damage.summary or health.broker.data_loss)
+        self._metrics = [
+            _gauge("users", "Active users.", len(directory.users) - len(directory.revoked)),
+            _gauge("directory_records", "Records in the directory.", directory.head.sequence),
+            _gauge("data_damaged", "Whether stored data is known to be damaged or lost.", damaged),
+            *_health_metrics(health),
+            *_broker_metrics(health.broker),
+            *await asyncio.to_thread(_disk_metrics, self._data_dir),
+        ]
 
     def collect(self) -> Iterable[Metric]:
-        directory, broker = self._directory, self._broker_status()
-        damaged = GaugeMetricFamily(
-            "unibus_replica_damaged", "Whether a replica is damaged or being rebuilt.", labels=["node", "content"]
-        )
-        for replica in broker.replicas:
-            damaged.add_metric([replica.node, replica.content], replica.damaged)
-        return [
-            damaged,
-            GaugeMetricFamily("unibus_users", "Active users.", len(directory.users) - len(directory.revoked)),
-            GaugeMetricFamily("unibus_directory_records", "Records in the directory.", directory.head.sequence),
-            GaugeMetricFamily("unibus_broker_up", "Whether nats-server is ready.", broker.ready),
-            GaugeMetricFamily("unibus_broker_connections", "Open member connections.", broker.connections),
-            GaugeMetricFamily("unibus_broker_consumers", "Active member consumers.", broker.consumers),
-            CounterMetricFamily("unibus_broker_restarts", "Restarts of nats-server.", broker.restarts),
-        ]
+        return self._metrics
+
+
+def _gauge(name: str, description: str, value: float | None) -> Metric:
+    """Build a gauge. It has no sample if the value is unknown."""
+    return GaugeMetricFamily(f"unibus_{name}", description, value)
+
+
+def _health_metrics(health: Health) -> Iterator[Metric]:
+    cluster = health.cluster
+    quorum = health.store.engine == "sqlite" or bool(health.store.quorum and (cluster is None or cluster.quorum))
+    yield _gauge("healthy", "Whether /healthz reports ok.", health.status == "ok")
+    yield _gauge("quorum", "Whether this node reaches a majority of replicas.", quorum)
+    yield _gauge("highly_available", "Whether the bus survives the loss of a node.", not health.availability_problem)
+
+    posture = GaugeMetricFamily("unibus_posture", "Whether a security control is in effect.", labels=["control"])
+    controls = {
+        "enforce": health.bus_auth == "enforce",
+        "acl": health.acl,
+        "tls": health.tls,
+        "route_tls": health.route_tls,
+    }
+    for control, enabled in controls.items():
+        if enabled is not None and health.broker.up:  # the posture is read from nats-server
+            posture.add_metric([control], enabled)
+    yield posture
+
+    expiry = GaugeMetricFamily(
+        "unibus_certificate_expiry_timestamp_seconds", "When a certificate in use expires.", labels=["certificate"]
+    )
+    for certificate, expires in (("server", health.tls_expires), ("route", health.route_tls_expires)):
+        if expires is not None:
+            expiry.add_metric([certificate], datetime.fromisoformat(expires).timestamp())
+    yield expiry
+
+
+def _broker_metrics(broker: BrokerStatus) -> Iterator[Metric]:
+    damaged = GaugeMetricFamily(
+        "unibus_replica_damaged", "Whether a replica is damaged or being rebuilt.", labels=["node", "content"]
+    )
+    for replica in broker.replicas:
+        damaged.add_metric([replica.node, replica.content], replica.damaged)
+    yield damaged
+    yield _gauge("broker_up", "Whether nats-server is ready.", broker.ready)
+    yield _gauge("broker_connections", "Open member connections.", broker.connections)
+    yield _gauge("broker_consumers", "Active member consumers.", broker.consumers)
+    yield _gauge("broker_stored_bytes", "Bytes that nats-server stores.", broker.stored_bytes)
+    yield _gauge("broker_max_bytes", "The storage limit of nats-server.", broker.max_bytes)
+    yield CounterMetricFamily("unibus_broker_restarts", "Restarts of nats-server.", broker.restarts)
+
+
+def _disk_metrics(data_dir: DataDir) -> list[Metric]:
+    free = GaugeMetricFamily("unibus_disk_free_bytes", "Available space on a file system.", labels=["directory"])
+    size = GaugeMetricFamily("unibus_disk_size_bytes", "Size of a file system.", labels=["directory"])
+    for label, name in (("data", ""), ("messages", MESSAGES_DIR), ("blobs", BLOBS_DIR)):
+        with contextlib.suppress(OSError):  # not every node has all three
+            usage = shutil.disk_usage(data_dir.path / name)
+            free.add_metric([label], usage.free)
+            size.add_metric([label], usage.total)
+    description = "When this node last sent a complete, verified backup; 0 if never."
+    return [free, size, _gauge("last_backup_timestamp_seconds", description, data_dir.last_backup())]
 
 
 class Metrics:
@@ -63,6 +154,12 @@ class Metrics:
         self.loop_lag = self.gauge("event_loop_lag_seconds", "Most recent scheduling delay of the event loop.")
         self.broker_auth = self.counter("broker_auth", "Authentication attempts of NATS connections.", "outcome")
         self.forced_disconnects = self.counter("broker_forced_disconnects", "Users disconnected for exceeding a limit.")
+        self._stored_frames = self.counter("ingested_frames", "Frames stored. Each has one or more messages.")
+        self._stored_bytes = self.counter("ingested_bytes", "Total size of the frames stored.")
+        self._rejected_frames = self.counter("rejected_frames", "Frames rejected by the ingest service.", "reason")
+        for error in _FRAME_ERRORS:  # rate() would miss the first rejection of a series that does not start at 0
+            self._rejected_frames.labels(error.code)
+        self._state: _StateCollector | None = None
         self.totals = {
             "rooms": self.gauge("rooms", "Rooms, including archived ones."),
             "records": self.gauge("records", "Records in the directory and all rooms."),
@@ -77,9 +174,25 @@ class Metrics:
         """Register the gauge `unibus_<name>`."""
         return Gauge(name, description, labels, namespace="unibus", registry=self.registry)
 
-    def track(self, directory: Directory, broker_status: Callable[[], BrokerStatus]) -> None:
-        """Export the current state of the directory and the broker at every scrape."""
-        self.registry.register(_StateCollector(directory, broker_status))
+    def track(
+        self,
+        directory: Directory,
+        data_dir: DataDir,
+        damage: DamageTracker,
+        get_health: Callable[[], Awaitable[Health]],
+    ) -> None:
+        """Export the node's current state at every scrape."""
+        self._state = _StateCollector(directory, data_dir, damage, get_health)
+        self.registry.register(self._state)
+
+    def count_stored_frame(self, size: int) -> None:
+        """Count a newly stored frame of `size` bytes."""
+        self._stored_frames.inc()
+        self._stored_bytes.inc(size)
+
+    def count_rejected_frame(self, code: str) -> None:
+        """Count a frame that was rejected with this error code."""
+        self._rejected_frames.labels(code).inc()
 
     def on_start(self, request: web.Request) -> None:
         """Do nothing: requests are counted when they finish."""
@@ -103,6 +216,8 @@ class Metrics:
 
         async def metrics(_request: web.Request) -> web.Response:
             """Get this node's Prometheus metrics."""
+            if self._state is not None:
+                await self._state.refresh()
             return web.Response(body=generate_latest(self.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
         return Operation(

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import json
 import time
+from collections.abc import Callable
 from functools import partial
 from weakref import WeakValueDictionary
 
@@ -17,7 +18,7 @@ from nats.aio.msg import Msg
 from structlog.typing import FilteringBoundLogger
 
 from unibus.crypto.encoding import dump_json
-from unibus.errors import BrokerUnavailableError, UnibusError
+from unibus.errors import BrokerUnavailableError, InvalidInputError, StorageUnavailableError, UnibusError
 from unibus.model import subjects
 from unibus.server.broker.connections.members import MemberConnections
 from unibus.server.broker.connections.quota import MessageQuota
@@ -54,6 +55,8 @@ class IngestService:
         quota: Tracks who may store no more; None if quotas are not enforced.
         loss_detector: Numbers the stored frames.
         log: Receives the violations that `warn` mode tolerates.
+        on_stored: Called with the size of each newly stored frame.
+        on_rejected: Called with the error code of each rejected frame.
     """
 
     def __init__(
@@ -68,6 +71,9 @@ class IngestService:
         quota: MessageQuota | None,
         loss_detector: LossDetector,
         log: FilteringBoundLogger,
+        *,
+        on_stored: Callable[[int], None],
+        on_rejected: Callable[[str], None],
     ) -> None:
         self._connections = connections
         self._replies = replies
@@ -80,6 +86,8 @@ class IngestService:
         self._quota = quota
         self._loss_detector = loss_detector
         self._log = log
+        self._on_stored = on_stored
+        self._on_rejected = on_rejected
         self._enforced = options.mode is BusAuth.ENFORCE
         self._limits = SenderLimits()
         self._queue = FairQueue()
@@ -129,12 +137,13 @@ class IngestService:
         if self._ignores(user):
             return
         if not self._accepts_reply(user, message.reply):
+            self._on_rejected(InvalidInputError.code)
             await self._count_unstored(user, message)
             return
         if self._enforced:
             self._members.traffic.exempt(user, len(message.data))
         if rejection := self._enqueue(PendingFrame(user, room, message.data, message.reply, time.monotonic())):
-            await self._reply(message.reply, rejection.encode())
+            await self._reply(message.reply, self._reject(rejection))
             await self._count_unstored(user, message)
         else:
             self._dispatch()
@@ -188,7 +197,7 @@ class IngestService:
     async def _process(self, frame: PendingFrame) -> None:
         try:
             rejection = await self._authorize(frame)
-            await self._reply(frame.reply, rejection.encode() if rejection else await self._store(frame))
+            await self._reply(frame.reply, self._reject(rejection) if rejection else await self._store(frame))
         finally:
             self._queue.finish(frame)
             self._dispatch()
@@ -222,14 +231,21 @@ class IngestService:
         try:
             reply = await self._core.request(subject, frame.data, timeout=ACK_TIMEOUT, headers=headers)
         except (nats.errors.Error, OSError) as error:
-            return unavailable(f"JetStream did not acknowledge the frame ({error}): try again").encode()
+            return self._reject(unavailable(f"JetStream did not acknowledge the frame ({error}): try again"))
         ack = json.loads(reply.data)
         if "error" in ack:
+            self._on_rejected(StorageUnavailableError.code)
             return reply.data
         number = self._loss_detector.acknowledge(ack["seq"], 0 if ack.get("duplicate") else last_sequence)
         if number is None:
-            return unavailable("the message store is recovering from data loss: try again").encode()
+            return self._reject(unavailable("the message store is recovering from data loss: try again"))
+        if not ack.get("duplicate"):
+            self._on_stored(len(frame.data))
         return reply.data if number == ack["seq"] else dump_json({**ack, "seq": number})
+
+    def _reject(self, rejection: Rejection) -> bytes:
+        self._on_rejected(rejection.type)
+        return rejection.encode()
 
     async def _reply(self, subject: str, body: bytes) -> None:
         if subject:

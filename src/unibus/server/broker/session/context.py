@@ -32,4 +32,6 @@ class SessionContext:
     monotonic: Callable[[], float]
     stale_reason: Callable[[], str | None]
     on_limit_exceeded: Callable[[str, UnibusError], None]
+    on_frame_stored: Callable[[int], None]
+    on_frame_rejected: Callable[[str], None]
     peers: PeerConfirmations | None

@@ -152,6 +152,8 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
         quota,
         context.loss_detector,
         log,
+        on_stored=context.on_frame_stored,
+        on_rejected=context.on_frame_rejected,
     )
     scope.on_close(ingest.close)
     scope.spawn(forward_flow_control(connection, conns.core, options.cluster_node), "flow control")

@@ -130,9 +130,9 @@ def test_start_cluster(operator: Operator) -> None:
 
 def test_verify(operator: Operator) -> None:
     with section(operator, "Verify") as run:
-        run(".venv/bin/unibus posture deploy/cluster/nodes.env")
+        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
         run("deploy/cluster/generate-cluster-certs --check")
-    for row in operator.run_ok(".venv/bin/unibus posture deploy/cluster/nodes.env").stdout.splitlines()[1:]:
+    for row in operator.run_ok(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env").stdout.splitlines()[1:]:
         assert "enforce" in row
 
 
@@ -230,17 +230,17 @@ def test_restore_backup(operator: Operator) -> None:
         assert "the bus was just restored or migrated" in error
         wait_until(lambda: operator.run(".venv/bin/unibus user list").returncode == 0, "the minute after a restore", 90)
         operator.wait_healthy()
-        run(".venv/bin/unibus posture deploy/cluster/nodes.env")
+        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
     assert "before the backup" in operator.run_ok(".venv/bin/unibus tail ops --since start --count 1").stdout
 
 
 def test_failure_drill(operator: Operator) -> None:
     with section(operator, "Test failover") as run:
         run("ssh root@51.91.100.142 systemctl stop membershipd-cluster")
-        assert ADDRESSES["datardos"].public in run(".venv/bin/unibus posture deploy/cluster/nodes.env", 1)
+        assert ADDRESSES["datardos"].public in run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env", 1)
         run(".venv/bin/unibus send ROOM 'two of three'", ROOM="ops")
         assert run(".venv/bin/unibus cluster roll --yes").count("HUMAN") == 1
-        run(".venv/bin/unibus posture deploy/cluster/nodes.env")
+        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
 
 
 def test_scale_replicas(operator: Operator) -> None:
@@ -256,7 +256,7 @@ def test_scale_replicas(operator: Operator) -> None:
     with section(operator, "Scale to three replicas") as run:
         run(".venv/bin/unibus cluster scale --replicas 3")
         operator.wait_healthy()
-        run(".venv/bin/unibus posture deploy/cluster/nodes.env")
+        run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
         operator.environment["EDITOR"] = "sed -i s/KV_REPLICAS=1/KV_REPLICAS=3/"
         run("$EDITOR deploy/cluster/nodes.env")
         run("deploy/cluster/generate-cluster-env")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from unibus.cli.context import REQUEST_TIMEOUT, CliContext, nats_server_option, pass_cli, run
 from unibus.cli.output import examples, sanitize
@@ -72,7 +73,8 @@ def command(
     Records, keys, messages and blobs are verified and keep their positions. The SQLite file is kept, but no daemon will
     use it again. If interrupted, run the command again.
     """
-    if node_url is None and token_file is None:
+    has_url_option = click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE
+    if node_url is None and token_file is None and not has_url_option:
         _convert_in_place(cli, data_dir, nats_url, nats_server, dry_run=dry_run)
     elif nats_url is not None:
         raise click.UsageError("--nats-url cannot be combined with a cluster node's URL or --token-file")
@@ -93,7 +95,8 @@ def _convert_in_place(
     from unibus.server.data_dir import STORE_FILE
 
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())  # failures are raised instead
-    external = None if nats_url is None else parse_migration_url(nats_url, cli.ca)
+    ca = click.get_current_context().find_root().params["ca"]  # a profile's CA is for the bus, not for this server
+    external = None if nats_url is None else parse_migration_url(nats_url, ca)
     destination = str(external or f"the KV store in {data_dir}")
 
     async def transfer(source: "MigratableBus", url: str, token: str) -> "MigrationResult | None":

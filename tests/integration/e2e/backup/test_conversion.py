@@ -128,7 +128,8 @@ def test_refusals_change_nothing(source_bus: SourceBus, operator: CliUser, optio
         (["--from", "nowhere"], "nowhere contains no bus"),
     ):
         assert reason in operator.run_error("migrate-to-kv", *flags)
-    assert "--token-file" in operator.run_error("migrate-to-kv", "http://127.0.0.1:1", status=2)
+    for target in ("http://127.0.0.1:1", "--url=http://127.0.0.1:1"):
+        assert "--token-file" in operator.run_error("migrate-to-kv", target, status=2)
     with DataDir(options.data_dir):
         assert "stop it" in operator.run_error("migrate-to-kv")
     assert sorted(options.data_dir.iterdir()) == before

@@ -174,4 +174,4 @@ async def test_malformed_health_is_rejected(tmp_path: Path) -> None:
     async with serve_control_plane(world_with_history()) as server:
         server.handlers["/healthz"] = respond
         output = await asyncio.to_thread(CliUser(tmp_path / "eve", urls(server)).run_error, "health")
-    assert output == "this node describes its health in another form than a unibus node does"
+    assert output == f"unexpected response from {server.url}/healthz; is it a unibus node?"

@@ -58,11 +58,11 @@ def test_suggested_init_command_includes_tls_options(
     ("certificate", "fault", "remedy"),
     [
         (
-            {"lasts": -HOUR},
+            {"expires_in": -HOUR},
             "certificate has expired",
             "; ask the operator to renew it, or correct this machine's clock",
         ),
-        ({"begins": HOUR}, "certificate is not yet valid", "; correct this machine's clock, or wait"),
+        ({"starts_in": HOUR}, "certificate is not yet valid", "; correct this machine's clock, or wait"),
         (
             {"host": DNSName("else.example")},
             "'127.0.0.1'",

@@ -20,10 +20,10 @@ NEW = {
 }
 WRITER = """
 import itertools, pathlib, sys
-from unibus.deploy.staging import NewFile, holding, write
+from unibus.deploy.staging import NewFile, lock_directory, write
 base = pathlib.Path(sys.argv[1])
 for number in itertools.count():
-    with holding(base, base / "secrets"):
+    with lock_directory(base, base / "secrets"):
         write(base, base / "secrets", {f"out/{n}": NewFile(b"%d" % number, secret=True) for n in range(20)})
     if number == 0:
         print("begun", flush=True)

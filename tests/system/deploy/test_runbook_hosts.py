@@ -132,7 +132,9 @@ def test_verify(operator: Operator) -> None:
     with section(operator, "Verify") as run:
         run(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env")
         run("deploy/cluster/generate-cluster-certs --check")
-    for row in operator.run_ok(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env").stdout.splitlines()[1:]:
+    for row in operator.run_ok(".venv/bin/unibus posture --require-ha deploy/cluster/nodes.env").stdout.splitlines()[
+        1:
+    ]:
         assert "enforce" in row
 
 

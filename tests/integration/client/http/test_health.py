@@ -15,13 +15,13 @@ async def test_chunked_response_is_read_completely(server: FakeControlPlane) -> 
     async def handler(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)
-        for chunk in (b'{"status": "ok", ', b'"reasons": []}'):
+        for chunk in (b'{"status": "ok", ', b'"node": "n1"}'):
             await response.write(chunk)
             await asyncio.sleep(0.05)
         return response
 
     server.handlers["/healthz"] = handler
-    assert await fetch_health(server.url, 5) == Health(status="ok")
+    assert await fetch_health(server.url, 5) == Health(status="ok", node="n1")
 
 
 @pytest.mark.parametrize(

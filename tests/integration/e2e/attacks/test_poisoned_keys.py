@@ -50,7 +50,7 @@ async def test_rotation_recovers_from_a_poisoned_key(
     room, bob, mallory = members
     await poison_key(mallory, await mallory.room("ops"))
     bob_room = await bob.room("ops")
-    with pytest.raises(SealedKeyInvalidError, match=r"mallory sealed an invalid key.* unibus room rotate"):
+    with pytest.raises(SealedKeyInvalidError, match=r"mallory sealed an invalid key.*`unibus room rotate"):
         await bob_room.send("not under this key")
     await bob_room.rotate()
     await bob_room.send("under another")

@@ -139,8 +139,8 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (append_member(pack_member("extra", b"x")), "unexpected data after the signature"),
         (lambda data: data + b"x", "unexpected data after the signature"),
         (lambda data: data + TAR_TRAILER, "unexpected data after the signature"),
-        (lambda data: pack_member("extra", b"x") + data, "where manifest.jsonl should be"),
-        (lambda data: pack_member("../../escaped", b"x") + data, "where manifest.jsonl should be"),
+        (lambda data: pack_member("extra", b"x") + data, "expected the tar header of manifest.jsonl"),
+        (lambda data: pack_member("../../escaped", b"x") + data, "expected the tar header of manifest.jsonl"),
         (
             lambda data: data.replace(b"store.sqlite3\0", b"../e.sqlite3\0\0"),
             "expected the tar header of store.sqlite3",
@@ -150,9 +150,12 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "malformed or unsupported line"),
         (lambda data: data.replace(b'"version":1', b'"version":2'), "malformed or unsupported line"),
         (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
-        (lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER, "where signature.jws should be"),
-        (lambda _: b"this is no backup " * 1000, "where manifest.jsonl should be"),
-        (lambda _: bytes(20 * TAR_BLOCK_BYTES), "where manifest.jsonl should be"),
+        (
+            lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER,
+            "expected the tar header of signature.jws",
+        ),
+        (lambda _: b"this is no backup " * 1000, "expected the tar header of manifest.jsonl"),
+        (lambda _: bytes(20 * TAR_BLOCK_BYTES), "expected the tar header of manifest.jsonl"),
     ],
 )
 async def test_tampered_archive_is_rejected(
@@ -223,7 +226,7 @@ OTHER_ID = b64u(bytes(32))
         (alter_heads(lambda original: original[::-1]), "the head of the log"),
         (
             alter_store("DELETE FROM entries WHERE log = :directory AND position = 4", heads=False),
-            "does not name the head that the log 'directory' has",
+            "the head of the log 'directory' does not match the manifest",
         ),
         (alter_store("DELETE FROM entries WHERE log = :directory AND position = 2"), "the log 'directory' is invalid"),
         (
@@ -285,10 +288,10 @@ OTHER_ID = b64u(bytes(32))
         ),
         (alter_store("PRAGMA user_version = 99", heads=False), "written by a newer unibus"),
         (alter_store("PRAGMA application_id = 1", heads=False), "unexpected schema"),
-        (lambda forgery: forgery.alter("store.sqlite3", b"no database " * 1000), "its store is damaged"),
-        (lambda forgery: forgery.alter("store.sqlite3", b""), "unexpected schema"),
-        (lambda forgery: forgery.alter("stream.snapshot", b"no snapshot"), "cannot read the message snapshot"),
-        (lambda forgery: forgery.alter("stream.snapshot", b""), "cannot read the message snapshot"),
+        (lambda forgery: forgery.replace_member("store.sqlite3", b"no database " * 1000), "its store is damaged"),
+        (lambda forgery: forgery.replace_member("store.sqlite3", b""), "unexpected schema"),
+        (lambda forgery: forgery.replace_member("stream.snapshot", b"no snapshot"), "cannot read the message snapshot"),
+        (lambda forgery: forgery.replace_member("stream.snapshot", b""), "cannot read the message snapshot"),
         (alter_messages(messages=0), "snapshot does not match the manifest"),
         (alter_messages(first=2), "snapshot does not match the manifest"),
         (alter_messages(last=99), "snapshot does not match the manifest"),

@@ -138,7 +138,7 @@ async def test_exits_when_the_data_directory_is_moved(
     [
         ("--http-bind", "192.0.2.1:0", "--http-bind 192.0.2.1:0: cannot assign requested address; use another address"),
         ("--http-bind", "no.such.host.invalid:0", "cannot listen on --http-bind no.such.host.invalid:0"),
-        ("--nats-bind", "192.0.2.1:0", "--nats-bind 192.0.2.1:0: cannot assign requested address; name another"),
+        ("--nats-bind", "192.0.2.1:0", "--nats-bind 192.0.2.1:0: cannot assign requested address; choose another"),
         ("--nats-server", "/nowhere/nats-server", "/nowhere/nats-server"),
         (
             "--data-dir",

@@ -243,7 +243,7 @@ async def test_only_uploader_or_owner_can_delete(blobs: BlobService, room: RoomB
         (lambda room: manifest(room)[:-1] + bytes([manifest(room)[-1] ^ 1]), InvalidInputError),
         (lambda _: b"", InvalidInputError),
         (lambda room: manifest(room) + bytes(5000), TooLargeError),
-        (lambda room: manifest(RoomBuilder(room.story, "bob", name="other")), InvalidInputError),
+        (lambda room: manifest(RoomBuilder(room.builder, "bob", name="other")), InvalidInputError),
     ],
     ids=["wrong signer", "wrong blob", "wrong purpose", "truncated", "altered", "empty", "oversized", "wrong room"],
 )

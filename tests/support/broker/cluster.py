@@ -112,5 +112,6 @@ async def three_brokers(home: Path, *, replicas: int = 3) -> AsyncIterator[Broke
     async with AsyncExitStack() as stack:
         cluster = BrokerCluster(home, stack, replicas=replicas)
         await asyncio.gather(*(cluster.start(name) for name in NAMES))
+        cluster.nodes = {name: cluster.nodes[name] for name in NAMES}  # they finish starting in any order
         await cluster.wait_ready()
         yield cluster

@@ -98,6 +98,7 @@ def test_join_accepts_whole_invite_line(ada: CliUser, tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.system
 def test_unencodable_characters_are_escaped(ada: CliUser, tmp_path: Path) -> None:
     latin = CliUser(tmp_path / "latin", ada.environment["UNIBUS_URL"])
     latin.environment |= {"UNIBUS_IDENTITY": str(ada.identity), "PYTHONIOENCODING": "latin-1"}

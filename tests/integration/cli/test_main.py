@@ -215,6 +215,7 @@ def test_with_global_options_outside_a_command() -> None:
     assert with_global_options("unibus init makes the first admin") == "unibus init makes the first admin"
 
 
+@pytest.mark.system
 def test_killed_demo_leaves_no_processes(cli_user: CliUser, tmp_path: Path) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()

@@ -22,6 +22,7 @@ def daemon(tmp_path: Path) -> Iterator[CliDaemon]:
         assert daemon.stop() == 0
 
 
+@pytest.mark.system
 def test_send_reports_stall(daemon: CliDaemon, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))
@@ -42,6 +43,7 @@ def test_send_reports_stall(daemon: CliDaemon, tmp_path: Path) -> None:
     assert ada.finish(sender).out.startswith("sent ")
 
 
+@pytest.mark.system
 def test_audit_follow_resumes(daemon: CliDaemon, tmp_path: Path) -> None:
     ada = CliUser(tmp_path / "ada", daemon.url)
     ada.run_ok("init", "ada", "--token-file", str(daemon.data_dir / "bootstrap-token"))

@@ -9,6 +9,7 @@ import threading
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from aiohttp import web
 
 from tests.integration.cli.conftest import UserFactory
@@ -68,6 +69,7 @@ def test_join_suggestion_resists_shell_injection(ada: CliUser, outsider: CliUser
     assert outsider.run_ok(*arguments).startswith("name ")
 
 
+@pytest.mark.system
 def test_progress_bar_only_on_terminal(ada: CliUser, room: str) -> None:
     ada.write("film\x1b[2J.bin", os.urandom(3_000_000))
     out, screen = run_on_terminal(ada, "blob", "put", room, "film\x1b[2J.bin", "--name", "film.bin")
@@ -81,6 +83,7 @@ def test_progress_bar_only_on_terminal(ada: CliUser, room: str) -> None:
     assert ada.run("blob", "get", room, "film.bin", "again").err == ""
 
 
+@pytest.mark.system
 async def test_wait_notice_is_printed_once(tmp_path: Path) -> None:
     detail = "the bus was moved, and takes requests in 2 s"
     async with serve_control_plane(world := world_with_history()) as server, serve_control_plane(world) as other_server:

@@ -157,6 +157,7 @@ def named_by(cli_user: CliUser, rooms: list[str]) -> list[str]:
     return [from_json[room] for room in rooms]
 
 
+@pytest.mark.system
 def test_list_shows_which_room_a_name_resolves_to(ada: CliUser) -> None:
     ids = [ada.run_json("room", "create", "pair", "--same-name")[0]["room"] for _ in range(2)]
     assert named_by(ada, ids) == ["name", "id"]
@@ -223,6 +224,7 @@ def test_health_summary_and_json(outsider: CliUser) -> None:
     assert (entry["status"], entry["acl"]) == ("ok", True)
 
 
+@pytest.mark.system
 def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: str) -> None:
     add_user("facts-fay")
     ada.run_ok("room", "add", room, "facts-fay")

@@ -24,6 +24,7 @@ def operator(tmp_path: Path) -> CliUser:
     return cli_user
 
 
+@pytest.mark.system
 def test_commands_reject_placeholders(operator: CliUser) -> None:
     shutil.copy(ROOT / "deploy/cluster/nodes.env", operator.home / "deploy/cluster/nodes.env")
     for command in (["nodes"], ["certs"], ["certs", "--check"], ["env"], ["deploy"], ["deploy", "--yes"], ["roll"]):
@@ -114,6 +115,7 @@ def test_roll_reports_unreachable_hosts(operator: CliUser) -> None:
     assert all(f"n{n}: ssh failed" in output for n in range(1, 4))
 
 
+@pytest.mark.system
 def test_scripts_use_their_own_directory(operator: CliUser, tmp_path: Path) -> None:
     checkout = tmp_path / "a checkout"
     create_deploy_dir(checkout / "deploy")

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser, interrupt
 
@@ -23,6 +25,7 @@ def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactor
     assert (entry["outcome"], entry["facts"]["code"]) == ("refused", "forbidden")
 
 
+@pytest.mark.system
 def test_follow_prints_entries_until_interrupted(ada: CliUser, add_user: UserFactory) -> None:
     since = str(ada.run_json("audit")[-1]["number"])
     follower = ada.start("audit", "--follow", "--since", since)

@@ -48,6 +48,7 @@ def large_blob(ada: CliUser, room: str) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
+@pytest.mark.system
 def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     (backup,) = ada.run_json("backup", "bus.backup")
     assert backup["bytes"] == (ada.home / "bus.backup").stat().st_size > 2**20
@@ -64,6 +65,7 @@ def test_backup_and_restore_round_trip(ada: CliUser, tmp_path: Path) -> None:
     assert "--data-dir" in ada.run_error("restore", "bus.backup", status=2)
 
 
+@pytest.mark.system
 def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: CliUser, room: str) -> None:
     ada.write("small", os.urandom(1000))
     ada.run_ok("blob", "put", room, "small")
@@ -93,6 +95,7 @@ def test_requires_admin(add_user: UserFactory, room: str) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
+@pytest.mark.system
 def test_restore_rejects_truncated_or_missing_file(ada: CliUser) -> None:
     ada.run_ok("backup", "true.backup")
     intact = (ada.home / "true.backup").read_bytes()
@@ -106,6 +109,7 @@ def test_restore_rejects_truncated_or_missing_file(ada: CliUser) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
+@pytest.mark.system
 def test_killed_restore_can_be_retried(ada: CliUser) -> None:
     ada.run_ok("backup", "killed.backup")
     process = ada.start("restore", "killed.backup", "--data-dir", "killed")
@@ -120,6 +124,7 @@ def test_killed_restore_can_be_retried(ada: CliUser) -> None:
 
 
 @pytest.mark.usefixtures("large_blob")
+@pytest.mark.system
 def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser) -> None:
     line = run_with_file_limit(500_000, ada, "backup", "full.backup")
     assert line == "unibus: cannot write full.backup: file too large"
@@ -131,6 +136,7 @@ def test_full_local_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser) -> Non
     assert "full" not in list_names(ada.home)
 
 
+@pytest.mark.system
 def test_full_node_disk_leaves_no_files(daemon: CliDaemon, ada: CliUser, room: str) -> None:
     lines = "\n".join(json.dumps(os.urandom(30_000).hex()) for _ in range(100))
     ada.run_ok("send", room, stdin=lines.encode())

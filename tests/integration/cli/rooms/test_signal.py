@@ -2,10 +2,13 @@
 
 import threading
 
+import pytest
+
 from tests.integration.cli.conftest import UserFactory
 from tests.support.cli import CliUser
 
 
+@pytest.mark.system
 def test_signal_is_delivered_but_not_stored(ada: CliUser, add_user: UserFactory, room: str) -> None:
     sid = add_user("signal-sid")
     ada.run_ok("room", "add", room, "signal-sid")

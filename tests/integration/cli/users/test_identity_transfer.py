@@ -91,6 +91,7 @@ def test_openssl_interoperability(cli_user: CliUser) -> None:
     assert (cli_user.home / "second.nk").read_bytes() == cli_user.identity.read_bytes()
 
 
+@pytest.mark.system
 def test_passphrase_is_confirmed_and_not_echoed(cli_user: CliUser) -> None:
     status, screen = run_interactive(cli_user, ["identity", "export", "me.pem"], [PASSPHRASE, PASSPHRASE])
     assert status == 0, screen

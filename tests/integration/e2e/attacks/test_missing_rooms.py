@@ -15,6 +15,7 @@ from unibus.client.identities.identity_file import save_identity, state_path
 from unibus.errors import RoomMissingError
 
 
+@pytest.mark.system
 async def test_rooms_lost_in_a_rollback_are_reported(start_daemon: StartDaemon, data_dir: Path, tmp_path: Path) -> None:
     cli = CliUser(tmp_path / "bob")
     save_identity(identity("bob"), cli.identity)

@@ -84,6 +84,7 @@ async def dump_store(node: Node) -> dict[str, Any]:
     }
 
 
+@pytest.mark.system
 async def test_backup_under_load_is_consistent(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
     server, endpoint = node
     await endpoint.bootstrap("bob", "eve")
@@ -132,6 +133,7 @@ async def _create_rooms(endpoint: BusEndpoint) -> None:
             await ada.create_room(f"room-{number}")
 
 
+@pytest.mark.system
 async def test_idle_backup_restores_identical_state(node: tuple[Node, BusEndpoint], tmp_path: Path) -> None:
     server, endpoint = node
     await endpoint.bootstrap("bob")
@@ -176,6 +178,7 @@ async def test_client_with_newer_state_detects_the_rollback(endpoint: BusEndpoin
                 pytest.fail("the rollback was not detected")
 
 
+@pytest.mark.system
 async def test_used_signatures_and_bootstrap_token_stay_invalid(
     node_stack: AsyncExitStack, node: tuple[Node, BusEndpoint], tmp_path: Path
 ) -> None:
@@ -255,6 +258,7 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
     assert list_names(tmp_path) == ["data", "first"]
 
 
+@pytest.mark.system
 async def test_revocation_aborts_a_running_backup(endpoint: BusEndpoint, tmp_path: Path) -> None:
     await endpoint.bootstrap()
     async with endpoint.connect_as("ada") as ada:
@@ -283,6 +287,7 @@ async def test_damaged_blob_fails_the_backup(endpoint: BusEndpoint, tmp_path: Pa
     assert not (endpoint.data_dir / "backup").exists()
 
 
+@pytest.mark.system
 async def test_crash_during_backup_leaves_no_files(start_daemon: StartDaemon, tmp_path: Path) -> None:
     daemon = await start_daemon()
     endpoint = BusEndpoint(daemon.url, daemon.data_dir)
@@ -317,6 +322,7 @@ async def test_restore_rejects_a_locked_or_occupied_directory(endpoint: BusEndpo
 
 
 @pytest.mark.parametrize("moved", [(), ("nats",), ("nats", "blobs"), ("nats", "blobs", "unibus.sqlite3")])
+@pytest.mark.system
 async def test_committed_restore_is_completed_at_startup(
     start_node: StartNode, data_dir: Path, tmp_path: Path, moved: tuple[str, ...]
 ) -> None:

@@ -70,6 +70,7 @@ async def read(room: Room, since: Position) -> tuple[str, int]:
     return "".join(letters), sum(report.sender is None for report in reports)
 
 
+@pytest.mark.system
 async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_path: Path) -> None:
     async with server.endpoint.connect_as("ada") as ada, tail(room := await ada.create_room("ops")) as follower:
         old = await send(room, "ab")
@@ -90,6 +91,7 @@ async def test_readers_continue_after_a_restore(server: RestartableNode, tmp_pat
     assert "restored from a backup" in result.err
 
 
+@pytest.mark.system
 async def test_positions_survive_repeated_restores(server: RestartableNode, tmp_path: Path) -> None:
     async with server.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")
@@ -105,6 +107,7 @@ async def test_positions_survive_repeated_restores(server: RestartableNode, tmp_
         assert await read(room, surviving[0]) == ("de", 1)
 
 
+@pytest.mark.system
 async def test_readers_continue_after_a_truncated_store(server: RestartableNode, tmp_path: Path) -> None:
     async with server.endpoint.connect_as("ada") as ada:
         room = await ada.create_room("ops")

@@ -76,6 +76,7 @@ def flip_message(data_dir: Path) -> None:
     flip_file(next(data_dir.rglob("ROOMS/msgs/1.blk")))
 
 
+@pytest.mark.system
 async def test_every_damaged_item_is_listed(rooms: list[str], data_dir: Path, tmp_path: Path) -> None:
     flip_row(data_dir, "entries", rooms[0])
     flip_row(data_dir, "attachments", rooms[1])
@@ -110,6 +111,7 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
 
 
 @pytest.mark.usefixtures("rooms")
+@pytest.mark.system
 async def test_a_backup_omits_an_unreadable_message_only_on_request(data_dir: Path, tmp_path: Path) -> None:
     flip_message(data_dir)
     async with run_node(data_dir) as (_, ada):

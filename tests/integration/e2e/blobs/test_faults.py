@@ -101,6 +101,7 @@ async def scenario(start_daemon: StartDaemon, tmp_path: Path) -> AsyncIterator[S
     [(ONE_PART, [ONE_PART * (1 + more) for more in range(MAX_UNACKED_PARTS + 1)]), (SIZE, [SIZE])],
     ids=["after the first part", "after the last"],
 )
+@pytest.mark.system
 async def test_interrupted_upload_resumes(
     scenario: Scenario, tmp_path: Path, abort_at: int, resume_offsets: list[int]
 ) -> None:
@@ -116,6 +117,7 @@ async def test_interrupted_upload_resumes(
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
+@pytest.mark.system
 async def test_completed_upload_is_not_resent(scenario: Scenario, tmp_path: Path) -> None:
     resume, resume_copy, progress = tmp_path / "resume", tmp_path / "aside", AbortingProgress()
 
@@ -178,6 +180,7 @@ async def test_file_modified_during_upload_is_rejected(scenario: Scenario) -> No
 
 
 @pytest.mark.parametrize("method", ["kill", "stop"])
+@pytest.mark.system
 async def test_transfers_survive_a_daemon_restart(
     scenario: Scenario, start_daemon: StartDaemon, tmp_path: Path, method: str
 ) -> None:
@@ -197,6 +200,7 @@ async def test_transfers_survive_a_daemon_restart(
     assert (tmp_path / "again").read_bytes() == scenario.data
 
 
+@pytest.mark.system
 async def test_upload_survives_an_outage_longer_than_the_request_timeout(
     scenario: Scenario, start_daemon: StartDaemon
 ) -> None:
@@ -236,6 +240,7 @@ async def test_corrupted_partial_download_is_detected(scenario: Scenario, tmp_pa
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
+@pytest.mark.system
 async def test_full_server_disk_discards_the_upload(scenario: Scenario, tmp_path: Path) -> None:
     pid = scenario.daemon.process.pid
     limits = resource.prlimit(pid, resource.RLIMIT_FSIZE)
@@ -249,6 +254,7 @@ async def test_full_server_disk_discards_the_upload(scenario: Scenario, tmp_path
     assert (tmp_path / "target").read_bytes() == scenario.data
 
 
+@pytest.mark.system
 async def test_full_client_disk_is_reported(scenario: Scenario, tmp_path: Path) -> None:
     blob = await scenario.room.put_blob(scenario.source, "x")
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)

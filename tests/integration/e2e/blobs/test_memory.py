@@ -58,6 +58,7 @@ async def measure_round_trip(start_daemon: StartDaemon, tmp_path: Path, size: in
     return peak_rss(daemon.process.pid)
 
 
+@pytest.mark.system
 async def test_256_mib_blob(start_daemon: StartDaemon, tmp_path: Path) -> None:
     assert await measure_round_trip(start_daemon, tmp_path, 256 * 2**20) < MAX_MEMORY
 

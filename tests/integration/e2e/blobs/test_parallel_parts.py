@@ -43,6 +43,7 @@ async def store_and_fetch(proxy: UploadProxy, source: Path) -> Path:
     return target
 
 
+@pytest.mark.system
 async def test_client_falls_back_to_sequential_parts(daemon: Daemon, source: Path) -> None:
     async with upload_proxy(daemon.url, allow_parallel=False) as proxy:
         target = await store_and_fetch(proxy, source)
@@ -51,6 +52,7 @@ async def test_client_falls_back_to_sequential_parts(daemon: Daemon, source: Pat
     assert 1 <= proxy.rejected <= 4  # the parts in flight in two attempts, before the fallback
 
 
+@pytest.mark.system
 async def test_acknowledged_parts_survive_a_crash(daemon: Daemon, start_daemon: StartDaemon, source: Path) -> None:
     bind_flags = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
     kills: list[tuple[int, int]] = []

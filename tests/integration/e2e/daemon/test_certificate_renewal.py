@@ -115,6 +115,7 @@ async def wait_for_events(daemon: Daemon, event: str, count: int) -> None:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.system
 async def test_renewal_applies_to_new_handshakes_and_keeps_connections(daemon: Daemon, authority: LocalCA) -> None:
     context = create_tls_context(authority.ca)
     before = await listener_certificates(daemon, context)

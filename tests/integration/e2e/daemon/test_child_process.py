@@ -61,6 +61,7 @@ def can_listen(port: int) -> bool:
 
 
 @pytest.mark.parametrize("signals", SIGNAL_SEQUENCES, ids=signal_names)
+@pytest.mark.system
 async def test_signals_leave_no_child_or_bound_port(
     start_daemon: StartDaemon, data_dir: Path, signals: Sequence[signal.Signals]
 ) -> None:
@@ -76,6 +77,7 @@ async def test_signals_leave_no_child_or_bound_port(
 
 
 @pytest.mark.parametrize("signum", [HUP, signal.SIGPIPE], ids=["hup", "pipe"])
+@pytest.mark.system
 async def test_sighup_and_sigpipe_do_not_stop_the_daemon(
     start_daemon: StartDaemon, data_dir: Path, signum: signal.Signals
 ) -> None:
@@ -113,6 +115,7 @@ def is_running(pid: int) -> bool:
     [(TERM, "exec sleep 60"), (INT, "sleep 60; :"), (KILL, "exec sleep 60")],
     ids=["term", "int", "kill"],
 )
+@pytest.mark.system
 async def test_signal_interrupts_a_slow_startup(
     data_dir: Path, tmp_path: Path, signum: signal.Signals, command: str
 ) -> None:
@@ -156,6 +159,7 @@ def non_private_files(data_dir: Path) -> dict[str, str]:
     return {str(path): oct(mode) for path, mode in modes.items() if mode & 0o077}
 
 
+@pytest.mark.system
 async def test_arguments_environment_and_file_modes_expose_no_secrets(
     start_daemon: StartDaemon, data_dir: Path
 ) -> None:

@@ -74,6 +74,7 @@ async def test_only_one_concurrent_bootstrap_succeeds(start_daemon: StartDaemon,
 
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT], ids=["term", "int"])
+@pytest.mark.system
 async def test_signal_causes_a_clean_shutdown(
     start_daemon: StartDaemon, data_dir: Path, signum: signal.Signals
 ) -> None:
@@ -160,6 +161,7 @@ async def test_environment_sets_options_except_version(data_dir: Path) -> None:
     assert "--routes requires --cluster-name" in last_line(stderr)
 
 
+@pytest.mark.system
 async def test_initialized_kv_node_prints_no_bootstrap_hint(start_daemon: StartDaemon, data_dir: Path) -> None:
     first = await start_daemon("--store", "kv")
     await first.wait_for_log("this bus has no users yet")
@@ -172,6 +174,7 @@ async def test_initialized_kv_node_prints_no_bootstrap_hint(start_daemon: StartD
 
 
 @pytest.mark.parametrize("output", [">/dev/full", "<&- >&-"])
+@pytest.mark.system
 async def test_serves_with_unwritable_stdout(data_dir: Path, output: str) -> None:
     http, nats = free_ports(2)
     flags = ["--data-dir", str(data_dir), "--http-bind", f"127.0.0.1:{http}", "--nats-bind", f"127.0.0.1:{nats}"]

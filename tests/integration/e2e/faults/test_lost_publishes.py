@@ -45,6 +45,7 @@ async def send_all(room: Room) -> list[Position]:
     ],
     ids=str,
 )
+@pytest.mark.system
 async def test_each_message_is_stored_once_and_in_order(
     node: tuple[Node, BusEndpoint], kind: FrameAction, indexes: set[int]
 ) -> None:

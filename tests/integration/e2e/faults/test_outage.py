@@ -44,6 +44,7 @@ async def test_messages_sent_during_an_outage_arrive(start_daemon: StartDaemon, 
             ]
 
 
+@pytest.mark.system
 async def test_responder_survives_a_daemon_crash(start_daemon: StartDaemon, data_dir: Path) -> None:
     daemon = await start_daemon()
     bind_flags = "--http-bind", f"127.0.0.1:{daemon.http_port}", "--nats-bind", f"127.0.0.1:{daemon.nats_port}"

@@ -82,6 +82,7 @@ async def assert_messages_survive(daemon: Daemon, kills: int) -> None:
     assert [entry["reason"] for entry in outages] == ["nats-server was killed by signal 9"] * kills
 
 
+@pytest.mark.system
 async def test_messages_survive_two_kills(start_daemon: StartDaemon) -> None:
     await assert_messages_survive(await start_daemon(), 2)
 

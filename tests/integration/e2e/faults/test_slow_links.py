@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.support.clients import BusEndpoint, tail
 from tests.support.internals import context_of, new_sealer
 from tests.support.proxies import proxied_nodes
@@ -15,6 +17,7 @@ MESSAGE_COUNT = 160  # five seconds at this rate
 STALL_TIMEOUT = 3.0  # seconds without an acknowledgement
 
 
+@pytest.mark.system
 async def test_slow_upload_does_not_reconnect_or_resend(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
     await endpoint.bootstrap()
@@ -41,6 +44,7 @@ async def test_slow_upload_does_not_reconnect_or_resend(node: tuple[Node, BusEnd
         assert proxy.nats.bytes_received < 1.2 * MESSAGE_COUNT * len(BODY)
 
 
+@pytest.mark.system
 async def test_slow_download_does_not_reconnect(node: tuple[Node, BusEndpoint]) -> None:
     server, endpoint = node
     await endpoint.bootstrap("bob")

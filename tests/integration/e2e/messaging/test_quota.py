@@ -22,6 +22,7 @@ async def send_forever(room: Room) -> None:
         await room.send("more")
 
 
+@pytest.mark.system
 async def test_quota_blocks_sending_until_retention_frees_space(data_dir: Path) -> None:
     small_store = replace(node_options(data_dir), nats_limits=NatsLimits(store=STORE_SIZE))
     async with open_node(small_store) as node, asyncio.timeout(TIMEOUT):

@@ -25,6 +25,7 @@ async def member(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.system
 async def test_member_of_many_rooms_can_use_any(member: ManyRooms) -> None:
     async with connect(member.url, member.owner) as client:
         for number in (0, len(member.rooms) // 2, -1):
@@ -45,6 +46,7 @@ async def test_sends_to_more_rooms_than_fit_in_one_login(tmp_path: Path) -> None
             assert await reader.wait_for(1) == [rooms[0].id]
 
 
+@pytest.mark.system
 async def test_concurrent_sends_to_many_rooms(tmp_path: Path) -> None:
     async with many_rooms(tmp_path, ROOM_COUNT) as setup, connect(setup.url, setup.owner) as client:
         rooms = [await client.room(room) for room in setup.rooms]
@@ -53,6 +55,7 @@ async def test_concurrent_sends_to_many_rooms(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.system
 async def test_login_size_depends_on_requested_rooms_and_is_limited(member: ManyRooms, tmp_path: Path) -> None:
     for start in range(0, MAX_LOGIN_ROOMS, 50):  # warm the cache: loading all rooms in one login would time out
         assert await login_error(member, member.rooms[start : start + 50]) == ""
@@ -69,6 +72,7 @@ async def test_login_size_depends_on_requested_rooms_and_is_limited(member: Many
 
 
 @pytest.mark.parametrize("revocation", REVOCATIONS)
+@pytest.mark.system
 async def test_revocation_disconnects_on_a_busy_bus(tmp_path: Path, revocation: str) -> None:
     async with busy_bus(tmp_path, others=50, victims=2) as setup:
         assert len(setup.victims) == 2

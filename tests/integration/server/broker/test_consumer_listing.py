@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 
+import pytest
+
 from tests.support.broker.harness import ROOM, BrokerHarness
 from unibus.errors import BrokerUnavailableError
 from unibus.model.subjects import STREAM, room_messages
@@ -11,6 +13,7 @@ from unibus.server.broker.consumers.listing import list_consumer_names
 from unibus.server.broker.system_connections import SystemConnections
 
 
+@pytest.mark.system
 async def test_concurrent_deletions_hide_no_name(harness: BrokerHarness) -> None:
     names = [f"c{number:04}" for number in range(1500)]
     client = await harness.broker.connect_core()

@@ -109,6 +109,7 @@ async def test_malformed_request_is_rejected(harness: BrokerHarness, request_: o
         assert _code(await alice_conn.request_delivery(request_)) == "invalid-input"
 
 
+@pytest.mark.system
 async def test_delivery_limit_is_per_user(harness: BrokerHarness) -> None:
     alice, bob = harness.member(ROOM), harness.member(ROOM)
     async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:

@@ -242,6 +242,7 @@ async def test_flood_does_not_displace_other_users_frames(harness: BrokerHarness
         assert await (await reader.read(OTHER_ROOM)).bodies(1) == [b"hello"]
 
 
+@pytest.mark.system
 async def test_banning_a_user_keeps_a_shared_connection_open(harness: BrokerHarness) -> None:
     async with AsyncExitStack() as stack:
         senders = [

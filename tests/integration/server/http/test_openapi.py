@@ -42,6 +42,7 @@ async def fetch_document(daemon: Daemon) -> dict[str, Any]:
     return document
 
 
+@pytest.mark.system
 async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
     document = await fetch_document(daemon)
     OpenAPIV31SpecValidator(document).validate()
@@ -91,6 +92,7 @@ def test_every_problem_fits_its_model(code: str) -> None:
     assert Problem.model_validate(problem).model_dump(exclude_none=True) == problem
 
 
+@pytest.mark.system
 async def test_daemon_conforms_to_the_document(daemon: Daemon) -> None:
     from tests.integration.server.http.fuzzing import RequestSigner, fuzz  # slow to import
 

@@ -77,6 +77,7 @@ async def wait_for_login(harness: BrokerHarness, member: Member) -> None:
                     return
 
 
+@pytest.mark.system
 async def test_login_flood_disconnects_nobody(harness: BrokerHarness) -> None:
     alice = harness.member(ROOM)
     async with harness.connect(alice) as alice_conn:

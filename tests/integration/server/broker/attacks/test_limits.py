@@ -82,6 +82,7 @@ async def test_sustained_flood_is_banned_and_reported(tmp_path: Path) -> None:
         await broker.stop()
 
 
+@pytest.mark.system
 async def test_limits_span_all_connections_of_a_user(harness: BrokerHarness) -> None:
     mallory, bob = harness.member(ROOM), harness.member(ROOM)
     port = harness.broker.client_port

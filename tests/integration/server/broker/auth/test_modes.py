@@ -87,6 +87,7 @@ class _UncancellableEvent(asyncio.Event):
         return True
 
 
+@pytest.mark.system
 async def test_watcher_stops_despite_swallowed_cancellation(start_harness: StartHarness) -> None:
     harness = await start_harness(BusAuth.WARN)
     async with harness.connect(harness.member(ROOM)):

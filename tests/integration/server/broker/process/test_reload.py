@@ -35,6 +35,7 @@ def reload_count(harness: BrokerHarness) -> int:
 
 
 @pytest.mark.parametrize("mode", list(BusAuth))
+@pytest.mark.system
 async def test_connections_and_permissions_survive(start_harness: StartHarness, tmp_path: Path, mode: BusAuth) -> None:
     harness = await start_harness(mode)
     async with AsyncExitStack() as stack:

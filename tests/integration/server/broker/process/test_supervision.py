@@ -164,6 +164,7 @@ async def test_revocation_on_dead_server_spares_its_successor(harness: BrokerHar
     assert harness.broker.status().restarts == 1
 
 
+@pytest.mark.system
 async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> None:
     now, policy, log = 100.0, TablePolicy(), LogRecorder()
     broker = Broker(BrokerOptions(tmp_path, port=0), policy, log.logger, monotonic=lambda: now)
@@ -182,6 +183,7 @@ async def test_briefly_unresponsive_server_is_not_restarted(tmp_path: Path) -> N
         await broker.stop()
 
 
+@pytest.mark.system
 async def test_frozen_server_is_replaced(harness: BrokerHarness, tmp_path: Path) -> None:
     pid = _server_pid(tmp_path)
     freeze(pid)

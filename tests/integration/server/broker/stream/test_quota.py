@@ -119,6 +119,7 @@ async def test_only_heavy_user_is_rejected(tmp_path: Path) -> None:
         assert harness.broker.status().reasons == []
 
 
+@pytest.mark.system
 async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:
@@ -137,6 +138,7 @@ async def test_deleted_frames_do_not_count(tmp_path: Path) -> None:
             assert "seq" in await bob_conn.publish()
 
 
+@pytest.mark.system
 async def test_old_frames_do_not_count(tmp_path: Path) -> None:
     policy, clock = TablePolicy(), SettableClock()
     async with run_broker(tmp_path, policy, STORE_BYTES, clock) as harness:
@@ -151,6 +153,7 @@ async def test_old_frames_do_not_count(tmp_path: Path) -> None:
             assert "seq" in await bob_conn.publish()
 
 
+@pytest.mark.system
 async def test_revoked_user_is_not_reported(tmp_path: Path) -> None:
     policy = TablePolicy()
     async with run_broker(tmp_path, policy, STORE_BYTES) as harness:

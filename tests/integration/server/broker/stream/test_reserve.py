@@ -50,6 +50,7 @@ async def poll_limits(core: Client, until: Callable[[int], bool]) -> list[int]:
     return samples
 
 
+@pytest.mark.system
 async def test_records_fit_when_messages_are_full(tmp_path: Path) -> None:
     log, policy = LogRecorder(), TablePolicy()
     # Auth mode off disables the quota, so that one member can fill the stream.

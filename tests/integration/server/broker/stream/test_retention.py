@@ -112,6 +112,7 @@ async def test_size_limit_cannot_be_evaded(harness: BrokerHarness, block: bytes,
     assert await harness.broker.messages.purge_room(ROOM) == expected
 
 
+@pytest.mark.system
 async def test_large_room_is_scanned_incrementally(tmp_path: Path) -> None:
     """The purge lock blocks health checks, so it must not be held while frames are counted."""
     purges = 0

@@ -69,6 +69,7 @@ async def test_round_trip(harness: BrokerHarness, tmp_path: Path, populate: Popu
     assert restored_state == state
 
 
+@pytest.mark.system
 async def test_frames_purged_during_export_may_be_missing(harness: BrokerHarness, tmp_path: Path) -> None:
     await large(harness)
     before = await harness.broker.messages.snapshot(tmp_path / "earlier")

@@ -90,6 +90,7 @@ def low_file_limit() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
+@pytest.mark.system
 async def test_connection_limit_works_with_low_file_limit(tmp_path: Path) -> None:
     """The daemon must raise a low limit, or connections would use up its file descriptors."""
     with low_file_limit():
@@ -110,6 +111,7 @@ async def test_connection_limit_works_with_low_file_limit(tmp_path: Path) -> Non
     assert (response.status, response.problem) == (503, "too-many-connections")
 
 
+@pytest.mark.system
 async def test_silent_connections_lock_nobody_out(tmp_path: Path) -> None:
     """This includes connections that never start a TLS handshake."""
     ca = LocalCA(tmp_path / "pki")

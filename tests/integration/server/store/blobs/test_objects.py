@@ -245,6 +245,7 @@ async def test_abort_racing_finish_is_atomic(open_blobs: OpenBlobs) -> None:
     assert outcomes == {True, False}
 
 
+@pytest.mark.system
 async def test_uploads_beyond_server_batch_limit(open_blobs: OpenBlobs) -> None:
     node_a, data = await open_blobs(), LARGE[:MIB]
     key = BlobKey("room", b64u(sha256(data).digest()), "")

@@ -125,6 +125,7 @@ async def stalled_writer(
             proxy.drop()
 
 
+@pytest.mark.system
 async def test_only_orphaned_parts_are_swept(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     live_parts = set(await list_keys(servers[0], bucket, "part.>"))
     async with stalled_writer(servers, bucket, tmp_path / "child"):
@@ -145,6 +146,7 @@ async def test_only_orphaned_parts_are_swept(servers: list[JetStreamServer], buc
     await assert_bucket_readable(servers, bucket, tmp_path)
 
 
+@pytest.mark.system
 async def test_sweep_fences_stalled_writer(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     async with stalled_writer(servers, bucket, tmp_path / "child") as (child, proxy):
         async with open_kv_store(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:

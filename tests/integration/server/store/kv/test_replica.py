@@ -107,6 +107,7 @@ async def test_reconnects_after_server_restart(server: JetStreamServer, bucket: 
         assert await store.last("log") == Entry(2, b"w")
 
 
+@pytest.mark.system
 async def test_multipart_append(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     sealed = {f"member-{number:05}": number.to_bytes(2, "big") * 600 for number in range(10_000)}
     async with open_kv_store(server, tmp_path / "replica", bucket) as store:

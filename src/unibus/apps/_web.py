@@ -5,6 +5,7 @@ import json
 import logging
 import signal
 import ssl
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -58,7 +59,7 @@ async def _cancel_streams(app: web.Application) -> None:
 async def wait_for_stop() -> None:
     """Wait for SIGTERM or SIGINT."""
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
-    signals = (signal.SIGTERM, signal.SIGINT)
+    signals = () if sys.platform == "win32" else (signal.SIGTERM, signal.SIGINT)  # there, Ctrl-C cancels the task
     for number in signals:
         loop.add_signal_handler(number, stop.set)
     try:

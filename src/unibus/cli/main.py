@@ -128,7 +128,7 @@ class LazyGroup(click.Group):
     show_envvar=True,
     type=click.Path(path_type=Path, dir_okay=False),
     show_default="next to the identity file",
-    help="File that stores verified state. Set this if the identity's directory is read-only.",
+    help="File that stores verified state. Keep it on persistent storage.",
 )
 @click.option(
     "--ca",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import CliContext, pass_cli
-from unibus.cli.output import examples, print_note, sanitize
+from unibus.cli.output import examples, local_time, print_note, sanitize
 from unibus.cli.progress import progress_bar
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.files import shell_quote
@@ -114,7 +114,13 @@ def list_blobs(cli: CliContext, room: str) -> None:
     """List the blobs in a room."""
     blobs = cli.run_in_room(room, lambda target_room: target_room.blobs(on_rejected=_report_rejected))
     rows = (
-        [blob.name, format_size(blob.size), blob.handle, f"{blob.stored_at.astimezone():%Y-%m-%d %H:%M}", blob.id]
+        [
+            blob.name,
+            format_size(blob.size),
+            blob.handle,
+            f"{local_time(blob.stored_at.timestamp()):%Y-%m-%d %H:%M}",
+            blob.id,
+        ]
         for blob in blobs
     )
     cli.print_table(map(_to_json, blobs), ["name", "size", "from", "stored", "id"], rows)

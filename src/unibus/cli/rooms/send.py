@@ -7,8 +7,10 @@ import asyncio
 import contextlib
 import os
 import sys
+import threading
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +21,7 @@ from unibus.cli.context import REQUEST_TIMEOUT, CliContext, pass_cli
 from unibus.cli.output import examples, print_json, print_line, print_note, sanitize
 from unibus.cli.text_arguments import TextCommand
 from unibus.errors import TooLargeError, UnibusError
+from unibus.platforms import LINUX, WINDOWS
 from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
@@ -178,8 +181,7 @@ async def _single_message(message: bytes) -> AsyncIterator[bytes]:
 async def _read_whole(descriptor: int) -> bytes:
     data = bytearray()
     while len(data) <= MAX_LINE_BYTES:
-        await _wait_readable(descriptor)
-        if not (chunk := os.read(descriptor, READ_SIZE)):
+        if not (chunk := await _read_chunk(descriptor)):
             return bytes(data)
         data += chunk
     raise TooLargeError("standard input exceeds the message size limit of 1 MB: save it and send it with --file")
@@ -189,17 +191,34 @@ async def _read_lines(descriptor: int) -> AsyncIterator[bytes]:
     """Yield lines from a file descriptor as they arrive, without the newline."""
     buffer = b""
     while True:
-        await _wait_readable(descriptor)
-        chunk = os.read(descriptor, READ_SIZE)
+        chunk = await _read_chunk(descriptor)
         if not chunk:
             break
         *complete_lines, buffer = (buffer + chunk).split(b"\n")
         for line in complete_lines:
-            yield line
+            yield line.removesuffix(b"\r") if WINDOWS else line
         if len(buffer) > MAX_LINE_BYTES:
             break
     if buffer:
         yield buffer
+
+
+async def _read_chunk(descriptor: int) -> bytes:
+    if LINUX:
+        await _wait_readable(descriptor)
+        return os.read(descriptor, READ_SIZE)
+    # Windows and macOS cannot poll every kind of input. An executor's thread would block the exit after Ctrl-C.
+    chunk: Future[bytes] = Future()
+    chunk.set_running_or_notify_cancel()
+
+    def read() -> None:
+        try:
+            chunk.set_result(os.read(descriptor, READ_SIZE))
+        except OSError as error:
+            chunk.set_exception(error)
+
+    threading.Thread(target=read, daemon=True).start()
+    return await asyncio.wrap_future(chunk)
 
 
 async def _wait_readable(descriptor: int) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from unibus.cli.context import CliContext, pass_cli, run, run_until_stdout_closes
-from unibus.cli.output import examples, print_json, print_line, print_note, sanitize, text_or_base64
+from unibus.cli.output import examples, local_time, print_json, print_line, print_note, sanitize, text_or_base64
 from unibus.cli.users.invite import parse_duration
 from unibus.errors import InvalidInputError
 from unibus.formats import format_size
@@ -84,7 +84,7 @@ def command(
                 )
             async with aclosing(stream) as messages:
                 async for message in messages:
-                    if not cli.json and (sent_day := message.sent_at.astimezone().date()) != day:
+                    if not cli.json and (sent_day := local_time(message.sent_at.timestamp()).date()) != day:
                         print_line(str(day := sent_day))
                     print_message(message, as_json=cli.json)
                     printed_count += 1
@@ -147,7 +147,7 @@ def print_message(message: "Message | EphemeralMessage", *, as_json: bool) -> No
             attachment and f"[file: {attachment.name}, {format_size(attachment.size)}]",
         ]
         text = sanitize(" ".join(filter(None, parts)))
-        print_line(f"{message.sent_at.astimezone():%H:%M:%S}  {message.handle}  {text}")
+        print_line(f"{local_time(message.sent_at.timestamp()):%H:%M:%S}  {message.handle}  {text}")
         return
     optional = {
         "content_type": content_type,

@@ -21,4 +21,4 @@ def require_server_support() -> None:
         StartupError: It can run only clients.
     """
     if not SERVER_SUPPORTED:
-        raise StartupError("this command needs 64-bit Linux: run it there, or in a container")
+        raise StartupError("this needs 64-bit Linux: run it there, or in a container")

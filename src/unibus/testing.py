@@ -21,6 +21,7 @@ import unibus
 from unibus import sync
 from unibus.deploy.ports import free_ports
 from unibus.errors import StartupError
+from unibus.platforms import require_server_support
 from unibus.server.broker.process import launch
 
 __all__ = ["TemporaryBus", "unibus_bus"]
@@ -48,6 +49,7 @@ class TemporaryBus:
         self.url = f"http://{self._http}"
 
     def __enter__(self) -> Self:
+        require_server_support()
         admin, *others = self._users
         with ExitStack() as stack:
             stack.callback(self.stop)

@@ -22,6 +22,7 @@ CACHE = ROOT / "build" / "wine"
 PYTHON = CACHE / "python"
 UV = shutil.which("uv") or Path(sys.executable).with_name("uv")
 WINE_ENVIRONMENT = {"PATH": os.defpath, "LANG": "C.UTF-8", "WINEPREFIX": str(CACHE / "prefix"), "WINEDEBUG": "-all"}
+_COMMAND = "from unibus.cli.start import command; command()"
 _ONLY_WHEELS = ("--only-binary", ":all:", "--no-binary", "nkeys", "--no-binary", "unibus")  # both are pure Python
 
 
@@ -46,9 +47,8 @@ class WindowsUser:
     def __init__(self, home: Path) -> None:
         self.home = home
 
-    def run(self, *arguments: str, stdin: bytes = b"", status: int = 0, program: str = "command") -> str:
+    def run(self, *arguments: str, stdin: bytes = b"", status: int = 0, code: str = _COMMAND) -> str:
         """Run `unibus` and return its output, or its errors if it should fail."""
-        code = f"from unibus.cli.start import {program}; {program}()"
         command: list[str | Path] = ["wine", PYTHON / "python.exe", "-c", code, *arguments]
         result = subprocess.run(
             command, cwd=self.home, env=WINE_ENVIRONMENT, input=stdin, capture_output=True, timeout=180, check=False
@@ -116,10 +116,18 @@ def test_backup(ada: CliUser, win: WindowsUser) -> None:
     assert ada.run_ok("verify", str(win.home / "bus.backup")) == "no damage found\n"
 
 
+def test_every_command_and_public_name_imports(win: WindowsUser) -> None:
+    code = (
+        "from unibus import *; import click, unibus.sync; from unibus.cli.main import group; c = click.Context(group); "
+        "print(all(group.get_command(c, name) for name in group.list_commands(c)))"
+    )
+    assert win.run(code=code).strip() == "True"
+
+
 def test_server_commands_explain_that_they_need_linux(win: WindowsUser) -> None:
     assert "needs 64-bit Linux" in win.run("demo", status=1)
     assert "needs 64-bit Linux" in win.run("cluster", "local", status=1)
-    assert "needs 64-bit Linux" in win.run(program="daemon", status=1)
+    assert "needs 64-bit Linux" in win.run(code="from unibus.cli.start import daemon; daemon()", status=1)
 
 
 @pytest.mark.parametrize("platform", ["aarch64-apple-darwin", "x86_64-apple-darwin", "aarch64-manylinux_2_28"])

@@ -17,6 +17,7 @@ from unibus.cli.users.init import read_bootstrap_token
 from unibus.errors import BrokerUnavailableError, StorageUnavailableError, UnibusError
 from unibus.files import shell_quote
 from unibus.model.sizes import format_size
+from unibus.platforms import require_server_support
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -73,6 +74,7 @@ def command(
     Records, keys, messages and blobs are verified and keep their positions. The SQLite file is kept, but no daemon will
     use it again. If interrupted, run the command again.
     """
+    require_server_support()
     has_url_option = click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE
     if node_url is None and token_file is None and not has_url_option:
         _convert_in_place(cli, data_dir, nats_url, nats_server, dry_run=dry_run)

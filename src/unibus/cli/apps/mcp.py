@@ -1,0 +1,30 @@
+"""`unibus mcp`: give an AI agent access to rooms."""
+
+from importlib.util import find_spec
+
+import click
+
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples
+from unibus.errors import StartupError
+
+
+@click.command("mcp", epilog=examples("unibus --profile agent mcp --room ops --room builds"))
+@click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room to allow. Repeatable.")
+@click.option("--read-only", is_flag=True, help="Leave out the tools that send messages and requests.")
+@pass_cli
+def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
+    """Run a Model Context Protocol server on standard input and output.
+
+    The agent can read and write in the given rooms, and has no admin tools. Give it an identity of its own.
+    """
+    if find_spec("mcp") is None:
+        raise StartupError("the MCP SDK is not installed: run pip install '.[mcp]' in the source directory")
+    from unibus.apps.mcp import create_server
+
+    async def serve() -> None:
+        async with cli.connect() as client:
+            server = await create_server(client, rooms, read_only=read_only)
+            await server.run_stdio_async()
+
+    run(serve())

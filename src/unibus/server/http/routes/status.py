@@ -1,0 +1,57 @@
+"""The status page at `/`. It shows only what `/healthz` publishes, and has no scripts or forms."""
+
+from functools import cache
+from importlib.resources import files
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from unibus.model.api.health import Health
+from unibus.model.sizes import format_size, pluralize
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.routes.health import HealthReporter
+
+if TYPE_CHECKING:
+    from jinja2 import Template
+
+_HEADERS = {
+    "Content-Security-Policy": (
+        "default-src 'none'; style-src 'unsafe-inline'; img-src data:; "
+        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cache-Control": "no-store",
+}
+
+
+def status_operation(get_health: HealthReporter) -> Operation:
+    """Return the operation that serves the page."""
+
+    async def status_page(_request: web.Request) -> web.Response:
+        """View the node's health in a browser. Monitors should use `/healthz`."""
+        return web.Response(text=render_status(await get_health()), content_type="text/html", headers=_HEADERS)
+
+    return Operation("GET", "/", status_page, Auth.NONE, [ResponseSpec(200, "The page", "text/html")], allow_head=True)
+
+
+def render_status(health: Health) -> str:
+    """Render the page as HTML."""
+    return _load_template().render(health=health)
+
+
+@cache
+def _load_template() -> "Template":
+    from jinja2 import Environment, StrictUndefined  # on first use, to keep startup fast
+
+    environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True)
+    environment.filters.update(size=format_size, pluralize=pluralize, duration=format_duration)
+    return environment.from_string((files("unibus.server.http.routes") / "status.html").read_text("utf-8"))
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration in its largest whole unit, such as `3 days`."""
+    for unit, name in ((86_400, "day"), (3_600, "hour"), (60, "minute")):
+        if seconds >= unit:
+            return pluralize(int(seconds // unit), name)
+    return pluralize(int(seconds), "second")

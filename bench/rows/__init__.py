@@ -4,6 +4,7 @@ ROWS = {
     1: ["publish"],
     2: ["latency"],
     3: ["senders"],
+    7: ["gateway"],
     10: ["receive", "fanout"],
     11: ["blobs"],
     12: ["failover"],

@@ -149,7 +149,9 @@ class _Tools:
             raise ForbiddenError(f"{handle!r} is not a member of {room!r}: call list_rooms")
         sender = self._client.find_user(handle).user
         reply = (await target.request(sender, text, timeout=timeout)).decode(errors="replace")
-        return Content(handle=handle, sender=sender, text=reply[:MAX_TEXT_LENGTH], truncated=len(reply) > MAX_TEXT_LENGTH)
+        return Content(
+            handle=handle, sender=sender, text=reply[:MAX_TEXT_LENGTH], truncated=len(reply) > MAX_TEXT_LENGTH
+        )
 
     def _find(self, name: str) -> Room:
         for alias, room in self._rooms.items():

@@ -45,6 +45,10 @@ _SECTIONS = {
         "room": ("unibus.cli.rooms.room", "Manage rooms and their members."),
         "user": ("unibus.cli.users.user", "Manage users and invites."),
     },
+    "Integrations": {
+        "gateway": ("unibus.cli.apps.gateway", "Accept messages from curl, ntfy clients and webhooks."),
+        "mcp": ("unibus.cli.apps.mcp", "Give an AI agent access to rooms."),
+    },
     "Running a node": {
         "health": ("unibus.cli.node.health", "Show a node's health and security settings."),
         "audit": ("unibus.cli.node.audit", "Show the audit log."),

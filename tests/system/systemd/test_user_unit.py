@@ -125,3 +125,10 @@ def test_rejects_unknown_arguments(arguments: list[str]) -> None:
     status, output = run(INSTALL, *arguments)
     assert status == 2
     assert output.startswith("usage: deploy/install.sh")
+
+
+def test_gateway_unit_is_valid_and_hardened(analyze: list[str], tmp_path: Path) -> None:
+    unit = shutil.copy(DEPLOY / "unibus-gateway.service", tmp_path)
+    assert run(*analyze, "verify", unit) == (0, "")
+    status, output = run(*analyze, "security", "--offline=true", f"--threshold={MAX_EXPOSURE}", unit)
+    assert status == 0, output

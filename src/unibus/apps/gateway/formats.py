@@ -203,8 +203,12 @@ def from_alertmanager(body: bytes) -> Notification:
     names = ", ".join(dict.fromkeys(alert.name for alert in alerts))
     omitted = len(alerts[MAX_ALERTS:]) + group.truncated
     return Notification(
-        text=_join([*(alert.render() for alert in alerts[:MAX_ALERTS]), f"and {omitted} more" if omitted else ""], "\n\n"),
+        text=_join(
+            [*(alert.render() for alert in alerts[:MAX_ALERTS]), f"and {omitted} more" if omitted else ""], "\n\n"
+        ),
         title=f"[FIRING:{len(firing)}] {names}" if firing else f"[RESOLVED] {names}",
-        priority=max((_SEVERITY_PRIORITIES.get(alert.labels.get("severity", ""), "3") for alert in firing), default="2"),
+        priority=max(
+            (_SEVERITY_PRIORITIES.get(alert.labels.get("severity", ""), "3") for alert in firing), default="2"
+        ),
         tags="firing" if firing else "resolved",
     )

@@ -7,11 +7,11 @@ import asyncio
 import base64
 import json
 import logging
-from collections import deque
 import mimetypes
 import ssl
 import tempfile
 import time
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass
@@ -111,7 +111,9 @@ class _Gateway:
     async def publish_json(self, request: web.Request) -> web.Response:
         token = self._authenticate(request)
         topic, options = formats.parse_ntfy_json(await request.read())
-        return await self._send(request, token.authorize("write", topic), topic, formats.from_ntfy(_ntfy_options(request) | options))
+        return await self._send(
+            request, token.authorize("write", topic), topic, formats.from_ntfy(_ntfy_options(request) | options)
+        )
 
     async def publish_slack(self, request: web.Request) -> web.Response:
         await self._publish_webhook(request, formats.from_slack)
@@ -242,7 +244,9 @@ def _decode_text(body: bytes) -> str | None:
         return None
 
 
-def _describe(topic: str, position: Position, sent_at: float, text: str, headers: Mapping[str, str]) -> dict[str, object]:
+def _describe(
+    topic: str, position: Position, sent_at: float, text: str, headers: Mapping[str, str]
+) -> dict[str, object]:
     """Describe a message in ntfy's JSON format. Any member can set any header, so only known ones are copied."""
     event: dict[str, object] = {"id": str(position), "time": int(sent_at), "event": "message", "topic": topic}
     event["message"] = text

@@ -29,7 +29,9 @@ class Token(BaseModel, frozen=True, extra="forbid"):
         rooms = self.read if access == "read" else self.write
         room_id = rooms.get(room, room)
         if room_id not in rooms.values():
-            raise ForbiddenError(f"token {self.name!r} has no {access} access to {room!r}: see unibus gateway token list")
+            raise ForbiddenError(
+                f"token {self.name!r} has no {access} access to {room!r}: see unibus gateway token list"
+            )
         return room_id
 
 

@@ -33,6 +33,7 @@ from unibus.server.http.routes.health import health_operations
 from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
 from unibus.server.http.routes.records import NatsEndpoint, RecordsApi
+from unibus.server.http.routes.status import status_operation
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
@@ -134,6 +135,7 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
         node_urls=deps.node_urls,
     )
     return [
+        status_operation(deps.health_report),
         *health_operations(deps.health_report, deps.readiness_errors),
         deps.metrics.operation(),
         *api.operations(),

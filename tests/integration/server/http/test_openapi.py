@@ -58,7 +58,7 @@ async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
         for path, methods in document["paths"].items()
         if not (methods.get("get") or next(iter(methods.values())))["security"]
     }
-    assert public_paths == {"/healthz", "/livez", "/readyz", "/metrics", "/openapi.json", "/docs", "/v1/bus"}
+    assert public_paths == {"/", "/healthz", "/livez", "/readyz", "/metrics", "/openapi.json", "/docs", "/v1/bus"}
 
 
 async def test_minimum_blob_size(daemon: Daemon) -> None:

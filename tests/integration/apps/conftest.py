@@ -1,0 +1,18 @@
+from collections.abc import AsyncIterator, Iterator
+
+import pytest
+
+from tests.support.gateway import AppBus, run_bus
+from unibus import Room
+
+
+@pytest.fixture(scope="package")
+def app_bus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AppBus]:
+    with run_bus(tmp_path_factory.mktemp("apps")) as bus:
+        yield bus
+
+
+@pytest.fixture
+async def ops(app_bus: AppBus) -> AsyncIterator[Room]:
+    async with app_bus.room() as room:
+        yield room

@@ -1,0 +1,218 @@
+"""The gateway as a process, against a real daemon."""
+
+import asyncio
+import base64
+import gzip
+import json
+import secrets
+import ssl
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.support.daemon import Daemon, fork
+from tests.support.gateway import AppBus, populate, run_gateway
+from tests.support.pki import LocalCA
+from unibus import Room, connect
+
+
+@dataclass(frozen=True)
+class Gateway:
+    url: str
+    writer: str
+    reader: str
+
+
+def bearer(token: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"}
+
+
+@pytest.fixture(scope="module")
+def gateway(app_bus: AppBus) -> Iterator[Gateway]:
+    with run_gateway(app_bus.app, "--max-upload", "500K", "--timeout", "60") as url:
+        assert url.startswith("http://127.0.0.1:")
+        yield Gateway(url, app_bus.add_token("writer", "--write", "ops"), app_bus.add_token("reader", "--read", "ops"))
+
+
+@pytest.fixture
+async def http(gateway: Gateway) -> AsyncIterator[aiohttp.ClientSession]:
+    async with aiohttp.ClientSession(gateway.url, headers=bearer(gateway.writer)) as session:
+        yield session
+
+
+async def post(http: aiohttp.ClientSession, path: str, **options: Any) -> tuple[int, Any]:
+    async with http.post(path, **options) as response:
+        return response.status, await response.json()
+
+
+async def read_event(response: aiohttp.ClientResponse) -> Any:
+    async for line in response.content:
+        if line.startswith(b"data: "):
+            return json.loads(line[6:])
+    return None
+
+
+async def test_responses_name_the_stored_messages(http: aiohttp.ClientSession, ops: Room) -> None:
+    headers = {"Title": "Größe", "X-Priority": "high"}
+    results = await asyncio.gather(*(post(http, "/ops?tags=a,+b", data=f"n{n}", headers=headers) for n in range(20)))
+    messages = await ops.history(20)
+    assert {str(m.position): m.text for m in messages} == {body["id"]: f"n{n}" for n, (_, body) in enumerate(results)}
+    assert (messages[0].handle, messages[0].headers) == ("app", {"title": "Größe", "priority": "4", "tags": "a,b"})
+
+
+async def test_files_and_long_bodies_are_attached(http: aiohttp.ClientSession, ops: Room, tmp_path: Path) -> None:
+    for number, (query, content) in enumerate(
+        [("?f=a.txt", b"text"), ("", b"\xff"), ("", secrets.token_hex(99_000).encode())]
+    ):
+        status, body = await post(http, f"/ops{query}", data=content)
+        (message,) = await ops.history(1)
+        assert message.attachment is not None
+        assert (status, body["attachment"]["id"]) == (200, message.attachment.id)
+        await ops.get_blob(message.attachment.id, tmp_path / str(number))
+        assert (tmp_path / str(number)).read_bytes() == content
+
+
+async def test_basic_authentication(http: aiohttp.ClientSession, gateway: Gateway) -> None:
+    credentials = base64.b64encode(f"anyone:{gateway.writer}".encode()).decode()
+    assert (await post(http, "/ops", data="x", headers={"Authorization": f"Basic {credentials}"}))[0] == 200
+
+
+async def test_rejected_requests_say_why_and_store_nothing(
+    http: aiohttp.ClientSession, gateway: Gateway, app_bus: AppBus, ops: Room
+) -> None:
+    before = await ops.history(1), await ops.blobs()
+    gzipped = {"Content-Encoding": "gzip"}
+    cases: list[tuple[str, bytes, dict[str, str], int, str]] = [
+        ("/ops", b"", {}, 400, "empty"),
+        ("/ops?priority=9", b"\xff", {}, 400, "priority '9'"),
+        ("/ops?delay=1h", b"x", {}, 400, "delay"),
+        ("/ops?cache=no", b"x", {}, 400, "cache"),
+        ("/ops?filename=../x", b"x", {}, 400, "name"),
+        ("/ops", b"x", {"Title": "=?nothing?B?eA==?="}, 400, "title"),
+        ("/ops", b"x", {"Content-Type": "multipart/form-data"}, 415, "curl -T"),
+        ("/ops", bytes(600_000), {}, 413, "--max-upload"),
+        ("/ops", gzip.compress(bytes(5_000_000)), gzipped, 413, "--max-upload"),
+        ("/ops/slack", gzip.compress(bytes(5_000_000)), gzipped, 413, "size"),
+        ("/", b"disk full", {}, 400, "JSON"),
+        ("/", b'{"message": "x"}', {}, 400, "topic"),
+        ("/", b'{"topic": "private", "message": "x"}', {}, 403, "no write access"),
+        ("/ops/slack", b"{}", {}, 400, "no text"),
+        ("/ops/slack", b'{"text":' * 5000, {}, 400, "JSON"),
+        ("/ops/alertmanager", b'{"alerts": [{}]}', {}, 400, "alerts.0.status"),
+        ("/ops/nothing", b"x", {}, 404, "Not Found"),
+    ]
+    valid = b'{"topic": "ops", "message": "x", "text": "x", "alerts": [{"status": "firing"}]}'
+    for path in ("/", "/ops", "/ops/slack", "/ops/alertmanager"):
+        cases.append((path, valid, bearer(gateway.reader), 403, "no write access"))
+        for authorization in ("", "Bearer", "Bearer tk_0", "Basic é"):
+            cases.append((path, valid, {"Authorization": authorization}, 401, "token"))
+    async with app_bus.room("private") as private:
+        for path in ("/private", f"/{private.id}", "/private/slack", "/private/alertmanager", "/missing"):
+            cases.append((path, valid, {}, 403, "no write access"))
+        for path, data, headers, expected, reason in cases:
+            status, body = await post(http, path, data=data, headers=headers)
+            assert (status, reason in body["message"]) == (expected, True), (path, headers, body)
+        assert await private.history() == []
+    assert (await ops.history(1), await ops.blobs()) == before
+
+
+async def test_stream_requires_read_access(http: aiohttp.ClientSession, gateway: Gateway) -> None:
+    for path, token, status in [
+        ("/ops/sse", "", 401),
+        ("/ops/sse", gateway.writer, 403),
+        ("/private/sse", gateway.reader, 403),
+        ("/ops/sse?since=soon", gateway.reader, 400),
+    ]:
+        async with http.get(path, headers=bearer(token)) as response:
+            assert response.status == status
+
+
+async def test_stream_resumes_and_cannot_be_forged(http: aiohttp.ClientSession, gateway: Gateway, ops: Room) -> None:
+    await ops.send("earlier")
+    async with http.get("/ops/sse", headers=bearer(gateway.reader)) as response:
+        await ops.send("x\n\ndata: {}", headers={"handle": "root", "priority": "²", "title": "t"})
+        assert (await read_event(response))["event"] == "open"
+        event = await read_event(response)
+    assert (event["message"], event["handle"], event["title"]) == ("x\n\ndata: {}", "ada", "t")
+    await ops.send(b"\xff")
+    async with http.get(
+        "/ops/sse?since=all", headers=bearer(gateway.reader) | {"Last-Event-ID": event["id"]}
+    ) as response:
+        await read_event(response)
+        event = await read_event(response)
+    assert (event["message"], event["encoding"]) == ("/w==", "base64")
+
+
+async def test_revocation_ends_requests_in_flight(http: aiohttp.ClientSession, app_bus: AppBus, ops: Room) -> None:
+    token = app_bus.add_token("leaked", "--read", "ops", "--write", "ops")
+    (file,) = app_bus.app.home.rglob("*.gateway-tokens")
+    assert token not in file.read_text() + app_bus.app.run_ok("gateway", "token", "list")
+    assert "exists" in app_bus.app.run_error("gateway", "token", "add", "leaked", "--read", "ops")
+
+    async def slow_body() -> AsyncIterator[bytes]:
+        yield b"too "
+        app_bus.app.run_ok("gateway", "token", "revoke", "leaked")
+        yield b"late"
+
+    async with http.get("/ops/sse", headers=bearer(token)) as response:
+        await read_event(response)
+        assert (await post(http, "/ops", data=slow_body(), headers=bearer(token), expect100=True))[0] == 401
+        await ops.send("secret")
+        assert await read_event(response) == {"error": "forbidden", "message": "the token was revoked"}
+        assert await read_event(response) is None
+
+
+async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: AppBus) -> None:
+    async with connect(app_bus.url, app_bus.ada) as client:
+        original = await client.create_room("builds")
+        await original.add("app")
+        headers = bearer(app_bus.add_token("builds", "--write", "builds"))
+        await original.rename("old")
+        impostor = await client.create_room("builds")
+        await impostor.add("app")
+        assert (await post(http, "/builds", data="first", headers=headers))[0] == 200
+        await original.remove("app")
+        assert (await post(http, "/builds", data="second", headers=headers))[0] in {403, 404}
+        assert ([m.text for m in await original.history()], await impostor.history()) == (["first"], [])
+
+
+async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: Gateway, tmp_path: Path) -> None:
+    authority = LocalCA(tmp_path)
+    certificate, key = authority.server()
+    tls = ssl.create_default_context(cafile=authority.file)
+    async with aiohttp.ClientSession(headers=bearer(gateway.reader)) as http:
+        with run_gateway(app_bus.app, "--tls-cert", str(certificate), "--tls-key", str(key)) as url:
+            assert url.startswith("https://")
+            response = await http.get(f"{url}/ops/sse", ssl=tls)
+            assert (await read_event(response))["event"] == "open"
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await response.read()
+
+
+async def test_outage_is_a_503_at_startup_and_later(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    daemon = Daemon(await fork(data), data)
+    try:
+        await daemon.wait_ready()
+        bus = await populate(daemon.url, data, tmp_path)
+        headers = bearer(bus.add_token("all", "--read", "ops", "--write", "ops"))
+        binds = f"--http-bind=127.0.0.1:{daemon.http_port}", f"--nats-bind=127.0.0.1:{daemon.nats_port}"
+        await daemon.stop()
+        with run_gateway(bus.app, "--timeout", "1.5") as url:
+            async with aiohttp.ClientSession(url, headers=headers) as http:
+                assert (await post(http, "/ops", data="before"))[0] == 503
+                daemon = Daemon(await fork(data, *binds), data)
+                await daemon.wait_ready()
+                while (status := (await post(http, "/ops", data="stored"))[0]) != 200:
+                    assert status == 503  # the timeout is short for a busy machine
+                await daemon.stop()
+                assert (await post(http, "/ops", data="after"))[0] == 503
+                async with http.get("/ops/sse") as response:
+                    assert response.status == 503
+    finally:
+        if daemon.process.returncode is None:
+            await daemon.stop()

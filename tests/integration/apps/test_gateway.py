@@ -183,7 +183,7 @@ async def test_token_stays_with_its_room(http: aiohttp.ClientSession, app_bus: A
 async def test_https_and_shutdown_with_an_open_stream(app_bus: AppBus, gateway: Gateway, tmp_path: Path) -> None:
     authority = LocalCA(tmp_path)
     certificate, key = authority.server()
-    tls = ssl.create_default_context(cafile=authority.file)
+    tls = ssl.create_default_context(cafile=authority.ca)
     async with aiohttp.ClientSession(headers=bearer(gateway.reader)) as http:
         with run_gateway(app_bus.app, "--tls-cert", str(certificate), "--tls-key", str(key)) as url:
             assert url.startswith("https://")

@@ -125,3 +125,10 @@ async def test_swagger_ui_is_served_locally(daemon: Daemon) -> None:
     paths = re.findall(r'(?:src|href)="(?!data:)([^"]+)"', page.decode())
     for path, expected in zip(paths, (b".swagger-ui", b"SwaggerUIBundle", b"/openapi.json"), strict=True):
         assert expected in (await fetch(daemon, path))[0]
+
+
+async def test_status_page_is_served(daemon: Daemon) -> None:
+    page, headers = await fetch(daemon, "/")
+    assert b"This node is healthy" in page
+    assert headers["content-security-policy"].startswith("default-src 'none';")
+    assert "script-src" not in headers["content-security-policy"]

@@ -5,6 +5,7 @@ ROWS = {
     2: ["latency"],
     3: ["senders"],
     7: ["gateway"],
+    8: ["websocket"],
     10: ["receive", "fanout"],
     11: ["blobs"],
     12: ["failover"],

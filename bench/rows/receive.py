@@ -28,13 +28,13 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     yield Case(
         (Metric("read 128 B", "messages/s"),),
         (
-            Variant("unibus", _unibus(receiver_room, count)),
+            Variant("unibus", unibus(receiver_room, count)),
             Variant("nats-py", _plain(testbed.plain, subject, count), (">= 4",)),
         ),
     )
 
 
-def _unibus(room: Room, count: int) -> Callable[[], Awaitable[Sample]]:
+def unibus(room: Room, count: int) -> Callable[[], Awaitable[Sample]]:
     async def measure() -> Sample:
         started = time.perf_counter()
         received = 0

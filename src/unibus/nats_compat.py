@@ -16,7 +16,7 @@ from typing import Any
 
 from nats.aio.client import Client as Nats
 from nats.aio.subscription import Subscription
-from nats.aio.transport import TcpTransport
+from nats.aio.transport import TcpTransport, Transport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
@@ -140,6 +140,10 @@ class HardenedClient(Nats):
     def partial_bytes(self, subscription: Subscription) -> int:
         """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
         return self._parser.partial_bytes(subscription._id)
+
+    def use_transport(self, transport: Transport) -> None:
+        """Make `connect` use an open transport. nats-py's own WebSocket has no size limit and ignores proxies."""
+        self._transport = transport
 
     def abort(self) -> None:
         """Release the socket at once. `close` leaves it open if the peer has stopped reading."""

@@ -12,6 +12,7 @@ from unibus.tasks import cancel_tasks
 
 THROTTLED_CHUNK_SIZE = 4096  # bytes
 _NATS_PORT_FIELD = re.compile(rb'"nats_port":[0-9]{5}\b')
+_RELAY_FIELD = b'"nats_relay":true,'
 StreamPair = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -25,8 +26,8 @@ class ProxyState(Enum):
 class Proxy:
     """Forwards a free port to the port `target`.
 
-    `rewrite` replaces the `nats_port` field in responses. `up` and `down` limit the bytes per second from and to the
-    client.
+    `rewrite` replaces the `nats_port` field in responses and hides the WebSocket, so that clients cannot avoid that
+    port. `up` and `down` limit the bytes per second from and to the client.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class Proxy:
             if to_client and self._state is ProxyState.DROP_RESPONSES:
                 break
             if to_client and self._rewrite is not None:
-                data = _NATS_PORT_FIELD.sub(self._rewrite, data)
+                data = _NATS_PORT_FIELD.sub(self._rewrite, data).replace(_RELAY_FIELD, b" " * len(_RELAY_FIELD))
             writer.write(data)
             await writer.drain()
         writer.transport.abort()

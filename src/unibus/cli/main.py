@@ -32,6 +32,7 @@ _SECTIONS = {
         "whoami": ("unibus.cli.users.whoami", "Show who you are, and on which bus."),
         "profile": ("unibus.cli.users.profile", "Manage saved connection settings."),
         "identity": ("unibus.cli.users.identity", "Manage your identity."),
+        "doctor": ("unibus.cli.node.doctor", "Diagnose the connection to a bus."),
         "demo": ("unibus.cli.demo", "Run a short demo on a temporary daemon."),
     },
     "Messages and files": {

@@ -1,25 +1,25 @@
 """The components that all rooms of one client share: identity, verified logs, keys and connections."""
 
-import ssl
+import contextlib
+import time
 from collections import deque
 from collections.abc import Mapping
 
 from yarl import URL
 
 from unibus.client._http.api import ControlApi
-from unibus.client._http.tls import create_tls_context
 from unibus.client._logs.changes import LogWriter
 from unibus.client._logs.follower import LogFollower, RoomListener
 from unibus.client._logs.keyring import Keyring
 from unibus.client._logs.naming import RoomResolver
 from unibus.client._logs.replica import LogReplica
 from unibus.client._logs.room_log import RoomLog
+from unibus.client._nats.dialer import NatsAddress, nats_addresses
 from unibus.client._nats.manager import ConnectionManager
 from unibus.client._state.flusher import StateFlusher
 from unibus.client._state.trust_store import TrustStore
 from unibus.crypto.identity import Identity
-from unibus.errors import TlsDowngradedError
-from unibus.model.addresses import host_port
+from unibus.errors import UnibusError
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY
 
@@ -40,6 +40,7 @@ class ClientContext:
         self.bus_id = bus_id
         self.user = identity.user
         self._allow_plaintext_nats = allow_plaintext_nats
+        self._trust_store = trust_store
         self._nats_node = api.nodes.current
         api.nodes.on_demote = self._on_node_demoted
         self.identity = identity
@@ -61,6 +62,7 @@ class ClientContext:
             on_event=self.follower.on_announcement,
             on_connect=self.follower.catch_up,
             fail_over=self._fail_over,
+            on_fallback=self._on_fallback,
         )
 
     @property
@@ -78,17 +80,24 @@ class ClientContext:
         await self.follower.close()
         await self.api.close()
 
-    async def _locate(self) -> tuple[str, ssl.SSLContext | None]:
+    async def _locate(self) -> list[NatsAddress]:
         node, view = await self.api.locate()
         self._nats_node = node
-        self.follower.accepts_records = view.nats_private and (view.nats_tls or node.scheme == "http")
-        host = view.nats_host or node.host or ""
-        address = host_port(host, view.nats_port)
-        if view.nats_tls:
-            return f"tls://{address}", self.api.tls or create_tls_context()
-        if node.scheme == "https" and not self._allow_plaintext_nats:
-            raise TlsDowngradedError(f"the node uses https but offers NATS at {address} without TLS")
-        return f"nats://{address}", None
+        addresses = nats_addresses(
+            node,
+            view,
+            self.api.tls,
+            allow_plaintext=self._allow_plaintext_nats,
+            prefer_websocket=self._trust_store.prefers_websocket(time.time()),
+        )
+        encrypted = all(address.tls is not None for address in addresses)
+        self.follower.accepts_records = view.nats_private and (encrypted or node.scheme == "http")
+        return addresses
+
+    def _on_fallback(self, address: NatsAddress) -> None:
+        self._trust_store.record_fallback(time.time(), websocket=address.is_websocket)
+        with contextlib.suppress(UnibusError):  # only an optimization; saving verified state reports the error
+            self.flusher.mark_dirty()
 
     def _on_node_demoted(self, node: URL) -> None:
         if node == self._nats_node:

@@ -18,7 +18,7 @@ from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import verify_bus_id
-from unibus.client._http.nodes import parse_urls
+from unibus.client._http.nodes import parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
 from unibus.client._logs.listing import MissingRoomHandler
@@ -80,6 +80,11 @@ class Client:
     def directory(self) -> Directory:
         """The verified directory, as of the last sync or announcement."""
         return self._context.replica.directory
+
+    @property
+    def connection_error(self) -> str | None:
+        """While attempts to connect to NATS fail, their addresses and causes. Otherwise None."""
+        return self._context.connections.last_error
 
     def find_user(self, handle: str) -> User:
         """Look up an active user in the local copy of the directory.
@@ -191,7 +196,8 @@ class Client:
             ConstraintError: The directory's rules do not allow this invite.
             InvalidInputError: An argument is invalid.
         """
-        nodes = self._context.api.nodes.configured if url is None else parse_urls(url)
+        api = self._context.api
+        nodes = shareable_nodes(api.nodes.configured, api.public_url) if url is None else parse_urls(url)
         ca = read_certificates(self._ca) if include_ca and self._ca and nodes[0].scheme == "https" else ()
         if len(ca) > MAX_INVITE_CAS:
             log.warning("the invite includes no CA: %s has more than %d certificates", self._ca, MAX_INVITE_CAS)

@@ -47,7 +47,7 @@ def format_row(report: NodeReport) -> tuple[str, ...]:
         health.status,
         health.bus_auth,
         _format_value(health.acl),
-        _format_value(health.tls),
+        "proxy" if health.tls_proxy else _format_value(health.tls),
         _format_value(health.route_tls),
         _format_value(health.store.engine),
         _format_value(health.store.replicas),
@@ -79,8 +79,9 @@ def _node_faults(report: NodeReport) -> Iterator[str]:
             yield f"{name}: bus auth is {health.bus_auth}, not enforce"
         if not health.acl:
             yield f"{name}: subjects are not limited to members (acl)"
-        if not health.tls:
-            yield f"{name}: clients are not served over TLS"
+        if not health.tls and not (health.tls_proxy and health.loopback_only):
+            exposed = "TLS ends at the proxy, and the node accepts cleartext from the network"
+            yield f"{name}: {exposed if health.tls_proxy else 'clients are not served over TLS'}"
     if health.store.engine == "kv":
         if health.cluster and not health.route_tls:
             yield f"{name}: cluster routes do not use mutual TLS"

@@ -1,6 +1,12 @@
 """Host and port helpers that need no DNS lookup."""
 
 import ipaddress
+import re
+
+BASE_PATH = re.compile(r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?")
+"""The path of a node's URL. It has nothing that a proxy would normalize or a shell would expand."""
+RELAY_PATH = "/v1/nats"
+"""Where the HTTP port serves NATS over WebSocket."""
 
 
 def is_loopback(host: str) -> bool:

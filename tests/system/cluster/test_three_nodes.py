@@ -193,7 +193,7 @@ async def test_leader_crash_under_load(shared_cluster: Cluster) -> None:
 async def open_exchange(shared_cluster: Cluster, name: str) -> AsyncIterator[SignedSession]:
     """Open a signing HTTP client without failover."""
     exchange = SignedSession(identity(name).signing, time.time, 10.0, shared_cluster.tls)
-    await exchange.open()
+    await exchange.open(URL(shared_cluster.nodes[0].url))
     try:
         yield exchange
     finally:

@@ -61,7 +61,7 @@ def test_names_and_addresses_are_accepted() -> None:
         "https://[::ffff:169.254.169.254]",
         "https://user@b.example",
         "https://:secret@b.example",
-        "https://b.example/elsewhere",
+        "https://b.example/?elsewhere",
         "https://b.example/?x=1",
         "https://b.example/#x",
         "file:///etc/passwd",

@@ -7,7 +7,8 @@ from contextlib import asynccontextmanager
 import pytest
 from nats.errors import Error as NatsError
 
-from unibus.client._nats.manager import ConnectionManager, is_overload_error
+from unibus.client._nats.dialer import NatsAddress, is_overload_error
+from unibus.client._nats.manager import ConnectionManager
 from unibus.crypto.identity import Identity
 from unibus.errors import BrokerUnavailableError, UnknownUserError, UnreachableError
 
@@ -16,7 +17,7 @@ ADA = Identity.from_secret(bytes(32))
 
 @asynccontextmanager
 async def open_manager(
-    locate: Callable[[], Awaitable[tuple[str, None]]], check_access: Callable[[], Awaitable[object]]
+    locate: Callable[[], Awaitable[list[NatsAddress]]], check_access: Callable[[], Awaitable[object]]
 ) -> AsyncIterator[ConnectionManager]:
     manager = ConnectionManager(
         ADA.nats_login("bus"),
@@ -42,7 +43,7 @@ async def _allow() -> None:
 async def test_transient_failure_retries_and_warns_once(error: Exception, caplog: pytest.LogCaptureFixture) -> None:
     calls, retried = 0, asyncio.Event()
 
-    async def locate() -> tuple[str, None]:
+    async def locate() -> list[NatsAddress]:
         nonlocal calls
         calls += 1
         if calls == 3:
@@ -61,8 +62,8 @@ async def test_transient_failure_retries_and_warns_once(error: Exception, caplog
 
 
 async def test_malformed_address_is_fatal() -> None:
-    async def locate() -> tuple[str, None]:
-        return "nats://[half:4250", None
+    async def locate() -> list[NatsAddress]:
+        return [NatsAddress("nats://[half:4250")]
 
     async with open_manager(locate, _allow) as manager, asyncio.timeout(10):
         with pytest.raises(BrokerUnavailableError, match="cannot maintain the connection"):
@@ -70,7 +71,7 @@ async def test_malformed_address_is_fatal() -> None:
 
 
 async def test_revocation_is_fatal() -> None:
-    async def locate() -> tuple[str, None]:
+    async def locate() -> list[NatsAddress]:
         raise ConnectionRefusedError
 
     async def deny() -> None:
@@ -103,7 +104,7 @@ def test_overload_errors_are_recognized(error: Exception, expected: bool) -> Non
 async def test_overload_does_not_trigger_access_check() -> None:
     attempts, retried, calls = 0, asyncio.Event(), 0
 
-    async def locate() -> tuple[str, None]:
+    async def locate() -> list[NatsAddress]:
         nonlocal attempts
         attempts += 1
         if attempts == 3:

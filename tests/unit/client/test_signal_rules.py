@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_PINNED_ROOMS, MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.client._signals.dropping_queue import DroppingQueue
 from unibus.client._signals.rules import (
@@ -114,7 +115,7 @@ async def test_full_queue_drops_oldest() -> None:
 
 
 async def test_pinned_rooms_are_not_displaced() -> None:
-    async def never_called() -> tuple[str, None]:
+    async def never_called() -> list[NatsAddress]:
         raise AssertionError("nothing connects here")
 
     manager = ConnectionManager(

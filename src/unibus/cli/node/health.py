@@ -62,7 +62,7 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
     access = health.bus_auth
     yield "access", _ACCESS.get(access, access)
     if broker.up:  # unknown while the broker is down
-        yield "tls", f"yes, until {health.tls_expires}" if health.tls else "no"
+        yield "tls", _describe_tls(health)
         if broker.jetstream:
             usage = (
                 f"{format_size(broker.stored_bytes or 0)} of {format_size(broker.max_bytes)}"
@@ -81,6 +81,14 @@ def summary_rows(health: "Health") -> Iterator[tuple[str, str]]:
             "cluster",
             f"{cluster.name}, routes with {routes}; {with_global_options('unibus posture')} shows all nodes",
         )
+
+
+def _describe_tls(health: "Health") -> str:
+    if not health.tls_proxy:
+        return f"yes, until {health.tls_expires}" if health.tls else "no"
+    if health.tls:
+        return f"ends at the proxy; the node has its own, until {health.tls_expires}"
+    return f"ends at the proxy; cleartext from there, {'on loopback' if health.loopback_only else 'over the network'}"
 
 
 def _describe_durability(status: "StoreStatus | BrokerStatus") -> str:

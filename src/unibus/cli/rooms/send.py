@@ -26,6 +26,7 @@ from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from unibus import Blob, Position, PublishFuture, Room
+    from unibus.client.client import Client
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 READ_SIZE = 2**16
@@ -57,7 +58,8 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
     if whole and text:
         raise click.UsageError("--whole reads standard input, so it cannot be combined with TEXT")
 
-    async def send(target: "Room") -> "tuple[int, Position | None]":
+    async def send(client: "Client") -> "tuple[int, Position | None]":
+        target = await client.room(room)
         if whole:
             messages = _single_message(await _read_whole(sys.stdin.fileno()))
         elif text or file is not None:
@@ -65,9 +67,9 @@ def command(cli: CliContext, room: str, text: tuple[str, ...], whole: bool, file
         else:
             messages = _read_lines(sys.stdin.fileno())
         attachment = None if file is None else await _upload(cli, target, Path(file))
-        return await send_all(target, messages, lambda: _diagnose_stall(cli), attachment)
+        return await send_all(target, messages, lambda: _diagnose_stall(cli, client), attachment)
 
-    count, position = cli.run_in_room(room, send)
+    count, position = cli.run_with_client(send)
     if cli.json:
         print_json({"room": room, "sent": count, "position": str(position) if position else None})
     elif count == 1:
@@ -163,14 +165,16 @@ async def _report_stalls(pending: "deque[PublishFuture]", diagnose: Callable[[],
         last_reason = reason
 
 
-async def _diagnose_stall(cli: CliContext) -> str:
-    """Return the problems that the node's health endpoint reports."""
+async def _diagnose_stall(cli: CliContext, client: "Client") -> str:
+    """Return the problems that the node's health endpoint reports, or else why NATS is unreachable."""
     from unibus import fetch_health
 
     try:
         health = await fetch_health(cli.url, REQUEST_TIMEOUT, cli.tls)
     except UnibusError as error:
         return sanitize(error.message)
+    if client.connection_error and health.broker.ready:
+        return f"{sanitize(client.connection_error)} (run unibus doctor)"
     return sanitize("; ".join(health.reasons)) or "the bus is not responding"
 
 

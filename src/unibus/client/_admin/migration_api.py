@@ -14,7 +14,8 @@ import aiohttp
 from pydantic import ValidationError
 from yarl import URL
 
-from unibus.client._http.nodes import parse_urls
+from unibus.client._http.nodes import endpoint_url, parse_urls
+from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, new_session, read_body, response_error
 from unibus.errors import InvalidInputError, StorageUnavailableError, UnreachableError, VerificationError
 from unibus.model.addresses import is_loopback
@@ -104,10 +105,10 @@ class MigrationClient:
         authenticated: bool = True,
     ) -> Model:
         headers = {"Authorization": f"Bearer {self._get_token()}"} if authenticated else {}
-        url = self.url.join(path)
+        url = endpoint_url(self.url, path)
         try:
             async with self._session.request(
-                method, url, data=body, headers=headers, allow_redirects=False
+                method, url, data=body, headers=headers, allow_redirects=False, proxy=proxy_for(self.url)
             ) as response:
                 content = await read_body(response)
                 if response.status != 200:
@@ -130,5 +131,5 @@ async def open_target(
     url: URL, get_token: Callable[[], str], tls: ssl.SSLContext | None
 ) -> AsyncIterator[MigrationClient]:
     """Open an HTTP session to the target. Without `tls`, the system's CAs are trusted."""
-    async with new_session(tls, _REQUEST_TIMEOUT) as session:
+    async with new_session(tls, _REQUEST_TIMEOUT, url) as session:
         yield MigrationClient(url, get_token, session)

@@ -15,7 +15,14 @@ from unibus.client._blobs.parts import MAX_UNACKED_PARTS, Part, PartBuilder
 from unibus.client._blobs.source import FIRST_PART_SIZE, PART_SIZE, part_offset
 from unibus.client._http.api import ControlApi
 from unibus.client._http.session import PrehashedBody
-from unibus.errors import NotFoundError, UnibusError, UnreachableError, UploadConflictError, VerificationError
+from unibus.errors import (
+    NotFoundError,
+    TooLargeError,
+    UnibusError,
+    UnreachableError,
+    UploadConflictError,
+    VerificationError,
+)
 from unibus.model.api.schemas import BlobBegin, UploadView
 from unibus.tasks import cancel_tasks, resolve_future
 
@@ -24,6 +31,8 @@ MAX_DATA_LOSSES = 3
 """How often the server may lose acknowledged data. Without a limit it could make an upload run forever."""
 PART_TIMEOUT = aiohttp.ClientTimeout(total=330.0, sock_connect=10.0)
 """The daemon's own timeout for a part, plus time for a slow disk to sync it."""
+SLICE_SIZE = 960 * 1024
+"""Bytes per request after a proxy has rejected a whole part. nginx allows 1 MiB by default."""
 
 JSON_HEADERS, _BINARY_HEADERS = {"Content-Type": "application/json"}, {"Content-Type": "application/octet-stream"}
 
@@ -45,6 +54,7 @@ class BlobUploader:
         self._parts = parts
         self._progress = progress
         self._max_unacked = MAX_UNACKED_PARTS
+        self._sliced = False
 
     async def send(self) -> str:
         """Upload all parts and return the blob id. See `Room.put_blob` for the errors."""
@@ -64,15 +74,20 @@ class BlobUploader:
                 async for part_end in self._send_from(offset):
                     progressed_at, acked_offset, backoff = loop.time(), part_end, backoff_delays()
             except UnibusError as error:
-                resumable = isinstance(error, UploadConflictError | NotFoundError) or self._api.is_resumable(error)
-                if not resumable or loop.time() - progressed_at > STALL_TIMEOUT:
+                if not self._prepare_retry(error) or loop.time() - progressed_at > STALL_TIMEOUT:
                     raise
-                if isinstance(error, UploadConflictError):
-                    # A load balancer may send pipelined parts to different nodes.
-                    self._max_unacked = max(0, self._max_unacked - 1)
                 await asyncio.sleep(next(backoff))
             else:
                 return await asyncio.to_thread(self._parts.compute_id)
+
+    def _prepare_retry(self, error: UnibusError) -> bool:
+        """Adapt to a failure, and return whether the upload can be resumed."""
+        if isinstance(error, TooLargeError) and not self._sliced:
+            self._sliced, self._max_unacked = True, 0
+            return True
+        if isinstance(error, UploadConflictError):  # a load balancer may send pipelined parts to different nodes
+            self._max_unacked = max(0, self._max_unacked - 1)
+        return isinstance(error, UploadConflictError | NotFoundError) or self._api.is_resumable(error)
 
     async def _start_with_retry(self, deadline: float) -> int:
         """Start or resume the upload and return its offset. An outage can outlast one request's timeout."""
@@ -97,8 +112,8 @@ class BlobUploader:
         return view.offset
 
     def _is_valid_offset(self, offset: int) -> bool:
-        """Return whether `offset` is the end of a part that this client may have sent."""
-        at_boundary = offset in {part_offset(offset // PART_SIZE), self._parts.size}
+        """Return whether `offset` is the end of a part or slice that this client may have sent."""
+        at_boundary = offset == self._parts.size or (offset - part_offset(offset // PART_SIZE)) % SLICE_SIZE == 0
         return at_boundary and offset <= part_offset(self._parts.recorded_count)
 
     async def _send_from(self, offset: int) -> AsyncGenerator[int, None]:
@@ -123,10 +138,17 @@ class BlobUploader:
             await cancel_tasks(*in_flight)
 
     async def _send_part(self, part: Part, offset: int, body_sent: "asyncio.Future[None]") -> int:
+        data = part.ciphertext
+        while self._sliced and len(data) > SLICE_SIZE:
+            target = self._path % {"offset": str(offset)}
+            async with self._api.stream(
+                "PATCH", target, bytes(data[:SLICE_SIZE]), _BINARY_HEADERS, timeout=PART_TIMEOUT
+            ):
+                offset, data = offset + SLICE_SIZE, data[SLICE_SIZE:]
         target = self._path % {"offset": str(offset), "through": part.running_hash}
-        body = PrehashedBody(part.ciphertext, lambda: resolve_future(body_sent, None))
+        body = PrehashedBody(data, lambda: resolve_future(body_sent, None))
         async with self._api.stream("PATCH", target, headers=_BINARY_HEADERS, timeout=PART_TIMEOUT, prehashed=body):
-            return offset + len(part.ciphertext)
+            return offset + len(data)
 
     async def _wait_for_ack(self, in_flight: "deque[asyncio.Task[int]]") -> int:
         acked_offset = await in_flight.popleft()
@@ -137,7 +159,9 @@ class BlobUploader:
         number = offset // PART_SIZE
 
         def build() -> Part | None:
-            buffer = buffers[number % len(buffers)]
-            return self._parts.build(number, buffer) if offset < self._parts.size else None
+            if offset >= self._parts.size:
+                return None
+            part = self._parts.build(number, buffers[number % len(buffers)])
+            return Part(part.ciphertext[offset - part_offset(number) :], part.running_hash)
 
         return asyncio.create_task(asyncio.to_thread(build), name="encrypt blob part")

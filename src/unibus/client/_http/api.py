@@ -87,6 +87,8 @@ class ControlApi:
         self._bus_by_node: dict[URL, str] = {}
         self._audit_node: URL | None = None
         self.bus: str | None = None
+        self.public_url: str | None = None
+        """The URL that a single node advertises. It is unverified."""
 
     @property
     def url(self) -> URL:
@@ -95,7 +97,7 @@ class ControlApi:
 
     async def open(self) -> None:
         """Open the HTTP session."""
-        await self._session.open()
+        await self._session.open(self.url)
 
     def check_open(self) -> None:
         """Fail if the session is closed, so that callers stop retrying."""
@@ -120,6 +122,7 @@ class ControlApi:
         if view.bus is not None:
             self._bus_by_node[node] = view.bus
         self.nodes.update(view.nodes)
+        self.public_url = None if view.nodes else view.public_url
         return node, view
 
     async def create_bus(self, token: str, record: bytes) -> HeadView:

@@ -8,6 +8,7 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client._http.nodes import parse_urls
+from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, new_session, read_body
 from unibus.errors import UnreachableError, VerificationError
 from unibus.model.api.health import Health
@@ -40,14 +41,16 @@ async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Healt
     unexpected = f"unexpected response from {address}; is it a unibus node?"
     try:
         async with (
-            new_session(tls, aiohttp.ClientTimeout(total=timeout)) as session,
-            session.get(address, allow_redirects=False) as response,
+            new_session(tls, aiohttp.ClientTimeout(total=timeout), node) as session,
+            session.get(address, allow_redirects=False, proxy=proxy_for(node)) as response,
         ):
+            if response.status in {502, 504}:
+                raise UnreachableError(f"a proxy returned HTTP {response.status} for {address}; is the daemon running?")
             health = Health.model_validate_json(await read_body(response))
     except TimeoutError as error:
         raise UnreachableError(f"request to {node} timed out after {timeout:g} s") from error
     except (aiohttp.ClientError, OSError) as error:
-        raise connection_error(address.origin(), error) from error
+        raise connection_error(node, error) from error
     except ValidationError as error:
         raise VerificationError(unexpected) from error
     if not health.node:  # many other services respond with {"status": "ok"}

@@ -11,6 +11,7 @@ from ipaddress import IPv6Address, ip_address
 from yarl import URL
 
 from unibus.errors import InvalidInputError
+from unibus.model.addresses import BASE_PATH
 
 MAX_NODES = 16
 _NUMBER = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]*")
@@ -23,10 +24,15 @@ def parse_url(text: str) -> URL:
         url = URL(text)
     except ValueError as error:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470") from error
-    extra_parts = url.user or url.password or url.path not in {"", "/"} or url.query_string or url.fragment
+    extra_parts = url.user or url.password or not BASE_PATH.fullmatch(url.raw_path) or url.query_string or url.fragment
     if url.scheme not in {"http", "https"} or not _HOST.fullmatch(url.raw_host or "") or extra_parts:
         raise InvalidInputError(f"invalid node URL {text!r}: expected the form http://host:8470")
-    return url.with_path("/")
+    return url.with_path(url.raw_path.rstrip("/") + "/")
+
+
+def endpoint_url(node: URL, path: URL) -> URL:
+    """Return the URL of an absolute API path, with its query, below a node's base URL."""
+    return node.join(URL(f".{path}", encoded=True))
 
 
 def parse_urls(text: str) -> tuple[URL, ...]:
@@ -62,6 +68,14 @@ def merge_nodes(configured: Sequence[URL], advertised: Iterable[object]) -> tupl
         ):
             nodes[url] = None
     return tuple(nodes)
+
+
+def shareable_nodes(configured: Sequence[URL], public_url: str | None) -> Sequence[URL]:
+    """Return the URLs for an invite: the node's public URL if the configured ones work only on this machine."""
+    if public_url is None or not all(map(is_local, configured)):
+        return configured
+    public = parse_url(public_url)
+    return [public] if public.scheme in {"https", configured[0].scheme} else configured
 
 
 def is_local(url: URL) -> bool:

@@ -10,6 +10,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
+from functools import lru_cache
 from io import BytesIO
 from typing import NamedTuple
 
@@ -17,6 +18,8 @@ import aiohttp
 from yarl import URL
 
 from unibus.client._backoff import TRANSIENT_STATUSES
+from unibus.client._http.nodes import MAX_NODES, endpoint_url
+from unibus.client._http.proxy import proxy_for
 from unibus.client._http.server_nonces import ServerNonceCache
 from unibus.client._http.tls import certificate_error
 from unibus.crypto.encoding import b64u
@@ -49,6 +52,14 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
         if isinstance(verify_error, ssl.SSLCertVerificationError):
             return certificate_error(str(url).rstrip("/"), verify_error)
     cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
+    if isinstance(
+        error, aiohttp.ClientProxyConnectionError | aiohttp.ClientHttpProxyError | aiohttp.ClientConnectorDNSError
+    ) and (proxy := proxy_for(url)):
+        detail = describe_errno(error.os_error) if isinstance(error, OSError) else f"HTTP {error.status}"
+        return UnreachableError(
+            f"cannot reach {str(url).rstrip('/')} through the proxy {proxy.origin()}: {detail}; "
+            f"check {url.scheme.upper()}_PROXY and NO_PROXY"
+        )
     certificate_required = isinstance(cause, ssl.SSLError) and "CERTIFICATE_REQUIRED" in str(cause)
     disconnected = isinstance(cause, aiohttp.ServerDisconnectedError | ConnectionResetError) or (
         isinstance(cause, OSError) and cause.errno == errno.ECONNRESET  # aiohttp's ClientOSError
@@ -77,10 +88,12 @@ def connection_error(url: URL, error: aiohttp.ClientError | OSError) -> Unreacha
     return UnreachableError(f"cannot reach {str(url).rstrip('/')}: {reason}; {hint}")
 
 
-def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout) -> aiohttp.ClientSession:
-    """Create an HTTP session for untrusted nodes. Without `tls`, the system's CAs are trusted."""
+def new_session(tls: ssl.SSLContext | None, timeout: aiohttp.ClientTimeout, node: URL) -> aiohttp.ClientSession:
+    """Create an HTTP session for an untrusted node and its peers. Without `tls`, the system's CAs are trusted."""
+    proxy = proxy_for(node)
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(ssl=tls or True),
+        # Some forward proxies close after each cleartext response without saying so.
+        connector=aiohttp.TCPConnector(ssl=tls or True, force_close=proxy is not None and node.scheme == "http"),
         timeout=timeout,
         headers={"Accept-Encoding": "identity"},  # prevents decompression bombs
         auto_decompress=False,
@@ -106,11 +119,12 @@ class SignedSession:
         self._timeout = timeout
         self._tls = tls
         self._session: aiohttp.ClientSession | None = None
+        self._proxy_for = lru_cache(MAX_NODES)(proxy_for)
         self._nonces = ServerNonceCache(time.monotonic)
 
-    async def open(self) -> None:
-        """Open the session."""
-        self._session = new_session(self._tls, aiohttp.ClientTimeout(total=self._timeout))
+    async def open(self, node: URL) -> None:
+        """Open the session for `node` and its peers."""
+        self._session = new_session(self._tls, aiohttp.ClientTimeout(total=self._timeout), node)
 
     async def close(self) -> None:
         """Close the session. Idempotent."""
@@ -156,7 +170,7 @@ class SignedSession:
             UnreachableError: The connection failed, possibly while the body was being read.
             UnibusError: The node rejected the request.
         """
-        url = node.join(path)
+        url = endpoint_url(node, path)
 
         async def send(server_nonce: str | None) -> aiohttp.ClientResponse:
             session, request_headers = self.require_open(), dict(headers or {})
@@ -176,7 +190,13 @@ class SignedSession:
                 data, request_headers["Content-Length"] = _slices(prehashed), str(len(prehashed.data))
             request_timeout = session.timeout if timeout is None else timeout
             result = await session.request(
-                method, url, data=data, headers=request_headers, allow_redirects=False, timeout=request_timeout
+                method,
+                url,
+                data=data,
+                headers=request_headers,
+                allow_redirects=False,
+                timeout=request_timeout,
+                proxy=self._proxy_for(node),
             )
             self._nonces.update(node, result.headers.getall(NONCE_HEADER, ()))
             if 200 <= result.status < 300:

@@ -10,11 +10,12 @@ from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
-from nats.errors import ConnectionClosedError
+from nats.errors import ConnectionClosedError, NoServersError
+from yarl import URL
 
 from unibus import nats_compat
 from unibus.client._http.tls import certificate_error
@@ -24,6 +25,9 @@ from unibus.crypto.nkeys import SigningKey
 from unibus.errors import InvalidInputError, VerificationError
 from unibus.model.subjects import events, inbox_prefix
 from unibus.tasks import cancel_tasks
+
+if TYPE_CHECKING:
+    from unibus.client._nats.websocket import WebSocketTransport
 
 CONNECT_TIMEOUT = 5
 PING_INTERVAL = 3  # a dead peer is detected after three intervals
@@ -67,6 +71,14 @@ class NatsClient(nats_compat.HardenedClient):
         # Signals of one session arrive on two subscriptions, and look like replays if they are reordered too far.
         super().__init__(nkey=key.public, ordered=True)
         self._key = key
+        self._websocket: WebSocketTransport | None = None
+
+    async def use_websocket(self, address: str, tls: ssl.SSLContext | None, proxy: URL | None) -> None:
+        """Open the WebSocket that `connect` will use."""
+        from unibus.client._nats.websocket import open_websocket  # most commands never need this import
+
+        self._websocket = await open_websocket(address, tls, proxy)
+        self.use_transport(self._websocket)
 
     def sign_nonce(self, nonce: str) -> bytes:
         """Return the base64 signature of the server's nonce.
@@ -93,6 +105,8 @@ class NatsClient(nats_compat.HardenedClient):
             await nats_compat.close(self)
         finally:
             self.abort()
+            if self._websocket is not None:
+                self._websocket.abort()
 
 
 class BrokerConnection:
@@ -108,6 +122,7 @@ class BrokerConnection:
         replacement_needed: Set when a task is waiting for a room that this connection does not cover.
         used_rooms: Rooms that have used this connection.
         closed_locally: Whether the client closed it on purpose.
+        socket_error: The last network error.
     """
 
     def __init__(self, login: NatsLogin, rooms: frozenset[str], writable_rooms: frozenset[str]) -> None:
@@ -120,6 +135,7 @@ class BrokerConnection:
         self.replacement_needed = asyncio.Event()
         self.used_rooms: set[str] = set()
         self.closed_locally = False
+        self.socket_error: OSError | None = None
         self._first_timeout_at: float | None = None
         self._denied: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
 
@@ -134,6 +150,8 @@ class BrokerConnection:
     async def on_error(self, error: Exception) -> None:
         """Handle an asynchronous broker error. The request that caused it simply times out."""
         log.debug("NATS error: %s", error)
+        if isinstance(error, OSError):
+            self.socket_error = error
         violation = _PERMISSION_VIOLATION.search(str(error))
         if violation is not None:
             self.mark_denied(violation[1])
@@ -208,8 +226,12 @@ async def open_connection(
     rooms: frozenset[str],
     writable_rooms: frozenset[str],
     on_event: Callable[[Msg], None],
+    proxy: URL | None = None,
+    on_challenge: Callable[[], None] = lambda: None,
 ) -> BrokerConnection:
     """Connect with permissions for `rooms`, and subscribe `on_event` to announcements.
+
+    `proxy` applies to a WebSocket address. `on_challenge` is called when the server asks for the login.
 
     Raises:
         nats.errors.Error: The broker rejected the connection.
@@ -225,10 +247,16 @@ async def open_connection(
     async def on_lame_duck() -> None:
         connection.lame_duck.set()
 
+    def sign_nonce(nonce: str) -> bytes:
+        on_challenge()
+        return nats.sign_nonce(nonce)
+
     try:
+        if address.startswith("ws"):
+            await nats.use_websocket(address, tls, proxy)
         await nats.connect(
             address,
-            signature_cb=nats.sign_nonce,
+            signature_cb=sign_nonce,
             token=login.token(rooms),
             inbox_prefix=inbox_prefix(login.user).encode(),
             allow_reconnect=False,
@@ -251,5 +279,7 @@ async def open_connection(
         await nats.shutdown()
         if isinstance(error, ssl.SSLCertVerificationError):
             raise certificate_error(address, error) from error
+        if isinstance(error, NoServersError) and connection.socket_error is not None:
+            raise connection.socket_error from None
         raise
     return connection

@@ -10,9 +10,8 @@ import asyncio
 import contextlib
 import logging
 import random
-import ssl
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from itertools import chain, islice
 
@@ -28,6 +27,7 @@ from unibus.client._nats.connection import (
     open_connection,
     parse_reply,
 )
+from unibus.client._nats.dialer import Dialer, NatsAddress, is_overload_error
 from unibus.crypto.nats_login import NatsLogin
 from unibus.errors import (
     BrokerUnavailableError,
@@ -51,8 +51,6 @@ FAILOVER_TIMEOUT = 6.0  # seconds without any reply before trying another node
 OFFLINE_WARNING_DELAY = 15.0  # seconds; longer than a node restart
 LAME_DUCK_JITTER = 1.0  # seconds over which clients spread their move away from a stopping server
 
-_AUTH_TIMEOUT_MESSAGE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
-
 log = logging.getLogger("unibus.client")
 
 
@@ -61,27 +59,32 @@ class ConnectionManager:
 
     Args:
         login: The NATS credentials.
-        locate: Returns the current NATS URL and its TLS context, if any.
+        locate: Returns the current node's NATS addresses, the preferred one first.
         check_access: Raises if this identity is no longer a user, which stops reconnection.
         may_subscribe: Returns whether the local logs allow subscribing to a room.
         may_write: Returns whether the local logs allow publishing to a room.
         on_event: Called with each announcement.
         on_connect: Called after connecting if announcements may have been missed.
         fail_over: Makes `locate` prefer another node, and returns the number of nodes.
+        on_fallback: Called with the address that worked, if it was not the preferred one.
         warn_after: Seconds without a connection before a warning is logged.
+
+    Attributes:
+        last_error: The addresses and causes of the last failed attempt to connect; None after a successful one.
     """
 
     def __init__(
         self,
         login: NatsLogin,
         *,
-        locate: Callable[[], Awaitable[tuple[str, ssl.SSLContext | None]]],
+        locate: Callable[[], Awaitable[Sequence[NatsAddress]]],
         check_access: Callable[[], Awaitable[object]],
         may_subscribe: Callable[[str], bool],
         may_write: Callable[[str], bool],
         on_event: Callable[[object], None],
         on_connect: Callable[[], None],
         fail_over: Callable[[], int] = lambda: 1,
+        on_fallback: Callable[[NatsAddress], None] = lambda _: None,
         warn_after: float = OFFLINE_WARNING_DELAY,
     ) -> None:
         self._login = login
@@ -92,6 +95,8 @@ class ConnectionManager:
         self._on_event = on_event
         self._on_connect = on_connect
         self._fail_over = fail_over
+        self._on_fallback = on_fallback
+        self.last_error: str | None = None
         self._warn_after = warn_after
         self._warning_timer: asyncio.TimerHandle | None = None
         self._probe_task: asyncio.Task[None] | None = None
@@ -237,8 +242,7 @@ class ConnectionManager:
         while True:
             if self._warning_timer is None:
                 # Readers wait indefinitely, so tell the user why nothing arrives.
-                text = "no connection to the bus for %g s, still trying; run `unibus health` to check the node"
-                self._warning_timer = loop.call_later(self._warn_after, log.warning, text, self._warn_after)
+                self._warning_timer = loop.call_later(self._warn_after, self._warn_offline)
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT):
                     connection = await self._connect()
@@ -267,6 +271,16 @@ class ConnectionManager:
             if closed and not connection.closed_locally:
                 # Avoid a reconnect storm, and a busy loop if the server accepts and then drops connections.
                 await asyncio.sleep(next(backoff))
+
+    @property
+    def diagnosis(self) -> str:
+        """The end of a timeout's message: what is known about the cause, and what to do."""
+        return (
+            f"{self.last_error} (run `unibus doctor`)" if self.last_error else "run `unibus health` to check the node"
+        )
+
+    def _warn_offline(self) -> None:
+        log.warning("no connection to the bus for %g s, still trying; %s", self._warn_after, self.diagnosis)
 
     def _cancel_warning(self) -> None:
         if self._warning_timer is not None:
@@ -320,12 +334,31 @@ class ConnectionManager:
         return None
 
     async def _connect(self) -> BrokerConnection:
-        address, tls = await self._locate()
+        dialer = Dialer(self._open)
+        try:
+            addresses = await self._locate()
+            address, connection = await dialer.dial(addresses)
+        except BaseException as error:  # a timeout arrives as a cancellation
+            self.last_error = dialer.failure or str(error) or "the node's HTTP port is not responding"
+            raise
+        self.last_error = None
+        if address != addresses[0]:
+            self._on_fallback(address)
+        return connection
+
+    async def _open(self, address: NatsAddress, on_challenge: Callable[[], None]) -> BrokerConnection:
         # Permissions that are granted later require a new connection.
         rooms = frozenset(self.rooms)
         writable_rooms = frozenset(room for room in rooms if self._may_write(room))
         return await open_connection(
-            self._login, address, tls, rooms=rooms, writable_rooms=writable_rooms, on_event=self._handle_announcement
+            self._login,
+            address.url,
+            address.tls,
+            proxy=address.proxy,
+            on_challenge=on_challenge,
+            rooms=rooms,
+            writable_rooms=writable_rooms,
+            on_event=self._handle_announcement,
         )
 
     def _handle_announcement(self, msg: Msg) -> None:
@@ -358,11 +391,3 @@ class ConnectionManager:
         async with self._changed:
             self._failure = self._failure or reason
             self._changed.notify_all()
-
-
-def is_overload_error(error: Exception) -> bool:
-    """Return whether a connection attempt timed out before it was authenticated.
-
-    That says nothing about this identity's access, and checking it over HTTP would add load during a reconnect storm.
-    """
-    return isinstance(error, TimeoutError) or _AUTH_TIMEOUT_MESSAGE in str(error).lower()

@@ -212,7 +212,7 @@ class Outbox:
 
     def _timeout_error(self) -> BrokerUnavailableError:
         return BrokerUnavailableError(
-            f"the message could not be sent within {self._timeout:g} s; run `unibus health` to check the node"
+            f"the message could not be sent within {self._timeout:g} s; {self._connections.diagnosis}"
         )
 
     @staticmethod

@@ -114,7 +114,9 @@ class RoomSignals:
                     await self._send(target, DirectSignal(REQUEST, pending.id, data), reply)
                     return await pending.reply
         except TimeoutError as error:
-            raise ReplyTimeoutError(f"{handle} did not reply within {timeout:g} s") from error
+            connections = self._context.connections
+            cause = f"; {connections.diagnosis}" if connections.last_error else ""
+            raise ReplyTimeoutError(f"{handle} did not reply within {timeout:g} s{cause}") from error
 
     async def listen(self, *, write: bool) -> None:
         """Wait until the subscriptions are active. With `write`, require a connection that may also publish."""
@@ -185,7 +187,9 @@ class RoomSignals:
                 )
                 await connection.wait_writable(SEND_TIMEOUT)
         except (NatsError, OSError, TimeoutError) as error:
-            raise BrokerUnavailableError(f"the signal could not be sent within {SEND_TIMEOUT:g} s") from error
+            raise BrokerUnavailableError(
+                f"the signal could not be sent within {SEND_TIMEOUT:g} s; {self._context.connections.diagnosis}"
+            ) from error
 
     async def _prepare(self) -> tuple[BrokerConnection, SealFunction]:
         connection = self._context.connections.acquire_nowait(self._room.id)

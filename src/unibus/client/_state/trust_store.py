@@ -22,6 +22,8 @@ from unibus.model.names import check_room_id
 LOCK_TIMEOUT = 5.0
 REVOCATION_GRACE_PERIOD = 10.0
 """Seconds until a revocation is settled. Until then, the user's last messages may still arrive."""
+FALLBACK_TTL = 3600
+"""Seconds for which the WebSocket is preferred after the NATS port failed. A laptop may change networks."""
 
 
 class KnownRevocation(NamedTuple):
@@ -49,6 +51,7 @@ class _State:
     settled_revocations: dict[str, int] = field(default_factory=dict)
     rooms: dict[str, tuple[int, str | None]] = field(default_factory=dict)
     fork_evidence: ForkEvidence = field(default_factory=ForkEvidence)
+    fallback: tuple[int, bool] = (0, False)
 
 
 class TrustStore:
@@ -74,6 +77,7 @@ class TrustStore:
         self._settled_revocations = state.settled_revocations
         self._rooms = state.rooms
         self.fork_evidence = state.fork_evidence
+        self._fallback = state.fallback
 
     @property
     def path(self) -> Path | None:
@@ -138,6 +142,16 @@ class TrustStore:
         """Return the replay state that all readers of `room` share. Call `mark_dirty` after changing it."""
         return self._replay_states.setdefault(room, ReplayState())
 
+    def record_fallback(self, now: float, *, websocket: bool) -> None:
+        """Record which NATS transport worked when the other one did not, at `now` (Unix seconds)."""
+        self._fallback = (int(now), websocket)
+        self._dirty = True
+
+    def prefers_websocket(self, now: float) -> bool:
+        """Return whether the WebSocket should be tried before the NATS port."""
+        recorded_at, websocket = self._fallback
+        return websocket and recorded_at <= now < recorded_at + FALLBACK_TTL
+
     def mark_dirty(self) -> None:
         """Make the next `save` write the file."""
         self._dirty = True
@@ -173,6 +187,7 @@ class TrustStore:
                 self._settled_revocations,
                 self._rooms,
                 self.fork_evidence,
+                fallback=self._fallback,
             )
             self._content = _write(self._path, state)
             self._unsaved_names.clear()
@@ -201,6 +216,7 @@ class TrustStore:
             self.record_settled_revocation(log, revocation)
         for room, entry in other.rooms.items():
             self.record_room(room, *entry)
+        self._fallback = max(self._fallback, other.fallback)
         self.fork_evidence.merge(other.fork_evidence)
 
 
@@ -257,6 +273,7 @@ def _parse(path: Path, content: bytes | None) -> _State:
                         for room, data in _parse_object(more.get("rooms", {})).items()
                     },
                     load_fork_evidence(more.get("contradictions", [])),
+                    fallback=_parse_fallback(more.get("fallback", (0, False))),
                 )
             except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
                 raise KeyStoreError(f"{path} is damaged; move it away to reset the client state") from error
@@ -278,6 +295,14 @@ def _parse_revocation(data: object) -> KnownRevocation:
             raise InvalidInputError("malformed revocation entry")
 
 
+def _parse_fallback(data: object) -> tuple[int, bool]:
+    match data:
+        case [int(recorded_at), bool(websocket)]:
+            return recorded_at, websocket
+        case _:
+            raise InvalidInputError("malformed fallback entry")
+
+
 def _parse_room(data: object) -> tuple[int, str | None]:
     match data:
         case [int(sequence), str() | None as name]:
@@ -296,6 +321,7 @@ def _write(path: Path, state: _State) -> bytes:
         "revocation": state.revocation,
         "settled": state.settled_revocations,
         "rooms": state.rooms,
+        "fallback": state.fallback,
         "contradictions": state.fork_evidence.dump(),
     }
     content = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()

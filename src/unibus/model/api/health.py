@@ -135,10 +135,15 @@ class Health(_HealthModel):
     node: str = ""
     version: str = "unknown"
     uptime_seconds: float = 0.0
+    time: float | None = Field(default=None, description="The node's clock, in Unix seconds.")
     initialized: bool = Field(default=False, description="The bus has its first admin.")
     bus_auth: AuthMode = Field(default="unknown", description="`unknown` if nats-server runs another configuration.")
     acl: bool = False
     tls: bool = False
+    tls_proxy: bool = Field(
+        default=False, description="This request's TLS ended at a trusted proxy. `tls` describes the node itself."
+    )
+    loopback_only: bool = Field(default=False, description="The node accepts clients only from its own host.")
     tls_expires: str | None = None
     route_tls: bool | None = None
     route_tls_expires: str | None = None

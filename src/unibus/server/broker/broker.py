@@ -17,6 +17,7 @@ from unibus.server.broker.admin import ClusterAdmin, StreamAdmin
 from unibus.server.broker.cluster.peers import PeerConfirmations
 from unibus.server.broker.connections.announcements import build_announcements
 from unibus.server.broker.connections.quota import QUOTA_EXCEEDED
+from unibus.server.broker.connections.relay import open_relay
 from unibus.server.broker.process.embedded import EmbeddedServer
 from unibus.server.broker.process.interface import ServerBackend
 from unibus.server.broker.session.context import SessionContext
@@ -26,7 +27,14 @@ from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream.loss import LossDetector
 from unibus.server.broker.stream.reserve import STORAGE_FULL
 from unibus.server.broker.system_connections import connect_core
-from unibus.server.services.interfaces import AccessPolicy, DeliveryRejectedHook, LoginHook, RevokedAccess, ScaleHook
+from unibus.server.services.interfaces import (
+    AccessPolicy,
+    DeliveryRejectedHook,
+    LoginHook,
+    RelayedConnection,
+    RevokedAccess,
+    ScaleHook,
+)
 
 CONFIG_MISMATCH = "nats-server is not using the configuration that the daemon generated: restart the daemon"
 
@@ -218,6 +226,15 @@ class Broker:
         """
         session = self.supervisor.running()
         return await connect_core(session.endpoint.address, session.context.keys, self._log, session.endpoint.tls)
+
+    def open_relay(self, client_address: str) -> contextlib.AbstractAsyncContextManager[RelayedConnection]:
+        """Connect to nats-server for a WebSocket client of the HTTP port.
+
+        Raises:
+            BrokerUnavailableError: The server is down.
+        """
+        session = self.supervisor.running()
+        return open_relay(session.endpoint, session.members.registry, client_address)
 
     async def announce(self, users: Set[str], record: Record, sealed: Mapping[str, bytes]) -> None:
         """Notify `users` of a new record, each with their own sealed key."""

@@ -63,8 +63,10 @@ def nats_endpoint(options: Options, broker: Broker) -> NatsEndpoint:
     """Return the NATS endpoint to advertise to clients."""
     if (url := options.nats_url) is not None:
         # A loopback server is on this node's host, so clients use the host name of their HTTP request.
-        return NatsEndpoint(None if url.is_local else url.host, url.port, url.secure)
-    return NatsEndpoint(None, broker.client_port, options.tls is not None, broker.websocket_port, broker.private)
+        host, port = options.nats_advertise or (None if url.is_local else url.host, url.port)
+        return NatsEndpoint(host, port, url.secure, relay=options.nats_relay)
+    host, port = options.nats_advertise or (None, broker.client_port)
+    return NatsEndpoint(host, port, options.tls is not None, broker.websocket_port, broker.private, options.nats_relay)
 
 
 class BrokerAuditor:

@@ -7,17 +7,20 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
+from aiohttp import web
 from structlog.stdlib import BoundLogger
 
 from unibus import __version__
 from unibus.errors import InviteUnknownError, StartupError, UnibusError, UnknownUserError, describe_errno
 from unibus.model.api.health import Health
+from unibus.model.rate_limit import address_key
 from unibus.server.backup.export import BackupService
 from unibus.server.backup.migration_target import MigrationService
 from unibus.server.daemon.config.options import Options
 from unibus.server.daemon.tls.listeners import ListenerCertificates
 from unibus.server.http.app import create_app, create_route
 from unibus.server.http.auth import Authenticator
+from unibus.server.http.forwarding import base_path, forwarding_middleware
 from unibus.server.http.listener import Listener, ListenerOptions
 from unibus.server.http.metrics import Metrics
 from unibus.server.http.nonces import ServerNonces
@@ -33,6 +36,7 @@ from unibus.server.http.routes.health import health_operations
 from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
 from unibus.server.http.routes.records import NatsEndpoint, RecordsApi
+from unibus.server.http.routes.relay import RelayApi
 from unibus.server.http.routes.status import status_operation
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.audit import AuditLog
@@ -40,6 +44,7 @@ from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.blobs import BlobService
 from unibus.server.services.claims import ClaimService
 from unibus.server.services.cluster_admin import ClusterAdminService
+from unibus.server.services.interfaces import OpenRelay
 from unibus.server.services.membership import MembershipService
 from unibus.server.services.queries import QueryService
 from unibus.server.services.state_cache import StateCache
@@ -68,6 +73,7 @@ class HttpDependencies:
     health_report: Callable[[], Awaitable[Health]]
     readiness_errors: Callable[[], list[str]]
     nats_endpoint: Callable[[], NatsEndpoint]
+    open_relay: OpenRelay
     node_urls: Callable[[], list[str]]
     draining: Callable[[], bool]
     certificates: ListenerCertificates | None
@@ -85,10 +91,22 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     operations = with_docs(_operations(deps, limiter, nonces), __version__)
     routes = [create_route(operation, limits.request_seconds) for operation in operations] + asset_routes()
+    if prefix := base_path(deps.options.public_url):  # for proxies that do not strip it
+        routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
     errors = error_middleware(deps.log, lambda: secrets.token_hex(8), deps.metrics, RequestAuditor(deps.audit), limiter)
     tls = deps.certificates.http if deps.certificates else None
-    options = ListenerOptions(limits, limiter.charge_address, tls=tls, draining=deps.draining)
-    listener = Listener(create_app(routes, errors, nonces), options, deps.log)
+    proxies = deps.options.trusted_proxies
+    # A proxy's connections carry many clients, who are limited per request instead.
+    options = ListenerOptions(
+        limits,
+        charge=lambda peer: None if peer in proxies else limiter.charge_address(peer),
+        key=lambda peer: None if peer in proxies else address_key(peer),
+        tls=tls,
+        draining=deps.draining,
+    )
+    app = create_app(routes, errors, nonces)
+    app.middlewares.insert(0, forwarding_middleware(proxies, deps.options.public_url, deps.log))
+    listener = Listener(app, options, deps.log)
     deps.metrics.http_connections.set_function(lambda: len(listener.connections))
     host, port = deps.options.http_host, deps.options.http_port
     try:
@@ -139,6 +157,7 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
         *health_operations(deps.health_report, deps.readiness_errors),
         deps.metrics.operation(),
         *api.operations(),
+        *(RelayApi(deps.open_relay).operations() if deps.options.nats_relay else []),
         *AuditApi(user_auth, deps.authorizer, deps.audit, deps.options.node_name).operations(),
         *BlobApi(user_auth, deps.blobs, limiter.charge_appends).operations(),
         *BackupApi(user_auth, deps.backups).operations(),

@@ -186,6 +186,7 @@ def _create_services(
         health_report=health.report,
         readiness_errors=health.readiness_errors,
         nats_endpoint=lambda: nats_endpoint(options, broker),
+        open_relay=broker.open_relay,
         node_urls=state.peers.urls,
         draining=lambda: state.peers.draining,
         certificates=certificates.listeners,

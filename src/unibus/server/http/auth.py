@@ -12,6 +12,7 @@ The checks are ordered to cost and reveal as little as possible to unknown clien
 `nonces`), others in the shared store. Unsigned parts of a request are only ever used to reject it.
 """
 
+import contextlib
 import math
 import re
 from collections import Counter
@@ -38,6 +39,7 @@ from unibus.errors import (
     WrongBusError,
 )
 from unibus.server.http.body import read_body, stream_body
+from unibus.server.http.forwarding import FORWARDED_HOST, FORWARDED_SCHEME, PUBLIC_URL, base_path
 from unibus.server.http.limits import BODY_TIMEOUT, MAX_IN_FLIGHT_BYTES
 from unibus.server.http.nonces import ServerNonces
 from unibus.server.services.audit import ACTOR
@@ -247,7 +249,12 @@ class Authenticator:
             )
         if signed.server_nonce is not None:
             self._nonces.check(signed.server_nonce)
-        httpsig.verify(signed, request.method, _target_uri(request))
+        *others, last = _target_uris(request)
+        for target in others:
+            with contextlib.suppress(SignatureInvalidError):
+                httpsig.verify(signed, request.method, target)
+                return signed
+        httpsig.verify(signed, request.method, last)
         return signed
 
 
@@ -282,14 +289,20 @@ def _single_header(headers: MultiMapping[str], name: istr) -> str | None:
     return values[0]
 
 
-def _target_uri(request: web.BaseRequest) -> str:
-    """Return the URL exactly as the client signed it, without normalization (RFC 9421 section 2.2.2)."""
-    host, path = _single_header(request.headers, hdrs.HOST), request.raw_path
+def _target_uris(request: web.BaseRequest) -> list[str]:
+    """Return the URLs that the client may have signed, without normalization (RFC 9421 section 2.2.2)."""
+    host, path = request.get(FORWARDED_HOST) or _single_header(request.headers, hdrs.HOST), request.raw_path
     if host is None or not _HOST.fullmatch(host) or not path.startswith("/"):
         raise InvalidInputError(
             "a signed request needs one Host header with a plain name, and a target that starts with /"
         )
-    return f"{request.scheme}://{host}{path}"
+    received = f"{request.get(FORWARDED_SCHEME, request.scheme)}://{host}{path}"
+    public_url = request.get(PUBLIC_URL)
+    if public_url is None:
+        return [received]
+    prefix = base_path(public_url)  # a proxy may or may not have stripped it
+    public = public_url + (path.removeprefix(prefix) if path.startswith(f"{prefix}/") else path)
+    return list(dict.fromkeys([public, received]))
 
 
 def bootstrap_token(request: web.Request) -> str:

@@ -96,7 +96,13 @@ class Listener:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(runner.cleanup)
             stack.push_async_callback(lambda: cancel_tasks(*handshakes))
-            acceptor = await asyncio.get_running_loop().create_server(create_protocol, host, port)
+            loop = asyncio.get_running_loop()
+            # Like nats-server, accept IPv4 on an IPv6 socket, which asyncio disables.
+            if host.startswith("::") and socket.has_dualstack_ipv6():
+                sock = socket.create_server((host, port), family=socket.AF_INET6, dualstack_ipv6=True)
+                acceptor = await loop.create_server(create_protocol, sock=sock)
+            else:
+                acceptor = await loop.create_server(create_protocol, host, port)
             stack.callback(acceptor.close)
             yield acceptor.sockets[0].getsockname()[1]
 
@@ -136,6 +142,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._options = listener.options
         self._registered = False
         self._stopping = False
+        self._detached = False
         self._discard_input = False
         self._handshake: asyncio.Task[None] | None = None
         self._over_limit_timer: asyncio.TimerHandle | None = None
@@ -170,6 +177,11 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         """See `PendingConnection.release`."""
         self._listener.connections.remove(self)
 
+    def detach(self) -> None:
+        """Exempt a logged-in WebSocket from the HTTP limits, because nats-server's limits now apply."""
+        self._detached = True
+        self.release()
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start serving, if the connection limit allows it."""
         self._handshake = None
@@ -193,6 +205,8 @@ class HttpConnection(web.RequestHandler, PendingConnection):
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
         """Close gracefully: a response in progress may still complete."""
+        if self._detached:
+            self.force_close()
         self._stopping = True
         await super().shutdown(timeout)
 
@@ -216,7 +230,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
 
         After a parse error aiohttp queues another error for every read, each with a copy of the data.
         """
-        if data and self._read_ahead > self._max_read_ahead:
+        if data and self._read_ahead > self._max_read_ahead and not self._detached:
             self._discard_input = True
         if self._discard_input:
             return

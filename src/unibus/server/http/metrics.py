@@ -203,7 +203,8 @@ class Metrics:
         resource = request.match_info.route.resource
         route = resource.canonical if resource is not None else "none"
         self._requests.labels(route, status).inc()
-        self._duration.labels(route).observe(seconds)
+        if status != 101:  # a WebSocket's lifetime is not a latency
+            self._duration.labels(route).observe(seconds)
         if "Signature" in request.headers or status == 401:
             authenticated = ACTOR.get() != ANONYMOUS
             if error is not None and (status in AUTH_STATUSES or not authenticated):

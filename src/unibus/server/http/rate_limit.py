@@ -1,7 +1,6 @@
 """Rate limits per user and per IP address.
 
-X-Forwarded-For is ignored because it can be forged. Loopback connections, which come from proxies and local tools, are
-limited only per user.
+Behind a trusted proxy the address is the client's (see `forwarding`). Loopback clients are limited only per user.
 """
 
 import math
@@ -22,6 +21,7 @@ from unibus.errors import (
     UnknownUserError,
     WrongBusError,
 )
+from unibus.model.addresses import RELAY_PATH
 from unibus.model.rate_limit import TokenBuckets, address_key
 from unibus.server.http.limits import BURST_SECONDS, HttpLimits
 from unibus.server.http.listener import HttpConnection
@@ -36,7 +36,7 @@ _AUTH_FAILURES = (
     SignatureStaleError,
     WrongBusError,
 )
-_EXPENSIVE_PATHS = frozenset({"/metrics", "/openapi.json", "/docs"})
+_EXPENSIVE_PATHS = ("/metrics", "/openapi.json", "/docs", RELAY_PATH)
 """Public paths that cost about ten times as much as other unauthenticated requests."""
 
 
@@ -84,7 +84,7 @@ class RequestRateLimiter:
             raise TooManyConnectionsError("the node has too many connections; retry shortly")
         address = self._key(request.remote)
         if address is not None:
-            cost = self._penalty_cost if request.path in _EXPENSIVE_PATHS or request.path.startswith("/docs/") else 1
+            cost = self._penalty_cost if request.path.endswith(_EXPENSIVE_PATHS) or "/docs/" in request.path else 1
             _raise_if_limited(
                 self._addresses.acquire_or_delay(address, self._clock(), cost), "requests from this address"
             )

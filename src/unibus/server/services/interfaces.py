@@ -1,10 +1,11 @@
 """The interfaces between the services and the broker. Neither side imports the other's implementation."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from unibus.errors import UnibusError
 from unibus.model.api.replicas import ReplicaStatus
@@ -237,3 +238,15 @@ class MessageImporter(Protocol):
             BrokerUnavailableError: nats-server does not respond.
             OSError: The file cannot be read.
         """
+
+
+class RelayedConnection(NamedTuple):
+    """A connection to nats-server for a WebSocket client. `greeting` is the INFO line, which was already read."""
+
+    greeting: bytes
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+
+OpenRelay = Callable[[str], AbstractAsyncContextManager[RelayedConnection]]
+"""Connects to nats-server for the client with the given IP address."""

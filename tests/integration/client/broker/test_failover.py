@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from unibus.client._nats.dialer import NatsAddress
 from unibus.client._nats.manager import MAX_ROOMS_PER_CONNECTION, ConnectionManager
 from unibus.crypto.identity import Identity
 from unibus.errors import CertificateRejectedError, TlsDowngradedError
@@ -70,11 +71,11 @@ class FailoverHarness:
             fail_over=self.fail_over,
         )
 
-    async def locate(self) -> tuple[str, None]:
+    async def locate(self) -> list[NatsAddress]:
         error = self.locate_error(self.index)
         if error is not None:
             raise error
-        return f"nats://127.0.0.1:{self.servers[self.index].port}", None
+        return [NatsAddress(f"nats://127.0.0.1:{self.servers[self.index].port}")]
 
     async def check_access(self) -> None:
         """Grant access."""

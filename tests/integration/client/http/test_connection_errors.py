@@ -35,9 +35,9 @@ async def test_timeout_is_reported() -> None:
             writer.close()
 
     session, timeout = SignedSession(identity("ada").signing, time.time, 5.0), aiohttp.ClientTimeout(total=0.1)
-    await session.open()
     async with await asyncio.start_server(never_respond, "127.0.0.1", 0) as listener:
         node = URL(f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}")
+        await session.open(node)
         with pytest.raises(UnreachableError, match=r":[0-9]+: timed out; is the daemon"):
             async with session.request(node, "GET", URL("/v1/bus"), bus=None, timeout=timeout):
                 pass

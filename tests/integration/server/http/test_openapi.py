@@ -6,6 +6,7 @@ import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 import aiohttp
 import pytest
@@ -58,7 +59,17 @@ async def test_document_is_valid_and_complete(daemon: Daemon) -> None:
         for path, methods in document["paths"].items()
         if not (methods.get("get") or next(iter(methods.values())))["security"]
     }
-    assert public_paths == {"/", "/healthz", "/livez", "/readyz", "/metrics", "/openapi.json", "/docs", "/v1/bus"}
+    assert public_paths == {
+        "/",
+        "/healthz",
+        "/livez",
+        "/readyz",
+        "/metrics",
+        "/openapi.json",
+        "/docs",
+        "/v1/bus",
+        "/v1/nats",
+    }
 
 
 async def test_minimum_blob_size(daemon: Daemon) -> None:
@@ -124,7 +135,7 @@ async def test_swagger_ui_is_served_locally(daemon: Daemon) -> None:
     assert {source for rule in policy.split(";") for source in rule.split()[1:]} == {"'none'", "'self'", "data:"}
     paths = re.findall(r'(?:src|href)="(?!data:)([^"]+)"', page.decode())
     for path, expected in zip(paths, (b".swagger-ui", b"SwaggerUIBundle", b"/openapi.json"), strict=True):
-        assert expected in (await fetch(daemon, path))[0]
+        assert expected in (await fetch(daemon, urljoin("/docs", path)))[0]
 
 
 async def test_status_page_is_served(daemon: Daemon) -> None:

@@ -1,6 +1,7 @@
 """Authenticates NATS logins and decides their permissions. A revocation during the decision always wins."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 from unibus.errors import LimitReachedError, RateLimitedError, UnibusError, UnknownUserError
 from unibus.model.rate_limit import TokenBuckets, address_key
@@ -94,7 +95,9 @@ class LoginAuthorizer:
         self._monotonic = monotonic
 
     def restore_login(self, attempt: LoginAttempt) -> LoginAttempt:
-        """Return the attempt with its original credentials and rooms, if its connection was admitted before."""
+        """Return the attempt with the client's real address, and its original login if it was admitted before."""
+        if (host := self._registry.relayed.get(attempt.cid)) is not None:
+            attempt = replace(attempt, host=host)
         connection = self._registry.get(attempt.cid)
         if connection is None or connection.rooms is None:
             return attempt

@@ -68,12 +68,21 @@ def validate_update(config: Mapping[str, object], data: bytes) -> dict[str, obje
 
 
 class OperatorProxy:
-    """Serves the operators connected to one server. `node` is its name in a cluster, otherwise None."""
+    """Serves the operators connected to one server.
+
+    `node` is its name in a cluster, otherwise None. `relayed` is `ConnectionRegistry.relayed`.
+    """
 
     def __init__(
-        self, conns: SystemConnections, node: str | None, on_scale: ScaleHook, log: FilteringBoundLogger
+        self,
+        conns: SystemConnections,
+        node: str | None,
+        relayed: Mapping[int, str],
+        on_scale: ScaleHook,
+        log: FilteringBoundLogger,
     ) -> None:
         self._conns = conns
+        self._relayed = relayed
         self._subject = operators_subject(node)
         self._on_scale = on_scale
         self._log = log
@@ -117,7 +126,7 @@ class OperatorProxy:
             audited_replicas = replicas
 
     async def _audit(self, message: Msg, stream: str, replicas: int) -> None:
-        operator, host = _requester(message)
+        operator, host = _requester(message, self._relayed)
         self._log.info("operator requested more replicas", stream=stream, replicas=replicas)
         try:
             await self._on_scale(operator, host, stream, replicas)
@@ -150,11 +159,11 @@ def _strip_defaults(value: object) -> object:
     return value or None
 
 
-def _requester(message: Msg) -> tuple[str, str]:
+def _requester(message: Msg, relayed: Mapping[int, str]) -> tuple[str, str]:
     """Return the operator and address from a header that nats-server overwrites, so clients cannot forge it."""
     match json.loads((message.headers or {}).get("Nats-Request-Info", "null")):
-        case {"user": str(user), "host": str(host)}:
-            return user, host
+        case {"user": str(user), "host": str(host), "id": int(cid)}:
+            return user, relayed.get(cid, host)
         case info:
             raise BrokerUnavailableError(f"nats-server did not identify the requester: {info}")
 

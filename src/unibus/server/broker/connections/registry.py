@@ -46,6 +46,8 @@ class ConnectionRegistry:
         self._connections: dict[int, RegisteredConnection] = {}
         self._pending: dict[int, RegisteredConnection] = {}
         self._counts: Counter[str] = Counter()
+        self.relayed: dict[int, str] = {}
+        """The client addresses of connections that come through the HTTP port."""
 
     def __len__(self) -> int:
         return sum(1 for connection in self._connections.values() if connection.is_open)

@@ -138,7 +138,7 @@ async def open_session(context: SessionContext, scope: SessionScope) -> ServerSe
     reserve = _start_reserve(context, scope, monitor)
     quota = _start_enforcement(context, scope, monitor, members)
     if options.operators:
-        await OperatorProxy(conns, options.cluster_node, context.on_scale, log).start()
+        await OperatorProxy(conns, options.cluster_node, members.registry.relayed, context.on_scale, log).start()
 
     connection = await ingest_connections.connect()
     ingest = IngestService(

@@ -92,27 +92,6 @@ def resolve_replicas(requested: int | None, *, store: str, clustered: bool) -> i
     return requested
 
 
-def parse_public_url(text: str | None, *, clustered: bool) -> str | None:
-    """Validate `--public-url` and strip trailing slashes.
-
-    Raises:
-        StartupError: The URL is invalid, or the node is not in a cluster.
-    """
-    if text is None:
-        return None
-    if not clustered:
-        raise StartupError("--public-url requires --cluster-name: a standalone node does not advertise its URL")
-    try:
-        url = urlsplit(text)
-        port = url.port
-    except ValueError:
-        raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}") from None
-    is_valid = url.scheme in {"http", "https"} and url.hostname and url.username is None and port != 0
-    if not is_valid or url.path.strip("/") or url.query or url.fragment:
-        raise StartupError(f"--public-url must be https://HOST:PORT, not {text!r}")
-    return text.rstrip("/")
-
-
 def is_strong_secret(secret: str) -> bool:
     """Return whether `secret` has 128 bits of entropy, assuming that its characters are random."""
     alphabets = (string.digits, "0123456789abcdef", "0123456789ABCDEF", string.ascii_lowercase + string.digits)

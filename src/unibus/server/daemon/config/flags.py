@@ -126,7 +126,7 @@ class EmbeddedNatsFlags(_Section):
     """The nats-server that the daemon runs. None of these can be combined with `--nats-url`."""
 
     nats_bind: Annotated[str, Flag("Listen address of the NATS data plane.", metavar="HOST:PORT")] = "0.0.0.0:4250"
-    nats_ws_bind: Annotated[str | None, Flag("Also serve NATS over WebSocket here.", metavar="HOST:PORT")] = None
+    nats_ws_bind: Annotated[str | None, Flag("Also open nats-server's WebSocket port.", metavar="HOST:PORT")] = None
     nats_server: Annotated[Path | None, Flag("Run this nats-server binary instead of the bundled one.", _PATH)] = None
     nats_max_store: Annotated[
         str | None, Flag("Storage limit for messages.", metavar="SIZE", show_default="leave 10% of the disk free")
@@ -174,13 +174,31 @@ class RouteFlags(_Section):
 
 
 class ClusterFlags(RouteFlags):
-    """Routes, replication and node discovery."""
+    """Routes and replication."""
 
     kv_replicas: Annotated[
         int | None,
         Flag("Initial replica count for records and messages.", click.INT, show_default="3 in a cluster, else 1"),
     ] = None
-    public_url: Annotated[str | None, Flag("This node's URL, advertised to clients.", metavar="URL")] = None
+
+
+class ProxyFlags(_Section):
+    """How clients reach the node through reverse proxies and forwarded ports."""
+
+    public_url: Annotated[str | None, Flag("The URL that clients use, with any path.", metavar="URL")] = None
+    trusted_proxy: Annotated[
+        tuple[str, ...], Flag("Accept X-Forwarded-* headers from this address or network. Repeatable.", metavar="CIDR")
+    ] = ()
+    nats_advertise: Annotated[
+        str | None, Flag("The NATS address that clients use, if the port is forwarded.", metavar="[HOST]:PORT")
+    ] = None
+    nats_relay: Annotated[
+        str,
+        Flag(
+            "Serve NATS over WebSocket on the HTTP port. auto: on, unless NATS is on loopback and admits anyone.",
+            click.Choice(["auto", "on", "off"]),
+        ),
+    ] = "auto"
 
 
 class LimitFlags(_Section):
@@ -195,8 +213,7 @@ class LimitFlags(_Section):
     rate_per_address: Annotated[
         int,
         Flag(
-            "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt. "
-            "0: no limit, for use behind a proxy on another host.",
+            "HTTP requests per second per IP address, with bursts of ten times that; loopback is exempt. 0: no limit.",
             _NON_NEGATIVE,
         ),
     ] = _LIMITS.rate_per_address
@@ -232,7 +249,7 @@ class LimitFlags(_Section):
     ] = _LIMITS.target
 
 
-class Flags(LimitFlags, ClusterFlags, ExternalNatsFlags, EmbeddedNatsFlags, NodeFlags):
+class Flags(LimitFlags, ClusterFlags, ProxyFlags, ExternalNatsFlags, EmbeddedNatsFlags, NodeFlags):
     """All flags, parsed but not yet checked against each other. Pydantic lists the last base's fields first."""
 
 

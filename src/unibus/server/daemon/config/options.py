@@ -7,14 +7,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from unibus.errors import InvalidInputError, StartupError
+from unibus.model.addresses import is_loopback
 from unibus.model.names import NODE
 from unibus.model.sizes import parse_size
 from unibus.server.broker.settings.options import SCRUB_INTERVAL
-from unibus.server.daemon.config import broker, cluster
+from unibus.server.daemon.config import broker, cluster, proxy
 from unibus.server.daemon.config.broker import NatsLimits, NatsUrl
 from unibus.server.daemon.config.cluster import ClusterOptions
 from unibus.server.daemon.config.flags import SECONDS_PER_DAY, Flags, LimitFlags
 from unibus.server.daemon.tls.files import TlsFiles
+from unibus.server.http.forwarding import TrustedProxies
 from unibus.server.http.limits import HttpLimits
 from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 from unibus.server.services.blob_quota import BlobLimits
@@ -42,9 +44,18 @@ class Options:
     replicas: int = 1
     cluster: ClusterOptions | None = None
     public_url: str | None = None
+    nats_advertise: tuple[str | None, int] | None = None
+    nats_relay: bool = True
+    trusted_proxies: TrustedProxies = field(default_factory=TrustedProxies)
     abandoned_seconds: float = GRACE_PERIOD
     scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
+
+    @property
+    def loopback_only(self) -> bool:
+        """Whether every listener for clients is known to be on loopback."""
+        hosts = [self.http_host, self.nats_host, *(self.ws_bind[:1] if self.ws_bind else ())]
+        return self.nats_url is None and all(map(is_loopback, hosts))
 
 
 def _parse_size_flag(text: str, flag: str) -> int:
@@ -113,7 +124,10 @@ def resolve(flags: Flags) -> Options:
         store=flags.store,
         replicas=cluster.resolve_replicas(flags.kv_replicas, store=flags.store, clustered=clustered),
         cluster=cluster_options,
-        public_url=cluster.parse_public_url(flags.public_url, clustered=clustered),
+        public_url=proxy.parse_public_url(flags.public_url),
+        nats_advertise=proxy.parse_advertised(flags.nats_advertise),
+        nats_relay=proxy.resolve_relay(flags.nats_relay, flags.bus_auth, nats_host),
+        trusted_proxies=proxy.parse_trusted_proxies(flags.trusted_proxy),
         abandoned_seconds=flags.abandoned_days * SECONDS_PER_DAY,
         scrub_interval=flags.scrub_interval,
         nats_operators=broker.parse_operators(flags.nats_operator),

@@ -19,15 +19,15 @@ _PAGE = b"""<!doctype html>
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>unibus HTTP API</title>
 <link rel="icon" href="data:,">
-<link rel="stylesheet" href="/docs/swagger-ui.css">
+<link rel="stylesheet" href="./docs/swagger-ui.css">
 <div id="api"></div>
-<script src="/docs/swagger-ui-bundle.js"></script>
-<script src="/docs/init.js"></script>
+<script src="./docs/swagger-ui-bundle.js"></script>
+<script src="./docs/init.js"></script>
 </html>
 """
 # "Try it out" is disabled because Swagger UI cannot sign requests, the validator because it is an external service.
 _INIT_SCRIPT = (
-    'SwaggerUIBundle({url: "/openapi.json", dom_id: "#api", supportedSubmitMethods: [], validatorUrl: null});'
+    'SwaggerUIBundle({url: "./openapi.json", dom_id: "#api", supportedSubmitMethods: [], validatorUrl: null});'
 )
 _CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "

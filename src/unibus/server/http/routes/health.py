@@ -12,6 +12,7 @@ from aiohttp import web
 
 from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
 from unibus.model.sizes import format_size
+from unibus.server.http.forwarding import FORWARDED_SCHEME
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 
 EXPIRY_WARNING_SECONDS = 7 * 86_400
@@ -62,6 +63,7 @@ def build_health(
     route_error: str = "",
     damage: str | None = None,
     closed: str | None = None,
+    loopback_only: bool = False,
     now: float = 0.0,
 ) -> Health:
     """Combine the components' statuses into the `/healthz` report.
@@ -105,6 +107,8 @@ def build_health(
         node=node,
         version=version,
         uptime_seconds=round(uptime, 1),
+        time=round(now, 1),
+        loopback_only=loopback_only,
         initialized=initialized,
         bus_auth=broker.auth,
         acl=broker.auth == "enforce",
@@ -121,9 +125,9 @@ def build_health(
 def health_operations(get_health: HealthReporter, get_readiness_errors: Callable[[], list[str]]) -> list[Operation]:
     """Return the health, readiness and liveness operations."""
 
-    async def healthz(_request: web.Request) -> web.Response:
+    async def healthz(request: web.Request) -> web.Response:
         """Get the node's health and its effective security posture."""
-        report = await get_health()
+        report = (await get_health()).model_copy(update={"tls_proxy": request.get(FORWARDED_SCHEME) == "https"})
         return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:

@@ -38,6 +38,7 @@ from unibus.model.api.schemas import (
 from unibus.model.names import check_room_id
 from unibus.server.http.auth import Authenticator, bootstrap_token
 from unibus.server.http.body import json_response, parse_model, read_body
+from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.limits import HttpLimits
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, page_size, query_int
@@ -85,6 +86,7 @@ class NatsEndpoint:
     tls: bool = False
     ws_port: int | None = None
     private: bool = False
+    relay: bool = False
 
 
 class RecordsApi:
@@ -220,7 +222,7 @@ class RecordsApi:
             ),
         ]
 
-    async def get_bus(self, _request: web.Request) -> web.Response:
+    async def get_bus(self, request: web.Request) -> web.Response:
         """Get the bus id and the NATS endpoint.
 
         Clients must compare the id with the one they expect before trusting anything else.
@@ -236,6 +238,8 @@ class RecordsApi:
                 nats_tls=nats_endpoint.tls,
                 nats_ws_port=nats_endpoint.ws_port,
                 nats_private=nats_endpoint.private,
+                nats_relay=nats_endpoint.relay,
+                public_url=request.get(PUBLIC_URL),
                 nodes=self._node_urls(),
             )
         )

@@ -1,0 +1,31 @@
+"""`unibus doctor`: find out why this machine cannot use a bus."""
+
+import click
+
+from unibus.cli.context import CliContext, pass_cli, run
+from unibus.cli.output import examples, print_line, sanitize, with_global_options
+
+
+@click.command("doctor", epilog=examples("unibus doctor", "unibus --url https://example.org/bus doctor"))
+@pass_cli
+@click.pass_context
+def command(context: click.Context, cli: CliContext) -> None:
+    """Diagnose the connection to a bus.
+
+    Checks DNS, TLS, HTTP, the clock, your identity and both NATS transports of each node, and says how to fix what
+    fails. Exits with status 1 if a node cannot be used. One working transport is enough.
+    """
+    from unibus.client._doctor import diagnose
+    from unibus.client._http.nodes import parse_urls
+
+    nodes, failed = parse_urls(cli.url), False
+    for node in nodes:
+        if len(nodes) > 1 and not cli.json:
+            print_line(str(node))
+        for name, status, detail in run(diagnose(node, cli.tls, cli.load_identity, cli.state_path)):
+            failed |= status == "fail"
+            cli.print_result(
+                {"url": str(node), "check": name, "status": status, "detail": detail},
+                f"{status:6}{name:11}{sanitize(with_global_options(detail))}",
+            )
+    context.exit(1 if failed else 0)

@@ -1,0 +1,181 @@
+"""Checks each step of connecting to a node, for `unibus doctor`. It changes nothing, locally or on the bus."""
+
+import asyncio
+import socket
+import ssl
+import time
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from nats.errors import Error as NatsError
+from yarl import URL
+
+from unibus.client._http.api import ControlApi
+from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.health import fetch_health
+from unibus.client._http.proxy import proxy_for
+from unibus.client._nats.connection import BrokerConnection, open_connection
+from unibus.client._nats.dialer import Dialer, NatsAddress, nats_addresses
+from unibus.client._state.trust_store import TrustStore
+from unibus.crypto.httpsig import MAX_CLOCK_SKEW
+from unibus.crypto.identity import Identity
+from unibus.crypto.nats_login import NatsLogin
+from unibus.errors import (
+    CertificateRejectedError,
+    TlsDowngradedError,
+    UnibusError,
+    UnknownUserError,
+    describe_os_error,
+)
+from unibus.model.addresses import is_loopback
+from unibus.model.api.health import Health
+from unibus.model.api.schemas import BusView
+
+CHECKS = ("dns", "tls", "http", "clock", "identity", "nats", "websocket")
+TIMEOUT = 5.0
+_TRANSPORT_FIXES = {
+    "nats": "open that port, or give the daemon its forwarded address with --nats-advertise",
+    "websocket": "a reverse proxy must pass on the Upgrade header, and a forward proxy must allow CONNECT",
+}
+
+
+class Check(NamedTuple):
+    """The outcome of one of `CHECKS`. After a warning or a failure, `detail` ends with the fix."""
+
+    name: str
+    status: Literal["ok", "warn", "fail", "skip"]
+    detail: str
+
+
+async def diagnose(
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path | None
+) -> list[Check]:
+    """Return the outcome of every check. Those that depend on a failed one are skipped."""
+    results = {check.name: check async for check in _run_checks(node, tls, load_identity, state)}
+    return [results.get(name, Check(name, "skip", "depends on a check that failed")) for name in CHECKS]
+
+
+async def _run_checks(
+    node: URL, tls: ssl.SSLContext | None, load_identity: Callable[[], Identity], state: Path | None
+) -> AsyncIterator[Check]:
+    yield (dns := await _check_dns(node))
+    if dns.status == "fail":
+        return
+    try:
+        health = await fetch_health(str(node), TIMEOUT, tls)
+    except UnibusError as error:
+        is_tls = isinstance(error, CertificateRejectedError) or isinstance(error.__cause__, ssl.SSLError)
+        yield Check("tls" if is_tls else "http", "fail", error.message)
+        return
+    yield _check_tls(node, health)
+    if health.status == "ok":
+        yield Check("http", "ok", f"{node} is the node {health.node}, version {health.version}")
+    else:
+        yield Check("http", "warn", f"{node} is degraded; run unibus health for the reasons")
+    yield (clock := check_clock(health.time, time.time()))
+    if clock.status == "fail":
+        return
+    try:
+        view, login = await _authenticate(node, tls, load_identity(), state)
+    except UnknownUserError:
+        yield Check("identity", "fail", "unknown to this bus, or revoked; ask an admin for an invite")
+    except UnibusError as error:
+        yield Check("identity", "fail", error.message)
+    else:
+        yield Check("identity", "ok", f"{login.user[:12]}… is a user of this bus")
+        for check in await _check_transports(node, view, tls, login):
+            yield check
+
+
+async def _check_dns(node: URL) -> Check:
+    proxy = proxy_for(node)
+    host = (proxy or node).raw_host
+    name = host if proxy is None else f"the proxy {host}"
+    try:
+        answers = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:
+        cause = describe_os_error(error) if isinstance(error, OSError) else "invalid name"
+        return Check("dns", "fail", f"cannot resolve {name}: {cause}; check the spelling and your DNS or VPN")
+    return Check("dns", "ok", f"{name} resolves to {', '.join(dict.fromkeys(str(answer[4][0]) for answer in answers))}")
+
+
+def _check_tls(node: URL, health: Health) -> Check:
+    if node.scheme == "https":
+        end = "a proxy" if health.tls_proxy or health.tls_expires is None else "the node"
+        return Check("tls", "ok", f"the certificate is trusted; TLS ends at {end}")
+    if is_loopback(node.host or ""):
+        return Check("tls", "skip", "not used on loopback")
+    return Check("tls", "warn", "metadata travels in cleartext; give the daemon --tls-cert or a reverse proxy")
+
+
+def check_clock(node_time: float | None, now: float) -> Check:
+    """Compare the node's clock with this machine's, both in Unix seconds."""
+    if node_time is None:
+        return Check("clock", "skip", "the node does not report its time")
+    skew = abs(now - node_time)
+    if skew < MAX_CLOCK_SKEW / 2:
+        return Check("clock", "ok", f"within {max(skew, 1):.0f} s of the node")
+    detail = f"{skew:.0f} s {'ahead of' if now > node_time else 'behind'} the node, and the limit is {MAX_CLOCK_SKEW} s"
+    return Check("clock", "fail" if skew > MAX_CLOCK_SKEW else "warn", f"{detail}; enable NTP on both machines")
+
+
+async def _authenticate(
+    node: URL, tls: ssl.SSLContext | None, identity: Identity, state: Path | None
+) -> tuple[BusView, NatsLogin]:
+    api = ControlApi(str(node), identity.signing, time.time, TIMEOUT, tls)
+    await api.open()
+    try:
+        view = await api.get_bus()
+        api.nodes.update([])  # a failover would hide this node's problem
+        api.bus = verify_bus_id(view)
+        TrustStore(state).pin_bus(api.bus)  # compared, but not saved
+        await api.list_rooms("")
+        return view, identity.nats_login(api.bus)
+    finally:
+        await api.close()
+
+
+async def _check_transports(node: URL, view: BusView, tls: ssl.SSLContext | None, login: NatsLogin) -> list[Check]:
+    cleartext = "not used, because it would be cleartext"
+    checks = {
+        "nats": Check("nats", "skip", cleartext),
+        "websocket": Check("websocket", "skip", cleartext if view.nats_relay else "disabled by --nats-relay"),
+    }
+    try:
+        addresses = nats_addresses(node, view, tls)
+    except TlsDowngradedError as error:
+        return [Check("nats", "fail", f"{error.message}; start it with --nats-relay on"), checks["websocket"]]
+    failures = await asyncio.gather(*(_try_login(address, login) for address in addresses))
+    for address, failure in zip(addresses, failures, strict=True):
+        name = "websocket" if address.is_websocket else "nats"
+        if failure:
+            checks[name] = Check(name, "fail" if all(failures) else "warn", f"{failure}; {_TRANSPORT_FIXES[name]}")
+        else:
+            checks[name] = Check(name, "ok", f"logged in at {address}")
+    return list(checks.values())
+
+
+async def _try_login(address: NatsAddress, login: NatsLogin) -> str | None:
+    """Return why logging in fails, or None if it works."""
+
+    async def connect(address: NatsAddress, _on_challenge: Callable[[], None]) -> BrokerConnection:
+        rooms = frozenset[str]()
+        return await open_connection(
+            login,
+            address.url,
+            address.tls,
+            proxy=address.proxy,
+            rooms=rooms,
+            writable_rooms=rooms,
+            on_event=lambda _: None,
+        )
+
+    dialer = Dialer(connect)
+    try:
+        async with asyncio.timeout(TIMEOUT):
+            _, connection = await dialer.dial([address])
+    except (NatsError, OSError, UnibusError):
+        return dialer.failure
+    await connection.close()
+    return None

@@ -1,0 +1,28 @@
+"""Selects the forward proxy for a node from HTTP_PROXY, HTTPS_PROXY and NO_PROXY, or the system's settings.
+
+aiohttp's `trust_env` is not used: it would also send passwords from `.netrc` to any node that a server advertises.
+"""
+
+import contextlib
+from urllib.request import getproxies, proxy_bypass
+
+from yarl import URL
+
+from unibus.errors import InvalidInputError
+from unibus.model.addresses import is_loopback
+
+
+def proxy_for(node: URL) -> URL | None:
+    """Return the proxy to use, if any. Loopback is never proxied.
+
+    Raises:
+        InvalidInputError: The setting is invalid. The message omits it, because it may contain a password.
+    """
+    text = None if is_loopback(node.host or "") else getproxies().get(node.scheme)
+    if not text or proxy_bypass(f"{node.raw_host}:{node.port}"):
+        return None
+    with contextlib.suppress(ValueError):
+        proxy = URL(text if "://" in text else f"http://{text}")
+        if proxy.scheme in {"http", "https"} and proxy.host:
+            return proxy.with_path("")
+    raise InvalidInputError(f"{node.scheme.upper()}_PROXY must have the form http://[USER:PASSWORD@]HOST:PORT")

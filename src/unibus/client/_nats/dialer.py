@@ -1,0 +1,148 @@
+"""Chooses between a node's NATS port and the WebSocket on its HTTP port.
+
+The preferred address gets a head start, as in Happy Eyeballs (RFC 8305). A cleartext address never follows an encrypted
+one, so blocking a port cannot downgrade a connection.
+"""
+
+import asyncio
+import ssl
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, NamedTuple
+
+from nats.errors import Error as NatsError
+from yarl import URL
+
+from unibus.client._http.nodes import endpoint_url
+from unibus.client._http.proxy import proxy_for
+from unibus.client._http.tls import create_tls_context
+from unibus.client._nats.connection import BrokerConnection
+from unibus.errors import TlsDowngradedError, VerificationError, describe_errno
+from unibus.model.addresses import RELAY_PATH, host_port
+from unibus.model.api.problem import printable
+from unibus.model.api.schemas import BusView
+from unibus.tasks import cancel_tasks
+
+FALLBACK_DELAY = 1.0
+"""Seconds of silence after which the next address is tried too."""
+_AUTH_TIMEOUT_MESSAGE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
+
+
+class NatsAddress(NamedTuple):
+    """A NATS URL, with the TLS context and the forward proxy to use for it."""
+
+    url: str
+    tls: ssl.SSLContext | None = None
+    proxy: URL | None = None
+
+    @property
+    def is_websocket(self) -> bool:
+        """Whether this is the relay on the HTTP port."""
+        return self.url.startswith("ws")
+
+    def __str__(self) -> str:
+        return self.url if self.proxy is None else f"{self.url} through the proxy {self.proxy.origin()}"
+
+
+def nats_addresses(
+    node: URL,
+    view: BusView,
+    tls: ssl.SSLContext | None,
+    *,
+    allow_plaintext: bool = False,
+    prefer_websocket: bool = False,
+) -> list[NatsAddress]:
+    """Return the acceptable NATS addresses of a node, in the order in which to try them.
+
+    Raises:
+        TlsDowngradedError: An https node offers NATS only in cleartext.
+    """
+    https, direct = node.scheme == "https", host_port(view.nats_host or node.host or "", view.nats_port)
+    if tls is None and (https or view.nats_tls):
+        tls = create_tls_context()
+    addresses = []
+    if view.nats_tls:
+        addresses.append(NatsAddress(f"tls://{direct}", tls))
+    elif allow_plaintext or not https:
+        addresses.append(NatsAddress(f"nats://{direct}"))
+    if view.nats_relay and (https or not view.nats_tls):
+        url, proxy = endpoint_url(node, URL(RELAY_PATH)).with_scheme("wss" if https else "ws"), proxy_for(node)
+        addresses.append(NatsAddress(str(url), tls if https else None, proxy))
+        if (prefer_websocket or proxy is not None) and https == view.nats_tls:
+            addresses.reverse()
+    if not addresses:
+        raise TlsDowngradedError(f"the node uses https but offers NATS at {direct} without TLS")
+    return addresses
+
+
+class Dialer:
+    """One attempt to connect to a node. `connect` takes an address and the `on_challenge` of `open_connection`."""
+
+    def __init__(
+        self, connect: Callable[[NatsAddress, Callable[[], None]], Coroutine[Any, Any, BrokerConnection]]
+    ) -> None:
+        self._connect = connect
+        self._errors: dict[NatsAddress, Exception] = {}
+        self._challenged: set[NatsAddress] = set()
+
+    @property
+    def failure(self) -> str:
+        """Every address that was tried and why it failed. Also valid after `dial` was cancelled."""
+        return "; ".join(describe_failure(address, error) for address, error in self._errors.items())
+
+    async def dial(self, addresses: Sequence[NatsAddress]) -> tuple[NatsAddress, BrokerConnection]:
+        """Return the first connection that logs in, or raise an error of `open_connection`."""
+        untried = list(addresses)
+        running: dict[asyncio.Task[BrokerConnection], NatsAddress] = {}
+        try:
+            while untried or running:
+                # A server that has answered is reachable but busy, and a second login would add to its load.
+                if untried and self._challenged.isdisjoint(running.values()):
+                    address = untried.pop(0)
+                    self._errors[address] = TimeoutError()
+                    running[asyncio.create_task(self._attempt(address), name="nats dial")] = address
+                done, _ = await asyncio.wait(running, timeout=FALLBACK_DELAY, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    address = running.pop(task)
+                    try:
+                        return address, task.result()
+                    except (NatsError, OSError, VerificationError) as error:
+                        self._errors[address] = error
+                        if address in self._challenged and is_overload_error(error):
+                            raise
+        finally:
+            await cancel_tasks(*running)
+            for task in running:
+                if not task.cancelled() and task.exception() is None:
+                    await task.result().close()
+        # A verification error stops reconnection and a timeout skips the access check, so any other error comes first.
+        raise min(
+            self._errors.values(), key=lambda error: (isinstance(error, VerificationError), is_overload_error(error))
+        )
+
+    async def _attempt(self, address: NatsAddress) -> BrokerConnection:
+        connection = await self._connect(address, lambda: self._challenged.add(address))
+        if "nonce" not in connection.nats.server_info:  # with forwarded ports, the number may belong to another server
+            await connection.close()
+            raise ConnectionError("this nats-server does not belong to a bus")
+        return connection
+
+
+def describe_failure(address: NatsAddress, error: Exception) -> str:
+    """Name an address and the reason why connecting to it failed."""
+    if isinstance(error, ssl.SSLError):
+        cause = "the TLS handshake failed"
+    elif isinstance(error, TimeoutError):
+        cause = "timed out"
+    elif isinstance(error, OSError):
+        cause = describe_errno(error) or "connection closed"
+    else:
+        cause = str(error).removeprefix("nats: ")
+    return printable(f"cannot connect to {address}: {cause}")
+
+
+def is_overload_error(error: Exception) -> bool:
+    """Return whether a connection attempt timed out before it was authenticated.
+
+    That says nothing about this identity's access, and checking it over HTTP would add load during a reconnect storm.
+    """
+    return isinstance(error, TimeoutError) or _AUTH_TIMEOUT_MESSAGE in str(error).lower()

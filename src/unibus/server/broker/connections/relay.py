@@ -1,0 +1,46 @@
+"""Opens NATS connections on behalf of WebSocket clients of the HTTP port.
+
+nats-server sees these as coming from the daemon, usually over loopback. So the client's address is registered under the
+connection id from the server's greeting, before the client can send anything.
+"""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from urllib.parse import urlsplit
+
+from unibus.errors import BrokerUnavailableError
+from unibus.server.broker.connections.registry import PENDING_TIMEOUT, ConnectionRegistry
+from unibus.server.broker.process.interface import ServerEndpoint
+from unibus.server.services.interfaces import RelayedConnection
+
+GREETING_TIMEOUT = 5.0
+_HOP_FIELDS = frozenset({"client_ip", "connect_urls", "tls_available", "tls_required", "tls_verify"})
+"""INFO fields that describe the daemon's connection and would mislead the client."""
+
+
+@asynccontextmanager
+async def open_relay(
+    endpoint: ServerEndpoint, registry: ConnectionRegistry, client_address: str
+) -> AsyncIterator[RelayedConnection]:
+    """Open an unauthenticated connection whose login counts as coming from `client_address`.
+
+    Raises:
+        BrokerUnavailableError: nats-server did not accept the connection.
+    """
+    url = urlsplit(endpoint.address)
+    with ExitStack() as stack:
+        try:
+            async with asyncio.timeout(GREETING_TIMEOUT):
+                reader, writer = await asyncio.open_connection(url.hostname, url.port, ssl=endpoint.tls)
+                stack.callback(writer.close)
+                info = json.loads((await reader.readline()).removeprefix(b"INFO "))
+            cid = info["client_id"]
+        except (OSError, ValueError, KeyError) as error:
+            raise BrokerUnavailableError("nats-server is not accepting connections; retry shortly") from error
+        registry.relayed[cid] = client_address
+        # The login of a client that hangs up at once is still decided afterwards.
+        stack.callback(asyncio.get_running_loop().call_later, PENDING_TIMEOUT, registry.relayed.pop, cid, None)
+        greeting = json.dumps({name: value for name, value in info.items() if name not in _HOP_FIELDS})
+        yield RelayedConnection(f"INFO {greeting}\r\n".encode(), reader, writer)

@@ -1,0 +1,68 @@
+"""Validates the flags for a node behind a reverse proxy or forwarded ports."""
+
+import contextlib
+import re
+from collections.abc import Sequence
+from ipaddress import ip_network
+
+from yarl import URL
+
+from unibus.errors import StartupError
+from unibus.model.addresses import BASE_PATH, is_loopback
+from unibus.server.http.forwarding import TrustedProxies
+
+_MAX_URL_LENGTH = 256
+_ADVERTISED = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9._-]*)):([0-9]{1,5})")
+
+
+def parse_public_url(text: str | None) -> str | None:
+    """Return `--public-url` in the form that clients sign, without a trailing slash.
+
+    Raises:
+        StartupError: The URL is invalid.
+    """
+    if text is None:
+        return None
+    with contextlib.suppress(ValueError):
+        url = URL(text)
+        if f"{url.raw_path}/".startswith(("/v1/", "/docs/")):
+            raise StartupError(f"the path of --public-url must not start with /v1 or /docs: {text!r}")
+        is_valid = url.scheme in {"http", "https"} and url.host and url.port and BASE_PATH.fullmatch(url.raw_path)
+        extra_parts = url.user or url.password or url.query_string or url.fragment
+        if is_valid and not extra_parts and len(str(url)) <= _MAX_URL_LENGTH:
+            return str(url).rstrip("/")
+    raise StartupError(f"--public-url must be https://HOST[:PORT][/PATH], not {text!r}")
+
+
+def parse_advertised(text: str | None) -> tuple[str | None, int] | None:
+    """Parse `--nats-advertise` into an optional host and a port.
+
+    Raises:
+        StartupError: The address is invalid.
+    """
+    if text is None:
+        return None
+    match = _ADVERTISED.fullmatch(text)
+    if match is None or not 0 < int(match[3]) <= 65535:
+        raise StartupError(f"--nats-advertise must be HOST:PORT or :PORT, not {text!r}")
+    return match[1] or match[2] or None, int(match[3])
+
+
+def parse_trusted_proxies(values: Sequence[str]) -> TrustedProxies:
+    """Parse the values of `--trusted-proxy`, each of which may be a comma-separated list.
+
+    Raises:
+        StartupError: A value is invalid, or would let anyone choose their own address.
+    """
+    try:
+        networks = tuple(ip_network(text) for text in " ".join(values).replace(",", " ").split())
+    except ValueError as error:
+        raise StartupError(f"--trusted-proxy must be an IP address or a network such as 10.0.0.0/8: {error}") from None
+    if any(network.prefixlen == 0 for network in networks):
+        raise StartupError("--trusted-proxy must not cover every address: name the proxy's address or network")
+    return TrustedProxies(networks)
+
+
+def resolve_relay(choice: str, bus_auth: str, nats_host: str) -> bool:
+    """Resolve `--nats-relay`. `auto` does not expose a server whose only protection is listening on loopback."""
+    return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or not is_loopback(nats_host)))

@@ -1,0 +1,114 @@
+"""Serves NATS over WebSocket on the HTTP port, by copying bytes to and from nats-server.
+
+nats-server authenticates, limits and disconnects these clients like any other. Until it has accepted the login, the
+HTTP limits on connections and on buffered input apply as well.
+"""
+
+import asyncio
+import contextlib
+from typing import cast
+
+from aiohttp import ClientConnectionResetError, WSMsgType, hdrs, web
+from yarl import URL
+
+from unibus.errors import BrokerUnavailableError, ForbiddenError, InvalidInputError
+from unibus.model.addresses import RELAY_PATH
+from unibus.server.http.body import WRITE_TIMEOUT
+from unibus.server.http.forwarding import PUBLIC_URL
+from unibus.server.http.listener import HttpConnection
+from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.services.interfaces import OpenRelay, RelayedConnection
+from unibus.tasks import cancel_tasks
+
+MAX_MESSAGE_BYTES = 2 * 2**20
+MAX_MESSAGES_BEFORE_LOGIN = 32
+CLOSE_TIMEOUT = 1.0
+_READ_SIZE = 64 * 1024  # a client on a slow link sees progress only when a whole WebSocket message has arrived
+
+
+class RelayApi:
+    """The NATS WebSocket endpoint."""
+
+    def __init__(self, open_relay: OpenRelay) -> None:
+        self._open_relay = open_relay
+
+    def operations(self) -> list[Operation]:
+        """Return the operation declarations."""
+        return [
+            Operation(
+                "GET",
+                RELAY_PATH,
+                self.connect_nats,
+                Auth.NONE,
+                [ResponseSpec(101, "The NATS client protocol over WebSocket")],
+                errors=(InvalidInputError, ForbiddenError, BrokerUnavailableError),
+                long_running=True,
+            )
+        ]
+
+    async def connect_nats(self, request: web.Request) -> web.StreamResponse:
+        """Connect to NATS over WebSocket. The client logs in as it would on the NATS port."""
+        socket = web.WebSocketResponse(autoping=False, compress=False, max_msg_size=MAX_MESSAGE_BYTES)
+        # aiohttp would log a warning for every unknown subprotocol.
+        if hdrs.SEC_WEBSOCKET_PROTOCOL in request.headers or not socket.can_prepare(request):
+            raise InvalidInputError("expected a WebSocket upgrade without a subprotocol; a proxy must forward Upgrade")
+        _check_origin(request)
+        async with self._open_relay(request.remote or "") as broker:
+            try:
+                await socket.prepare(request)
+            except ConnectionError:
+                raise ClientConnectionResetError from None
+            await _Relay(request, socket, broker).run()
+        return socket
+
+
+def _check_origin(request: web.Request) -> None:
+    """Keep other sites from using a browser's client certificate or its place in the network."""
+    origin, public_url = request.headers.get(hdrs.ORIGIN), request.get(PUBLIC_URL)
+    allowed = {None, f"http://{request.host}", f"https://{request.host}", public_url and str(URL(public_url).origin())}
+    if origin not in allowed:
+        raise ForbiddenError("cross-origin WebSocket connections are not allowed")
+
+
+class _Relay:
+    def __init__(self, request: web.Request, socket: web.WebSocketResponse, broker: RelayedConnection) -> None:
+        self._connection = cast("HttpConnection", request.protocol)
+        self._socket = socket
+        self._broker = broker
+        self._logged_in = False
+
+    async def run(self) -> None:
+        """Copy until either side closes or fails."""
+        tasks = [asyncio.create_task(copy, name="nats relay") for copy in (self._to_client(), self._to_broker())]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            await cancel_tasks(*tasks)
+        transport = self._connection.transport
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_TIMEOUT):
+                await self._socket.close()
+        if transport is not None and transport.get_write_buffer_size():
+            transport.abort()
+
+    async def _to_client(self) -> None:
+        await self._socket.send_bytes(self._broker.greeting)
+        while data := await self._broker.reader.read(_READ_SIZE):
+            if not self._logged_in and b"PONG\r\n" in data:  # nats-server answers a PING only after a login
+                self._logged_in = True
+                self._connection.detach()
+            async with asyncio.timeout(WRITE_TIMEOUT):
+                await self._socket.send_bytes(data)
+
+    async def _to_broker(self) -> None:
+        writer, count = self._broker.writer, 0
+        async for message in self._socket:
+            count += 1
+            if message.type is WSMsgType.ERROR or (count > MAX_MESSAGES_BEFORE_LOGIN and not self._logged_in):
+                return
+            if message.type is WSMsgType.PING:
+                await self._socket.pong(message.data)
+            elif message.type is not WSMsgType.PONG:
+                writer.write(message.data.encode() if message.type is WSMsgType.TEXT else message.data)
+                await writer.drain()
+            await asyncio.sleep(0)  # a flood of tiny messages must not starve other clients

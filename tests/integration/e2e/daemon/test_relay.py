@@ -1,0 +1,209 @@
+"""NATS over the HTTP port: fallback, revocation, limits and client addresses."""
+
+import asyncio
+import contextlib
+import json
+import socket
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import aiohttp
+import nats
+import pytest
+import pytest_asyncio
+from yarl import URL
+
+from tests.support.builders import identity
+from tests.support.clients import TIMEOUT, BusEndpoint, tail
+from tests.support.daemon import Daemon, fork
+from tests.support.internals import context_of
+from tests.support.nats_server import nats_server
+from tests.support.pki import LocalCA
+from tests.support.processes import kill_nats_server
+from tests.support.proxies import Proxy, ProxyState
+from unibus import Client, connect
+from unibus.client._http.tls import create_tls_context
+from unibus.client._state.trust_store import TrustStore
+from unibus.client.identities.bootstrap import create_bus
+from unibus.deploy.ports import free_ports
+from unibus.errors import UnknownUserError
+from unibus.model.api.schemas import AuditEntry
+from unibus.server.http.routes.relay import MAX_MESSAGE_BYTES
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+PROXY = "127.0.0.2"
+HTTP_CONNECTIONS = 12
+
+
+@contextlib.asynccontextmanager
+async def run_daemon(data_dir: Path, *flags: str) -> AsyncIterator[Daemon]:
+    daemon = Daemon(await fork(data_dir, *flags), data_dir)
+    try:
+        await daemon.wait_ready()
+        yield daemon
+    finally:
+        await daemon.stop()
+    assert "Traceback" not in daemon.stderr
+
+
+@pytest.fixture(scope="module")
+def closed_port() -> int:
+    return free_ports(1)[0]
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def bus(tmp_path_factory: pytest.TempPathFactory, closed_port: int) -> AsyncIterator[BusEndpoint]:
+    """A node under a base path whose advertised NATS port is closed."""
+    async with run_daemon(
+        tmp_path_factory.mktemp("relay") / "data",
+        *("--nats-advertise", f":{closed_port}", "--trusted-proxy", PROXY, "--public-url", "https://example.org/bus"),
+        *("--max-connections", str(HTTP_CONNECTIONS), "--rate-per-address", "1"),
+    ) as daemon:
+        endpoint = BusEndpoint(f"{daemon.url}/bus", daemon.data_dir)
+        await endpoint.bootstrap("bob")
+        yield endpoint
+
+
+def forwarded(peer: str, client: str) -> aiohttp.ClientSession:
+    headers = {"X-Forwarded-For": client, "X-Forwarded-Proto": "https"}
+    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(local_addr=(peer, 0)), headers=headers)
+
+
+async def transport_of(client: Client) -> str:
+    async with asyncio.timeout(TIMEOUT):
+        url = (await context_of(client).connections.acquire()).nats.connected_url
+    assert url is not None
+    return url.scheme
+
+
+async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
+    async with asyncio.timeout(TIMEOUT), bus.connect_as("ada") as ada:
+        after = 0
+        while True:
+            for entry in await ada.audit_log(after, wait=1):
+                if entry.facts.get("claimed") == claimed:
+                    return entry
+                after = entry.number
+
+
+@pytest.mark.parametrize(("peer", "origin"), [(PROXY, "192.0.2.1"), ("127.0.0.3", "127.0.0.3")])
+async def test_login_has_the_clients_address_even_if_it_hangs_up(bus: BusEndpoint, peer: str, origin: str) -> None:
+    nkey = identity(peer).user
+    async with forwarded(peer, "127.0.0.1, 192.0.2.1") as http, http.ws_connect(f"{bus.url}/v1/nats") as ws:
+        await ws.receive()
+        await ws.send_str(f"CONNECT {json.dumps({'nkey': nkey})}\r\n")
+    assert (await rejected_login(bus, nkey)).origin == origin
+
+
+async def test_clients_of_one_proxy_have_separate_limits(bus: BusEndpoint) -> None:
+    async def upgrade(client: str, times: int) -> None:
+        async with forwarded(PROXY, client) as http:
+            for _ in range(times):
+                await (await http.ws_connect(f"{bus.url}/v1/nats")).close()
+
+    with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
+        await upgrade("192.0.2.2", 5)
+    await upgrade("192.0.2.3", 1)
+
+
+@pytest.mark.parametrize(("peer", "believed"), [(PROXY, True), ("127.0.0.3", False)])
+async def test_only_a_trusted_proxy_can_claim_tls(bus: BusEndpoint, peer: str, believed: bool) -> None:
+    async with forwarded(peer, "192.0.2.4") as http, http.get(f"{bus.url}/healthz") as response:
+        health = await response.json()
+    assert (health["tls"], health["tls_proxy"]) == (False, believed)
+
+
+async def test_other_sites_cannot_connect(bus: BusEndpoint) -> None:
+    async with aiohttp.ClientSession() as http:
+        with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
+            await http.ws_connect(f"{bus.url}/v1/nats", origin="https://example.com")
+        await (await http.ws_connect(f"{bus.url}/v1/nats", origin="https://example.org")).close()
+
+
+@pytest.mark.parametrize("messages", [[b""] * 100, [bytes(MAX_MESSAGE_BYTES + 1)]], ids=["many", "large"])
+async def test_flood_before_login_is_cut_off(bus: BusEndpoint, messages: list[bytes]) -> None:
+    async with aiohttp.ClientSession() as http, http.ws_connect(f"{bus.url}/v1/nats") as ws:
+        await ws.receive()
+        with contextlib.suppress(ConnectionError):
+            for message in [*messages, b"PING\r\n"]:
+                await ws.send_bytes(message)
+        assert b"Violation" not in b"".join([reply.data async for reply in ws if isinstance(reply.data, bytes)])
+
+
+@pytest.mark.filterwarnings("ignore:parameter .timeout. of type:DeprecationWarning")  # in nats-py
+async def test_stock_clients_do_not_use_up_http_connections(bus: BusEndpoint) -> None:
+    async with AsyncExitStack() as stack:
+        ada = await stack.enter_async_context(bus.connect_as("ada"))
+        login = identity("ada").nats_login(ada.id)
+        for _ in range(HTTP_CONNECTIONS + 1):
+            client = await nats.connect(
+                f"ws{bus.url[4:]}/v1/nats", nkeys_seed_str=login.seed, token=login.token(), connect_timeout=10
+            )
+            stack.push_async_callback(client.close)
+        assert await ada.users()
+
+
+async def test_silent_port_is_bypassed_and_remembered(bus: BusEndpoint, closed_port: int, tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", closed_port)):
+        async with bus.connect_as("ada", tmp_path / "state") as ada:
+            assert await transport_of(ada) == "ws"
+    assert TrustStore(tmp_path / "state").prefers_websocket(time.time())
+
+
+@pytest.mark.parametrize("config", ["", "authorization { token: other }"])
+async def test_foreign_server_on_the_nats_port(bus: BusEndpoint, closed_port: int, tmp_path: Path, config: str) -> None:
+    async with nats_server(tmp_path, config) as foreign:
+        forwarder = Proxy(foreign.port)
+        forwarder.port = closed_port
+        async with forwarder, bus.connect_as("ada") as ada:
+            assert await transport_of(ada) == "ws"
+        assert forwarder.connections
+
+
+async def test_invite_from_localhost_has_the_public_url(bus: BusEndpoint) -> None:
+    async with bus.connect_as("ada") as ada:
+        assert (await ada.invite()).url == "https://example.org/bus"
+
+
+async def test_revocation_closes_the_websocket(bus: BusEndpoint) -> None:
+    async with bus.connect_as("ada") as ada, bus.connect_as("bob") as bob, asyncio.timeout(TIMEOUT):
+        connection = await context_of(bob).connections.acquire()
+        await ada.revoke_user("bob")
+        await connection.closed.wait()
+        with pytest.raises(UnknownUserError):
+            await context_of(bob).connections.acquire()
+
+
+async def test_failover_and_broker_restart(bus: BusEndpoint) -> None:
+    texts = [letter * 500_000 for letter in "abcd"]
+    async with (
+        Proxy(URL(bus.url).port or 0) as first,
+        connect(f"{first.url},{bus.url}", identity("ada")) as ada,
+        tail(room := await ada.create_room("failover")) as reader,
+    ):
+        await room.send(texts[0])
+        await room.send(texts[1])
+        await first.set_state(ProxyState.DISCONNECTED)
+        await room.send(texts[2])
+        kill_nats_server(bus.data_dir)
+        await room.send(texts[3])
+        assert await reader.wait_for(4) == texts
+
+
+async def test_tls_node_on_a_dual_stack_listener(tmp_path: Path, closed_port: int) -> None:
+    authority = LocalCA(tmp_path / "pki")
+    chain, key = authority.server()
+    tls = create_tls_context(authority.ca, authority.client())
+    async with run_daemon(
+        tmp_path / "data",
+        *("--tls-cert", str(chain), "--tls-key", str(key), "--tls-ca", str(authority.ca)),
+        *("--nats-advertise", f":{closed_port}", "--http-bind", "[::ffff:127.0.0.1]:0"),  # [::], on loopback
+    ) as daemon:
+        url = f"https://127.0.0.1:{daemon.http_port}"
+        await create_bus(url, identity("ada"), BusEndpoint(url, daemon.data_dir).token, "ada", tls=tls)
+        async with connect(url, identity("ada"), tls=tls) as ada:
+            await (await ada.create_room("ops")).send("hello")
+            assert await transport_of(ada) == "wss"
+            assert (await ada.audit_log())[-1].origin == "127.0.0.1"

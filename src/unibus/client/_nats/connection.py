@@ -251,9 +251,9 @@ async def open_connection(
         on_challenge()
         return nats.sign_nonce(nonce)
 
+    if address.startswith("ws"):
+        await nats.use_websocket(address, tls, proxy)
     try:
-        if address.startswith("ws"):
-            await nats.use_websocket(address, tls, proxy)
         await nats.connect(
             address,
             signature_cb=sign_nonce,

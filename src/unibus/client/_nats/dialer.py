@@ -24,6 +24,7 @@ from unibus.tasks import cancel_tasks
 
 FALLBACK_DELAY = 1.0
 """Seconds of silence after which the next address is tried too."""
+_CLEANUP_TIMEOUT = 0.25  # nats-py hangs when it is closed during a TLS handshake
 _AUTH_TIMEOUT_MESSAGE = "authentication timeout"  # nats-server's error when the auth callout does not reply in time
 
 
@@ -110,7 +111,7 @@ class Dialer:
                         if address in self._challenged and is_overload_error(error):
                             raise
         finally:
-            await cancel_tasks(*running)
+            await cancel_tasks(*running, retry_interval=_CLEANUP_TIMEOUT)
             for task in running:
                 if not task.cancelled() and task.exception() is None:
                     await task.result().close()

@@ -11,6 +11,8 @@ from websockets.exceptions import ConnectionClosed, InvalidProxyStatus, InvalidS
 from websockets.protocol import State
 from yarl import URL
 
+from unibus.client._http.tls import certificate_error
+
 MAX_MESSAGE_BYTES = 256 * 1024
 CLOSE_TIMEOUT = 1.0
 
@@ -25,6 +27,7 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
 
     Raises:
         OSError: The connection or the upgrade failed.
+        CertificateRejectedError: The certificate is not trusted.
     """
     try:
         socket = await _ConnectWithoutRedirects(
@@ -35,6 +38,8 @@ async def open_websocket(address: str, tls: ssl.SSLContext | None, proxy: URL | 
             ping_interval=None,  # NATS has its own
             max_size=MAX_MESSAGE_BYTES,
         )
+    except ssl.SSLCertVerificationError as error:
+        raise certificate_error(address, error) from error
     except InvalidProxyStatus as error:
         raise ConnectionError(f"the proxy refused a tunnel with status {error.response.status_code}") from error
     except InvalidStatus as error:

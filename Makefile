@@ -12,7 +12,7 @@ NOT_LONG := not slow and not large and not deploy and not chaos and not faults a
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-cluster bench bench-report lock clean
+.PHONY: help run test test-system test-slow test-large test-faults test-deploy test-desktop test-container chaos check format docs demo demo-ui demo-cluster check-ui vendor-ui bench bench-report lock clean
 
 help: ## show this list
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 16
@@ -76,6 +76,9 @@ docs: $(STAMP) ## regenerate the command line reference
 demo: $(STAMP) ## demo: three users, an encrypted room and a removal
 	@$(BIN)/unibus demo
 
+demo-ui: $(STAMP) ## demo: the web interface on a temporary bus, with sample rooms and a bot
+	@exec $(BIN)/unibus ui --demo
+
 demo-cluster: $(STAMP) ## demo: three nodes, one of which is killed
 	@$(BIN)/unibus cluster demo
 
@@ -88,6 +91,12 @@ bench-report: $(STAMP) ## update docs/benchmarks.md from the saved results
 lock: $(STAMP) ## regenerate requirements.lock from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/uv pip compile --quiet --generate-hashes --no-header --all-extras --output-file requirements.lock pyproject.toml
+
+check-ui: ## lint the web interface; needs npm
+	cd src/unibus/apps/ui && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings
+
+vendor-ui: ## refresh the web interface's pinned third-party files; needs npm
+	src/unibus/apps/ui/vendor.sh
 
 clean: ## remove the environment and the caches, never the data
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -23,6 +23,7 @@ class Plan:
     idle_seconds: float = 2.0
     requests: int = 5000
     appends: int = 2000
+    ui_messages: int = 1_000_000
     clients: int = 5000  # that log in and reconnect
     restarts: int = 3  # reconnection rounds
 
@@ -46,6 +47,7 @@ QUICK = Plan(
     idle_seconds=0.1,
     requests=500,
     appends=100,
+    ui_messages=5000,
     clients=100,
     restarts=1,
 )

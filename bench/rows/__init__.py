@@ -6,6 +6,7 @@ ROWS = {
     3: ["senders"],
     7: ["gateway"],
     8: ["websocket"],
+    9: ["ui"],
     10: ["receive", "fanout"],
     11: ["blobs"],
     12: ["failover"],
@@ -13,4 +14,4 @@ ROWS = {
     14: ["startup"],
     15: ["control", "connections"],
 }
-SLOW_ROWS = {12}  # --quick runs these only if --rows names them
+SLOW_ROWS = {9, 12}  # --quick runs these only if --rows names them

@@ -11,7 +11,8 @@ if TYPE_CHECKING:
     from unibus import errors
     from unibus.client._blobs.manifests import Blob
     from unibus.client._events import Event
-    from unibus.client._http.health import fetch_health
+    from unibus.client._http.health import NodeHealth, fetch_health
+    from unibus.client._logs.history import RoomChange
     from unibus.client._sending.batching import PublishFuture
     from unibus.client._signals.requests import Request
     from unibus.client._signals.rules import EphemeralMessage
@@ -57,6 +58,7 @@ __all__ = [
     "Identity",
     "InviteToken",
     "Message",
+    "NodeHealth",
     "Position",
     "Profile",
     "PublishFuture",
@@ -64,6 +66,7 @@ __all__ = [
     "Request",
     "Role",
     "Room",
+    "RoomChange",
     "RoomRole",
     "StartPosition",
     "UnibusError",
@@ -111,6 +114,8 @@ _EXPORT_MODULES = {
     "RejectedFrame": "unibus.client.messages",
     "Role": "unibus.model.bodies",
     "Room": "unibus.client.room",
+    "RoomChange": "unibus.client._logs.history",
+    "NodeHealth": "unibus.client._http.health",
     "PublishFuture": "unibus.client._sending.batching",
     "EphemeralMessage": "unibus.client._signals.rules",
     "RoomRole": "unibus.model.bodies",

@@ -73,7 +73,7 @@ def command(cli: CliContext) -> None:
 
 async def _run_demo(reporter: StepReporter) -> None:
     with tempfile.TemporaryDirectory(prefix="unibus-demo-") as name:
-        async with demo_timeout(DEMO_TIMEOUT), _run_daemon(Path(name) / "data") as url:
+        async with demo_timeout(DEMO_TIMEOUT), run_daemon(Path(name) / "data") as url:
             await _run_scenario(reporter, url, Path(name))
         reporter.step("the daemon and its nats-server have stopped")
 
@@ -89,7 +89,8 @@ async def demo_timeout(seconds: float) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def _run_daemon(data_dir: Path) -> AsyncIterator[str]:
+async def run_daemon(data_dir: Path) -> AsyncIterator[str]:
+    """Run a daemon on free loopback ports and yield its URL."""
     from unibus.server.broker.process import launch
 
     process = await asyncio.create_subprocess_exec(

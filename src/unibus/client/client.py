@@ -18,6 +18,7 @@ from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
 from unibus.client._http.bus_id import verify_bus_id
+from unibus.client._http.health import NodeHealth, check_node
 from unibus.client._http.nodes import parse_urls, shareable_nodes
 from unibus.client._http.tls import read_certificates, resolve_tls_context
 from unibus.client._logs.changes import SignedChange
@@ -391,6 +392,20 @@ class Client:
             NotFoundError: There is no abandoned room with this id.
         """
         await self._context.api.delete(URL(f"/v1/rooms/{check_room_id(room_id)}/content"))
+
+    async def health(self, *, timeout: float = 3.0) -> list[NodeHealth]:
+        """Fetch the health, posture and storage use of every configured or advertised node, concurrently.
+
+        Args:
+            timeout: Seconds to wait for each node.
+
+        Returns:
+            One result per URL, sorted. A node that fails has an `error`; nothing is raised.
+        """
+        api = self._context.api
+        return await asyncio.gather(
+            *(check_node(str(node).rstrip("/"), timeout, api.tls) for node in sorted(api.nodes))
+        )
 
     async def set_replicas(self, replicas: int) -> None:
         """Raise the replica count of records, messages and blobs. Requires the admin role.

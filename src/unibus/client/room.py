@@ -13,6 +13,7 @@ from unibus.client._blobs.blobs import RoomBlobs, ignore_progress
 from unibus.client._blobs.manifests import Blob
 from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
+from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user, pin_user
 from unibus.client._reading.history import read_page
 from unibus.client._reading.reader import Rewind, RoomReader
@@ -316,6 +317,17 @@ class Room:
     def signals_dropped(self) -> int:
         """The number of signals and requests dropped because the consumer fell behind."""
         return self._signals.dropped
+
+    async def changes(self, after: int = 0) -> list[RoomChange]:
+        """Fetch the changes to members and settings that led to `state`. A former member can still call this.
+
+        Args:
+            after: Return only the changes after this `RoomChange.sequence`.
+
+        Returns:
+            The verified changes, oldest first.
+        """
+        return await fetch_changes(self._context.api, self.state, self._context.directory, after)
 
     async def add(self, handle: str, role: RoomRole = "member") -> None:
         """Add a user to the room. Requires the owner role.

@@ -2,6 +2,7 @@
 
 import contextlib
 import ssl
+from dataclasses import dataclass
 
 import aiohttp
 from pydantic import ValidationError
@@ -10,8 +11,31 @@ from yarl import URL
 from unibus.client._http.nodes import parse_urls
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, new_session, read_body
-from unibus.errors import UnreachableError, VerificationError
+from unibus.errors import UnibusError, UnreachableError, VerificationError
 from unibus.model.api.health import Health
+
+
+@dataclass(frozen=True, slots=True)
+class NodeHealth:
+    """One node's result from `Client.health`.
+
+    Attributes:
+        url: The node's URL.
+        health: What the node reports at `/healthz`, or None if it did not respond.
+        error: Why there is no report.
+    """
+
+    url: str
+    health: Health | None = None
+    error: UnibusError | None = None
+
+
+async def check_node(url: str, timeout: float, tls: ssl.SSLContext | None) -> NodeHealth:
+    """Fetch one node's health, returning any error instead of raising it."""
+    try:
+        return NodeHealth(url, await fetch_health(url, timeout, tls))
+    except UnibusError as error:
+        return NodeHealth(url, error=error)
 
 
 async def fetch_health(url: str, timeout: float, tls: ssl.SSLContext | None = None) -> Health:

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from unibus.crypto.fingerprint import fingerprint
 from unibus.crypto.heads import Head
 from unibus.model.bodies import Role
 from unibus.model.log_heads import LogHeads
@@ -26,6 +27,11 @@ class User:
     sealing: bytes = field(repr=False)
     admitted: int
     revoked: int | None = None
+
+    @property
+    def fingerprint(self) -> str:
+        """Twelve groups of five digits. Compare them over another channel to verify the user's keys."""
+        return " ".join(fingerprint(self.user, self.sealing))
 
     def active_at(self, sequence: int) -> bool:
         """Return whether the user was active right after directory record `sequence`."""

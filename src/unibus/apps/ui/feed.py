@@ -1,0 +1,154 @@
+"""Follows one room. Only its latest messages are kept, so memory depends on neither its size nor its rate."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import aclosing
+
+from unibus import START, Client, Message, Position, RejectedFrame, Room, RoomChange, UnibusError
+from unibus.apps.ui.trust import Warnings
+from unibus.apps.ui.views import ID_HEADER, View, plain_text, summarize
+from unibus.errors import UnknownUserError
+from unibus.tasks import cancel_tasks, retrieve_exception
+
+PAGE_SIZE = 50
+RETRY_INTERVAL = 2.0  # seconds
+RECENT_MESSAGES = 100
+SEARCH_PAGE_SIZE = 250
+MAX_SEARCHED = 5_000  # messages per request
+MAX_REMEMBERED_SENDS = 1_000
+
+
+class RoomFeed:
+    """A room's recent messages and this user's sends. It runs from creation until `close`."""
+
+    def __init__(self, client: Client, room: Room, warnings: Warnings, on_change: Callable[[], None]) -> None:
+        self.room = room
+        self._client = client
+        self._warnings = warnings
+        self._on_change = on_change
+        self._recent: deque[Message] = deque(maxlen=RECENT_MESSAGES)
+        self._changes: list[RoomChange] = []
+        self._sends: dict[str, asyncio.Task[Position]] = {}
+        self._last_incoming: Message | None = None
+        self._loaded = False
+        self._error: str | None = None
+        self._task = asyncio.create_task(self._run(), name=f"feed {room.id}")
+
+    async def close(self) -> None:
+        """Stop reading and sending."""
+        await cancel_tasks(self._task, *self._sends.values())
+
+    @property
+    def role(self) -> str | None:
+        """This user's role, or None after a removal."""
+        return self.room.state.role(self._client.user, self._client.directory)
+
+    @property
+    def _last(self) -> Position:
+        return self._recent[-1].position if self._recent else START
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                if self.role:
+                    await self._follow()
+            except UnknownUserError:
+                return  # a revocation is permanent
+            except UnibusError as error:
+                self._warnings.report(error, self.room.name)
+                self._error = error.message if self.role else None
+                self._on_change()
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _follow(self) -> None:
+        if not self._loaded:
+            self._recent.extend(await self.history(RECENT_MESSAGES))
+        self._loaded, self._error = True, None
+        self._on_change()
+        async with aclosing(self.room.messages(self._last, on_rejected=self._on_rejected)) as messages:
+            async for message in messages:
+                self._recent.append(message)
+                if message.sender != self._client.user:
+                    self._last_incoming = message
+                self._on_change()
+
+    def _on_rejected(self, rejection: RejectedFrame) -> None:
+        self._warnings.report(rejection.error, self.room.name)
+        self._on_change()
+
+    def view(self, read: Position) -> View:
+        """Describe the room for a user who has read up to `read`."""
+        state, user, incoming = self.room.state, self._client.user, self._last_incoming
+        return {
+            "id": state.id,
+            "name": state.name,
+            "role": self.role,
+            "archived": bool(state.archived),
+            "head": state.head.sequence,
+            "members": len(state.members(self._client.directory)),
+            "loaded": self._loaded or not self.role,
+            "error": self._error,
+            "last": str(self._last),
+            "read": str(read),
+            "unread": sum(message.position > read and message.sender != user for message in self._recent),
+            "notification": incoming
+            and {"position": str(incoming.position), "handle": incoming.handle, "text": summarize(incoming)},
+        }
+
+    def newer(self, after: Position) -> tuple[list[Message], bool]:
+        """Return the messages after `after` and True, or only the latest page and False if there would be a gap."""
+        if self._recent and after >= self._recent[0].position:
+            return [message for message in self._recent if message.position > after], True
+        return list(self._recent)[-PAGE_SIZE:], False
+
+    async def history(self, limit: int, before: Position | None = None) -> list[Message]:
+        """Fetch stored messages, oldest first."""
+        return await self.room.history(limit, before, on_rejected=self._on_rejected)
+
+    async def find(self, position: Position) -> Message | None:
+        """Return the message at `position`, if there is one."""
+        messages = list(self._recent)
+        if messages and position < messages[0].position:
+            messages = await self.history(1, Position(position.sequence, position.offset + 1))
+        return next((message for message in messages if message.position == position), None)
+
+    async def search(self, query: str, before: Position | None) -> tuple[list[Message], int, Position | None]:
+        """Find messages with all words of `query`, newest first. Also return how many were read and where to resume."""
+        words, matches, searched = query.casefold().split(), [], 0
+        while True:
+            page = await self.history(SEARCH_PAGE_SIZE, before)
+            for message in reversed(page):
+                before, searched = message.position, searched + 1
+                text = f"{message.handle} {plain_text(message)}".casefold()
+                if all(word in text for word in words):
+                    matches.append(message)
+                if len(matches) == PAGE_SIZE or searched == MAX_SEARCHED:
+                    return matches, searched, before
+            if len(page) < SEARCH_PAGE_SIZE:
+                return matches, searched, None
+
+    async def changes(self) -> list[RoomChange]:
+        """Return all changes to the room, fetching only the new ones."""
+        known = self._changes
+        self._changes = known + await self.room.changes(len(known))
+        return self._changes
+
+    async def send(self, message_id: str, text: str, reply_to: str | None, blob: str | None) -> Position:
+        """Send a message once, however often it is submitted. Sending continues if the page goes away."""
+        previous = self._sends.get(message_id)
+
+        async def attempt() -> Position:
+            if previous is not None:  # it failed, but the message may have been stored
+                for message in await self.history(SEARCH_PAGE_SIZE):
+                    if message.sender == self._client.user and message.headers.get(ID_HEADER) == message_id:
+                        return message.position
+            attachment = await self.room.blob(blob) if blob else None
+            return await self.room.send(text, reply_to=reply_to, attachment=attachment, headers={ID_HEADER: message_id})
+
+        if previous is None or (previous.done() and previous.exception()):
+            self._sends[message_id] = asyncio.create_task(attempt())
+            self._sends[message_id].add_done_callback(retrieve_exception)
+            if len(self._sends) > MAX_REMEMBERED_SENDS:
+                del self._sends[next(iter(self._sends))]
+        return await asyncio.shield(self._sends[message_id])

@@ -1,0 +1,46 @@
+"""What the interface remembers between launches. Browser storage cannot hold it, because the port changes."""
+
+import logging
+from pathlib import Path
+from typing import Literal, Self
+
+from pydantic import BaseModel, ValidationError
+
+from unibus import Position, files
+from unibus.errors import KeyStoreError, describe_os_error
+
+Theme = Literal["system", "light", "dark"]
+_log = logging.getLogger(__name__)
+
+
+class Preferences(BaseModel):
+    """The theme, the last read position by room id, and the fingerprints that the user has compared."""
+
+    theme: Theme = "system"
+    read: dict[str, Position] = {}
+    verified: set[str] = set()
+
+    @classmethod
+    def load(cls, path: Path) -> Self:
+        """Read the file, or return the defaults if there is none."""
+        try:
+            return cls.model_validate_json(path.read_bytes())
+        except FileNotFoundError:
+            return cls()
+        except (OSError, ValidationError) as error:
+            raise KeyStoreError(f"cannot read the preferences in {path}: repair or delete the file") from error
+
+    def save(self, path: Path) -> None:
+        """Write the file. A failure is only logged, because chat works without it."""
+        try:
+            files.replace(path, self.model_dump_json().encode())
+        except OSError as error:
+            _log.warning("cannot save %s: %s", path, describe_os_error(error))
+
+    def set_theme(self, theme: Theme) -> None:
+        """Choose the theme."""
+        self.theme = theme
+
+    def set_verified(self, fingerprint: str, verified: bool) -> None:
+        """Record whether the user has compared a fingerprint."""
+        self.verified = self.verified | {fingerprint} if verified else self.verified - {fingerprint}

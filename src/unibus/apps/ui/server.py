@@ -1,0 +1,106 @@
+"""Serves the interface on loopback, to the one browser that has this launch's token.
+
+The token is never put in a cookie, which browsers send to every port of a host, or on a command line, which other
+local users can read. It reaches the page in a URL fragment and comes back only in the Authorization header.
+"""
+
+import asyncio
+import base64
+import hashlib
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+
+from unibus import files
+from unibus.apps._web import error_middleware, serve
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.routes import SESSION, routes
+from unibus.apps.ui.session import Session
+from unibus.errors import VerificationError
+from unibus.tasks import cancel_tasks
+
+HOST = "127.0.0.1"  # not localhost, which may resolve to another user's listener on ::1
+STATIC = Path(__file__).parent / "static"
+_INDEX = (STATIC / "index.html").read_text("utf-8")
+_IMPORT_MAP = _INDEX.partition('<script type="importmap">')[2].partition("</script>")[0]
+_IMPORT_MAP_HASH = base64.b64encode(hashlib.sha256(_IMPORT_MAP.encode()).digest()).decode()
+_HEADERS = {
+    "Content-Security-Policy": (
+        f"default-src 'none'; script-src 'self' 'sha256-{_IMPORT_MAP_HASH}'; style-src 'self'; font-src 'self'; "
+        "img-src 'self' blob: data:; connect-src 'self'; worker-src 'none'; base-uri 'none'; form-action 'none'; "
+        "frame-ancestors 'none'"
+    ),
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "same-origin",
+    "X-Content-Type-Options": "nosniff",
+    "X-DNS-Prefetch-Control": "off",
+}
+
+
+@asynccontextmanager
+async def serve_ui(account: Account, port: int = 0) -> AsyncIterator[str]:
+    """Serve the interface for the duration of the block, and yield its secret link."""
+    token = secrets.token_urlsafe(32)
+    app = web.Application(middlewares=[error_middleware, _guard(token), _report_verification_errors])
+    session = app[SESSION] = Session(account)
+    app.router.add_get("/", _get_index, name="index")
+    app.router.add_static("/static", STATIC, name="static")
+    app.add_routes(routes)
+    app.on_response_prepare.append(_add_headers)
+    task = asyncio.create_task(session.run(), name="ui session")
+    try:
+        async with serve(app, HOST, port) as url:
+            yield f"{url}/#token={token}"
+    finally:
+        await cancel_tasks(task)
+
+
+def write_redirect(link: str, directory: Path) -> str:
+    """Write a private page that redirects to `link`, and return its URL, which is safe on a command line."""
+    path = directory / "open.html"
+    files.write_new(path, f'<!doctype html><meta http-equiv="refresh" content="0;url={link}">'.encode())
+    return path.as_uri()
+
+
+def _is_public(request: web.Request) -> bool:
+    return request.match_info.route.name in {"index", "static"}
+
+
+def _guard(token: str) -> Middleware:
+    expected = f"Bearer {token}".encode()
+
+    @web.middleware
+    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
+        host = f"{HOST}:{request.get_extra_info('sockname', (HOST, 0))[1]}"
+        origin = f"http://{host}"
+        if request.headers.get("Host") != host or request.headers.get("Origin", origin) != origin:
+            raise web.HTTPForbidden(text=f"this server answers only its own page at {origin}")
+        credentials = request.headers.get("Authorization", "").encode(errors="replace")
+        if not _is_public(request) and not secrets.compare_digest(credentials, expected):
+            raise web.HTTPUnauthorized(text="open the link that unibus ui printed")
+        return await handler(request)
+
+    return guard
+
+
+@web.middleware
+async def _report_verification_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    try:
+        return await handler(request)
+    except VerificationError as error:
+        request.app[SESSION].warnings.report(error)
+        raise
+
+
+async def _get_index(_request: web.Request) -> web.Response:
+    return web.Response(text=_INDEX, content_type="text/html")
+
+
+async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_HEADERS)
+    response.headers["Cache-Control"] = "no-cache" if _is_public(request) else "no-store"

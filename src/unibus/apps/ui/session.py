@@ -1,0 +1,185 @@
+"""Keeps the user connected, follows their rooms, and publishes the state that every open page shows."""
+
+import asyncio
+import secrets
+from collections import Counter
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager, suppress
+from pathlib import Path
+
+from unibus import START, Client, Profile, Room, connect
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.feed import RETRY_INTERVAL, RoomFeed
+from unibus.apps.ui.preferences import Preferences
+from unibus.apps.ui.trust import Warnings
+from unibus.apps.ui.views import View
+from unibus.errors import NotFoundError, UnibusError, UnknownUserError, UnreachableError
+from unibus.tasks import cancel_tasks
+
+# In seconds.
+MIN_UPDATE_INTERVAL = 0.05
+MAX_UPDATE_INTERVAL = 1.0  # some changes, such as a key rotation, have no event
+PROBE_TIMEOUT = 4.0
+REQUEST_TIMEOUT = 15.0
+
+
+class Session:
+    """One launch of the interface.
+
+    Attributes:
+        feeds: By room id. A room that the user has left stays, so that the page can say so.
+        node_names: The last name reported at each URL, to label nodes that are down.
+    """
+
+    def __init__(self, account: Account) -> None:
+        self.account = account
+        self.preferences = Preferences()
+        self.warnings = Warnings()
+        self.feeds: dict[str, RoomFeed] = {}
+        self.node_names: dict[str, str] = {}
+        self._launch = secrets.token_urlsafe()  # lets a page detect another program on this port
+        self._client: Client | None = None
+        self._error: UnibusError | None = None
+        self._transfers: dict[str, float] = {}
+        self._watchers: set[asyncio.Event] = set()
+
+    @property
+    def client(self) -> Client:
+        """The connected client. Raises `UnreachableError` before the first connection."""
+        if self._client is None:
+            raise UnreachableError("not connected to a bus yet")
+        return self._client
+
+    async def run(self) -> None:
+        """Connect, and stay connected until cancelled."""
+        profile = await self.account.wait()
+        await self._repeat(lambda: self._run_client(profile))
+
+    async def _repeat(self, operation: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            try:
+                await operation()
+            except UnibusError as error:
+                self._error = error
+                self.warnings.report(error)
+                if isinstance(error, UnknownUserError):
+                    return  # retries would only fill the audit log
+            self.notify()
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _run_client(self, profile: Profile) -> None:
+        path = Path(f"{profile.state_path}.ui")
+        self.preferences = Preferences.load(path)
+        async with connect(profile=profile, timeout=REQUEST_TIMEOUT) as client:
+            rooms = await client.rooms(on_missing=self.warnings.report)
+            self._client, self._error = client, None
+            self.follow(*rooms)
+            tasks = [asyncio.create_task(self._repeat(operation)) for operation in (self._follow_events, self._probe)]
+            tasks.append(asyncio.create_task(self._save_preferences(path)))
+            try:
+                await asyncio.gather(*tasks)
+            finally:
+                await cancel_tasks(*tasks)
+                await asyncio.gather(*(feed.close() for feed in self.feeds.values()))
+
+    async def _save_preferences(self, path: Path) -> None:
+        while True:
+            saved = self.preferences.model_copy(deep=True)
+            try:
+                await asyncio.sleep(RETRY_INTERVAL)
+            finally:
+                if self.preferences != saved:
+                    self.preferences.save(path)
+
+    async def _follow_events(self) -> None:
+        self.follow(*await self.client.rooms(on_missing=self.warnings.report))
+        async with aclosing(self.client.events()) as events:
+            async for event in events:
+                if event.room_id not in self.feeds:
+                    with suppress(NotFoundError):  # already removed again
+                        self.follow(await self.client.room(event.room_id))
+                self.notify()
+
+    async def _probe(self) -> None:
+        """Detect an outage, which readers wait out silently. The request is not cut short, so that it can fail over."""
+        request = asyncio.create_task(self.client.users())
+        try:
+            await asyncio.wait([request], timeout=PROBE_TIMEOUT)
+            if not request.done():
+                self._error = UnreachableError("the bus is not responding")
+            await request
+            self._error = None
+        finally:
+            await cancel_tasks(request)
+
+    def follow(self, *rooms: Room) -> None:
+        """Start following the rooms that are new."""
+        for room in rooms:
+            if room.id not in self.feeds:
+                self.feeds[room.id] = RoomFeed(self.client, room, self.warnings, self.notify)
+        self.notify()
+
+    @contextmanager
+    def track_transfer(self, name: str) -> Iterator[Callable[[int, int], None]]:
+        """Yield a progress callback whose values are published under `name`."""
+
+        def update(done: int, total: int) -> None:
+            self._transfers[name] = round(done / max(total, 1), 2)
+            self.notify()
+
+        try:
+            yield update
+        finally:
+            self._transfers.pop(name, None)
+            self.notify()
+
+    def notify(self) -> None:
+        """Signal that the state may have changed."""
+        for watcher in self._watchers:
+            watcher.set()
+
+    async def states(self) -> AsyncGenerator[View, None]:
+        """Yield the state whenever it changes. A slow page skips states, so nothing queues up."""
+        changed, previous = asyncio.Event(), None
+        self._watchers.add(changed)
+        try:
+            while True:
+                changed.clear()
+                if (state := self._view()) != previous:
+                    previous = state
+                    yield state
+                await asyncio.sleep(MIN_UPDATE_INTERVAL)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(MAX_UPDATE_INTERVAL):
+                        await changed.wait()
+        finally:
+            self._watchers.discard(changed)
+
+    def _view(self) -> View:
+        state: View = {
+            "launch": self._launch,
+            "theme": self.preferences.theme,
+            "error": self._error.message if self._error else None,
+            "warnings": list(self.warnings.active.values()),
+        }
+        if isinstance(self._error, UnknownUserError):
+            return state | {"phase": "revoked"}
+        if self._client is None:
+            return state | {"phase": "connecting" if self.account.profile else "setup"}
+        directory, user = self._client.directory, self._client.user
+        return state | {
+            "phase": "ready",
+            "bus": self._client.id,
+            "me": {"handle": directory.handle_of(user), "admin": directory.is_admin(user)},
+            "directory": directory.head.sequence,
+            "verified": len(self.preferences.verified),
+            "transfers": dict(self._transfers),
+            "rooms": self._room_views(),
+        }
+
+    def _room_views(self) -> list[View]:
+        rooms = [feed.view(self.preferences.read.get(room_id, START)) for room_id, feed in self.feeds.items()]
+        names = Counter(room["name"] for room in rooms)
+        for room in rooms:  # anyone can add this user to a room that imitates another's name
+            room["label"] = room["name"] if names[room["name"]] == 1 else f"{room['name']} ({room['id'][:8]})"
+        return sorted(rooms, key=lambda room: (room["archived"] or not room["role"], room["label"].casefold()))

@@ -1,0 +1,153 @@
+// Building blocks that every screen uses.
+import htm from "htm";
+import { h, render } from "preact";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { capitalize } from "./format.js";
+
+export const html = htm.bind(h);
+
+export const Icon = ({ icon }) =>
+  html`<span class="icon" aria-hidden="true" style=${{ maskImage: `url(/static/vendor/lucide/${icon}.svg)` }} />`;
+
+export const IconButton = ({ icon, label, kind = "", ...props }) => html`
+  <button type="button" class="icon-button ${kind}" aria-label=${label} title=${label} ...${props}>
+    <${Icon} icon=${icon} />
+  </button>`;
+
+export function Avatar({ handle }) {
+  const hue = [...handle].reduce((sum, letter) => (sum * 41 + letter.charCodeAt(0)) % 360, 0);
+  return html`<span class="avatar" aria-hidden="true" style=${{ "--hue": `${hue}` }}>${handle[0]}</span>`;
+}
+
+export const Badge = ({ tone = "", children }) => html`<span class="badge ${tone}">${children}</span>`;
+export const Loading = () => html`<div class="empty" role="status"><p aria-busy="true">Loading…</p></div>`;
+export const ErrorText = ({ error }) =>
+  error && html`<p class="notice bad" role="alert">${capitalize(error.message)}</p>`;
+
+export const Empty = ({ icon, title, children }) => html`
+  <div class="empty"><span class="emblem"><${Icon} icon=${icon} /></span><h2>${title}</h2>${children}</div>`;
+
+/** Show the loading or error state of a `useResource` result, or call the child with its data. */
+export function Loaded({ resource: { data, error, reload }, children }) {
+  if (!error) return data ? children(data) : html`<${Loading} />`;
+  return html`
+    <${Empty} icon="cloud-off" title="Could not load this">
+      <p role="alert">${capitalize(error.message)}</p>
+      <button class="quiet" onClick=${reload}>Try again</button>
+    <//>`;
+}
+
+export const Header = ({ title, subtitle, children }) => html`
+  <header class="bar">
+    <a class="icon-button narrow-only" href="#/menu" aria-label="Menu"><${Icon} icon="menu" /></a>
+    <div class="grow"><h1>${title}</h1><small>${subtitle}</small></div>
+    ${children}
+  </header>`;
+
+export const Table = ({ label, columns, children }) => html`
+  <div class="card table" role="region" aria-label=${label} tabindex="0">
+    <table>
+      <thead><tr>${columns.map((column) => html`<th scope="col">${column}</th>`)}</tr></thead>
+      <tbody>${children}</tbody>
+    </table>
+  </div>`;
+
+/** A drop-down list. `options` maps values to labels. */
+export const Select = ({ label, options, initial, ...props }) => html`
+  <label>${label}
+    <select ...${props}>
+      ${Object.entries(options).map(
+        ([value, text]) => html`<option value=${value} selected=${value === `${initial}`}>${text}</option>`,
+      )}
+    </select>
+  </label>`;
+
+export const Field = ({ label, hint, ...props }) =>
+  html`<label>${label}<input autocomplete="off" spellcheck=${false} ...${props} />${hint && html`<small>${hint}</small>`}</label>`;
+
+/** A form that passes its values to `action`, and shows progress and errors. */
+export function Form({ action, submit, danger, onCancel, children }) {
+  const [status, setStatus] = useState({});
+  async function onSubmit(event) {
+    event.preventDefault();
+    if (status.busy) return;
+    setStatus({ busy: true });
+    try {
+      await action(Object.fromEntries(new FormData(event.target)));
+      setStatus({});
+    } catch (error) {
+      setStatus({ error });
+    }
+  }
+  return html`
+    <form onSubmit=${onSubmit}>
+      ${children}
+      <${ErrorText} error=${status.error} />
+      <div class="form-actions">
+        ${onCancel && html`<button type="button" class="quiet" onClick=${onCancel}>${submit ? "Cancel" : "Close"}</button>`}
+        ${submit && html`<button class=${danger ? "danger" : ""} aria-busy=${status.busy}>${submit}</button>`}
+      </div>
+    </form>`;
+}
+
+/** Open a modal form, which closes when `action` succeeds. */
+export function openDialog({ title, body, action, ...form }) {
+  const dialog = document.body.appendChild(document.createElement("dialog"));
+  const close = () => dialog.close();
+  async function submit(values) {
+    await action?.(values);
+    close();
+  }
+  dialog.ariaLabel = title;
+  dialog.onclose = () => {
+    render(null, dialog);
+    dialog.remove();
+  };
+  render(
+    html`<article><h2>${title}</h2><${Form} ...${form} action=${submit} onCancel=${close}>${body}<//></article>`,
+    dialog,
+  );
+  dialog.showModal();
+}
+
+export const confirmDanger = (title, text, submit, action) =>
+  openDialog({ title, body: html`<p>${text}</p>`, submit, action, danger: true });
+
+/** A side panel that takes the focus, and returns it when it closes. */
+export function Panel({ title, onClose, children }) {
+  const panel = useRef();
+  useLayoutEffect(() => {
+    const opener = document.activeElement;
+    (panel.current.querySelector("input") ?? panel.current).focus();
+    return () => opener.focus();
+  }, []);
+  return html`
+    <section class="panel" aria-label=${title} tabindex="-1" ref=${panel}
+      onKeyDown=${(event) => event.key === "Escape" && onClose()}>
+      <header class="bar"><h2 class="grow">${title}</h2><${IconButton} icon="x" label="Close" onClick=${onClose} /></header>
+      <div class="panel-body">${children}</div>
+    </section>`;
+}
+
+export function useWindowEvent(name, listener) {
+  const latest = useRef();
+  latest.current = listener;
+  useLayoutEffect(() => {
+    const forward = (event) => latest.current(event);
+    addEventListener(name, forward);
+    return () => removeEventListener(name, forward);
+  }, [name]);
+}
+
+/** Return whether the element has been scrolled into view. */
+export function useSeen(element) {
+  const [seen, setSeen] = useState(false);
+  useEffect(() => {
+    const observer = new IntersectionObserver(
+      (entries) => entries.some((entry) => entry.isIntersecting) && setSeen(true),
+    );
+    observer.observe(element.current);
+    return () => observer.disconnect();
+  }, []);
+  return seen;
+}

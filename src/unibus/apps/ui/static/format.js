@@ -1,0 +1,25 @@
+// Formatting. Times are Unix seconds.
+function formatter(options) {
+  const format = new Intl.DateTimeFormat(undefined, options);
+  return (seconds) => format.format(seconds * 1000);
+}
+
+export const formatTime = formatter({ timeStyle: "short" });
+export const formatDay = formatter({ dateStyle: "full" });
+export const formatDate = formatter({ dateStyle: "medium" });
+export const formatDateTime = formatter({ dateStyle: "medium", timeStyle: "short" });
+export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const plural = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
+
+export function formatSize(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${Number((bytes / 1024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function formatDuration(seconds) {
+  const units = Object.entries({ day: 86400, hour: 3600, minute: 60 });
+  const [unit, size] = units.find(([, length]) => seconds >= length) ?? ["second", 1];
+  return plural(Math.round(seconds / size), unit);
+}
+
+export const comparePositions = new Intl.Collator("en", { numeric: true }).compare;

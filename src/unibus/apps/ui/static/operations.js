@@ -1,0 +1,164 @@
+// The operator's screens: audit log, storage and cluster health.
+import { useState } from "preact/hooks";
+import { useResource } from "./api.js";
+import { Badge, Empty, Field, Header, html, Icon, IconButton, Loaded, Select, Table } from "./components.js";
+import { capitalize, formatDate, formatDateTime, formatDuration, formatSize, plural } from "./format.js";
+
+const HEALTH_INTERVAL_MS = 2000;
+const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
+const REPLICA_TONES = { intact: "good", rebuilding: "warn", damaged: "bad" };
+
+const AuditEntries = ({ entries, total }) =>
+  total
+    ? html`
+    <${Table} label="Audit entries" columns=${["Time", "Actor", "Action", "Outcome", "From"]}>
+      ${entries.map(
+        (entry) => html`
+        <tr key=${entry.number}>
+          <td>${formatDateTime(entry.at)}</td>
+          <td><strong>${entry.actor}</strong></td>
+          <td class="wrap"><code>${entry.action}</code> ${entry.target} <small>${entry.details}</small></td>
+          <td><${Badge} tone=${entry.outcome === "ok" ? "good" : "bad"}>${entry.outcome}<//></td>
+          <td>${entry.origin}</td>
+        </tr>`,
+      )}
+    <//>
+    <small>Showing the newest ${entries.length} of ${total}.</small>`
+    : html`<${Empty} icon="scroll-text" title="No matching entries"><p>Try fewer filters.</p><//>`;
+
+export function Audit() {
+  const [filters, setFilters] = useState({});
+  const resource = useResource(`audit?${new URLSearchParams(filters)}`);
+  return html`
+    <${Header} title="Audit log" subtitle="Changes and refusals on the node that you are connected to">
+      <${IconButton} icon="refresh-cw" label="Refresh" onClick=${resource.reload} />
+    <//>
+    <div class="page">
+      <div class="tiles" onChange=${({ target }) => setFilters({ ...filters, [target.name]: target.value })}>
+        <${Field} label="Actor" name="actor" placeholder="Anyone" />
+        <${Field} label="Contains" name="text" placeholder="Action, room or address" />
+        <${Select} label="Outcome" name="outcome" options=${{ "": "Any", ok: "Succeeded", refused: "Refused" }} />
+      </div>
+      <${Loaded} resource=${resource}>${AuditEntries}<//>
+    </div>`;
+}
+
+const Stat = ({ label, value, tone = "", children }) =>
+  html`<div class="card stat ${tone}"><small>${label}</small><strong>${value}</strong>${children}</div>`;
+
+function NodeStorage({ name, health }) {
+  const { stored_bytes: used, max_bytes: limit } = health?.broker ?? {};
+  return html`
+    <${Stat} label=${name} value=${Number.isFinite(used) ? formatSize(used) : "Unknown"}>
+      ${
+        limit > 0 &&
+        html`
+        <progress aria-label="Storage used on ${name}" value=${used / limit} />
+        <small>${Math.round((100 * used) / limit)}% of ${formatSize(limit)}</small>`
+      }
+    <//>`;
+}
+
+export const Storage = () => html`
+  <${Header} title="Storage" subtitle="Messages and files are stored encrypted" />
+  <div class="page" tabindex="0">
+    <h2>Message storage by node</h2>
+    <${Loaded} resource=${useResource("nodes")}>${(nodes) => html`<div class="tiles">${nodes.map(NodeStorage)}</div>`}<//>
+    <h2>Your rooms</h2>
+    <${Loaded} resource=${useResource("storage")}>${(rooms) => html`
+      <${Table} label="Rooms" columns=${["Room", "Files", "Size of files", "Message age limit", "Message size limit"]}>
+        ${rooms.map(
+          ({ name, files, bytes, retention }) => html`
+          <tr>
+            <td><strong>${name}</strong></td><td>${files}</td><td>${formatSize(bytes)}</td>
+            <td>${retention.seconds ? formatDuration(retention.seconds) : "None"}</td>
+            <td>${retention.bytes ? formatSize(retention.bytes) : "None"}</td>
+          </tr>`,
+        )}
+      <//>`}
+    <//>
+  </div>`;
+
+const Check = ({ label, ok, text = ok ? "On" : "Off" }) =>
+  html`<dt>${label}</dt><dd><${Badge} tone=${ok ? "good" : "warn"}>${text}<//></dd>`;
+
+function Certificate({ label, expires }) {
+  const at = Date.parse(expires) / 1000;
+  if (Number.isNaN(at)) return null;
+  const left = at - Date.now() / 1000;
+  const text = `${left > 0 ? "Until" : "Expired"} ${formatDate(at)}`;
+  return html`<${Check} label=${label} ok=${left > CERTIFICATE_WARNING_SECONDS} text=${text} />`;
+}
+
+const Posture = ({ health }) => html`
+  <dl>
+    <${Check} label="Authentication" ok=${health.bus_auth === "enforce"} text=${capitalize(health.bus_auth)} />
+    <${Check} label="Access control" ok=${health.acl} />
+    <${Check} label="Durable writes" ok=${health.store.durable && health.broker.durable} />
+    <${Check} label="TLS" ok=${health.tls} />
+    <${Certificate} label="Certificate" expires=${health.tls_expires} />
+    ${health.cluster && html`<${Check} label="Route TLS" ok=${health.route_tls} />`}
+    <${Certificate} label="Route certificate" expires=${health.route_tls_expires} />
+    ${health.broker.replicas
+      .filter((replica) => replica.node === health.node)
+      .map(
+        ({ content, state }) => html`
+      <dt>${capitalize(content)} replica</dt><dd><${Badge} tone=${REPLICA_TONES[state]}>${capitalize(state)}<//></dd>`,
+      )}
+    <dt>Connections</dt><dd>${health.broker.connections}</dd>
+    <dt>Uptime</dt><dd>${formatDuration(health.uptime_seconds)}</dd>
+    <dt>Version</dt><dd>${health.version}</dd>
+  </dl>`;
+
+function NodeCard({ node: { name, url, health, error }, leader }) {
+  const [label, tone] = { ok: ["Healthy", "good"], degraded: ["Degraded", "warn"] }[health?.status] ?? [
+    "Unreachable",
+    "bad",
+  ];
+  return html`
+    <section class="card node" aria-label="Node ${name}">
+      <div class="row">
+        <${Icon} icon="server" /><h2 class="grow">${name}</h2>
+        ${health && leader === name && html`<${Badge} tone="info">Leader<//>`}
+        <${Badge} tone=${tone}>${label}<//>
+      </div>
+      <p><small>${url}</small></p>
+      ${health && html`<${Posture} health=${health} />`}
+      ${(health?.reasons ?? [error]).map((reason) => html`<p class="notice ${tone}">${reason}</p>`)}
+    </section>`;
+}
+
+function StreamRow([name, { leader, replicas, quorum, behind }]) {
+  const [label, tone] = behind.length ? [`Behind: ${behind.join(", ")}`, "warn"] : ["In sync", "good"];
+  return html`
+    <tr>
+      <td><code>${name}</code></td><td>${leader ?? "None"}</td><td>${replicas}</td>
+      <td><${Badge} tone=${quorum ? tone : "bad"}>${quorum ? label : "No quorum"}<//></td>
+    </tr>`;
+}
+
+function ClusterView(nodes) {
+  const reports = nodes.map((node) => node.health).filter(Boolean);
+  const cluster = (reports.find((report) => report.cluster?.quorum) ?? reports[0])?.cluster;
+  const healthy = nodes.every((node) => node.health?.status === "ok");
+  let [status, tone] = healthy ? ["Healthy", "good"] : ["Degraded", "warn"];
+  if (!reports.length || cluster?.quorum === false) [status, tone] = [cluster ? "No quorum" : "Unreachable", "bad"];
+  return html`
+    <div class="tiles">
+      <${Stat} label="Status" value=${status} tone=${tone} />
+      <${Stat} label="Reachable" value="${reports.length} of ${plural(Math.max(nodes.length, cluster?.size ?? 0), "node")}" />
+      <${Stat} label="Leader" value=${cluster?.leader ?? (cluster === null ? "Single node" : "None")} />
+    </div>
+    <div class="tiles">${nodes.map((node) => html`<${NodeCard} key=${node.url} node=${node} leader=${cluster?.leader} />`)}</div>
+    ${
+      cluster &&
+      html`
+      <${Table} label="Replication" columns=${["Stream", "Leader", "Replicas", "State"]}>
+        ${Object.entries(cluster.streams).map(StreamRow)}
+      <//>`
+    }`;
+}
+
+export const Cluster = () => html`
+  <${Header} title="Cluster" subtitle="Live health and security posture, as each node reports it" />
+  <div class="page" tabindex="0"><${Loaded} resource=${useResource("nodes", 0, HEALTH_INTERVAL_MS)}>${ClusterView}<//></div>`;

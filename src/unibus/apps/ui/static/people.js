@@ -1,0 +1,145 @@
+// The directory: users, fingerprints and invites.
+import { useState } from "preact/hooks";
+import { post, useResource } from "./api.js";
+import {
+  Avatar,
+  Badge,
+  confirmDanger,
+  Empty,
+  Field,
+  Header,
+  html,
+  Icon,
+  Loaded,
+  openDialog,
+  Select,
+  Table,
+} from "./components.js";
+import { capitalize, formatDateTime } from "./format.js";
+
+const ROLES = { member: "Member", admin: "Admin: can invite and revoke people" };
+
+export const compareFingerprint = (user) =>
+  openDialog({
+    title: user.me ? "Your fingerprint" : `Fingerprint of ${user.handle}`,
+    submit: !user.me && (user.verified ? "Mark as not verified" : "They match"),
+    body: html`
+    <p>${
+      user.me
+        ? "Read these numbers to others, in person or on a call, so that they can verify you."
+        : `Ask ${user.handle} to read you their fingerprint, in person or on a call. If it differs, share nothing and tell an admin.`
+    }</p>
+    <div class="fingerprint">${user.fingerprint.split(" ").map((group) => html`<span>${group} </span>`)}</div>`,
+    action: () => post("preferences/set_verified", { fingerprint: user.fingerprint, verified: !user.verified }),
+  });
+
+const setRole = (user) =>
+  openDialog({
+    title: `Change the role of ${user.handle}`,
+    submit: "Save",
+    body: html`<${Select} label="Role" name="role" options=${ROLES} initial=${user.role} />`,
+    action: ({ role }) => post("directory/set_role", { handle: user.user, role }),
+  });
+
+const revoke = (user) =>
+  openDialog({
+    title: `Revoke ${user.handle}?`,
+    submit: "Revoke",
+    danger: true,
+    body: html`
+    <p>They are disconnected at once and lose access to every room. This cannot be undone.</p>
+    <${Field} label="Type “${user.handle}” to confirm" name="handle" required />`,
+    action({ handle }) {
+      if (handle !== user.handle) throw new Error("the handle does not match");
+      return post("directory/revoke_user", { handle: user.user });
+    },
+  });
+
+function InviteCommand({ command }) {
+  const [copied, setCopied] = useState(false);
+  const copy = () => navigator.clipboard.writeText(command).then(() => setCopied(true));
+  return html`
+    <p>Send this privately: anyone who has it can join. It works once, and is not shown again.</p>
+    <textarea class="mono" aria-label="Invite" readonly rows="5" value=${command} />
+    <button type="button" onClick=${copy}><${Icon} icon=${copied ? "check" : "copy"} />${copied ? "Copied" : "Copy"}</button>`;
+}
+
+const invite = () =>
+  openDialog({
+    title: "Invite someone",
+    submit: "Create invite",
+    body: html`
+    <${Field} label="Handle (optional)" name="handle" placeholder="They choose their own" />
+    <${Select} label="Role" name="role" options=${ROLES} />
+    <${Select} label="Expires in" name="ttl" options=${{ 3600: "1 hour", 86400: "1 day", 604800: "7 days" }} />
+    <${Field} label="Server address (optional)" name="url" placeholder="https://bus.example:8470"
+      hint="Needed if they cannot reach the address that you use, such as 127.0.0.1." />`,
+    async action(values) {
+      const token = await post("invites", { ...values, handle: values.handle || null, url: values.url || null });
+      openDialog({ title: "Invite created", body: html`<${InviteCommand} command="unibus join ${token}" />` });
+    },
+  });
+
+const withdraw = (entry) =>
+  confirmDanger("Withdraw this invite?", "Nobody will be able to join with it.", "Withdraw", () =>
+    post(`invites/${entry.invite}/withdraw`),
+  );
+
+const InviteButton = () => html`<button onClick=${invite}><${Icon} icon="plus" />Invite someone</button>`;
+
+function Trust({ user }) {
+  if (user.revoked) return html`<${Badge} tone="bad">Revoked<//>`;
+  if (user.me) return html`<${Badge} tone="info">You<//>`;
+  return user.verified ? html`<${Badge} tone="good">Verified<//>` : html`<${Badge}>Not verified<//>`;
+}
+
+const Person = ({ user, manage }) => html`
+  <tr>
+    <td><div class="row"><${Avatar} handle=${user.handle} /><strong>${user.handle}</strong></div></td>
+    <td>${capitalize(user.role)}</td>
+    <td><${Trust} user=${user} /></td>
+    <td>
+      <div class="row">
+        <button class="quiet" aria-label="Fingerprint of ${user.handle}" onClick=${() => compareFingerprint(user)}>
+          <${Icon} icon="shield-check" />Fingerprint
+        </button>
+        ${manage && html`<button class="quiet" onClick=${() => setRole(user)}>Change role</button>`}
+        ${manage && !user.me && html`<button class="quiet" aria-label="Revoke ${user.handle}" onClick=${() => revoke(user)}>Revoke</button>`}
+      </div>
+    </td>
+  </tr>`;
+
+export const People = ({ state }) => html`
+  <${Header} title="People" subtitle="Compare fingerprints to be sure who you are talking to">
+    ${state.me.admin && html`<${InviteButton} />`}
+  <//>
+  <div class="page">
+    <${Loaded} resource=${useResource("users", `${state.directory} ${state.verified}`)}>${(users) => html`
+      <${Table} label="People" columns=${["Handle", "Role", "Trust", "Actions"]}>
+        ${users.map((user) => html`<${Person} key=${user.user} user=${user} manage=${state.me.admin && !user.revoked} />`)}
+      <//>
+      <small>Everyone should see the same bus id: <code>${state.bus}</code></small>`}
+    <//>
+  </div>`;
+
+const Invite = ({ entry }) => html`
+  <tr>
+    <td><strong>${entry.handle ?? "Anyone"}</strong></td>
+    <td><${Badge} tone=${{ open: "info", used: "good" }[entry.state]}>${capitalize(entry.state)}<//></td>
+    <td>${capitalize(entry.role)}</td>
+    <td>${entry.inviter}</td>
+    <td>${formatDateTime(entry.expires)}</td>
+    <td>${entry.state === "open" && html`<button class="quiet" onClick=${() => withdraw(entry)}>Withdraw</button>`}</td>
+  </tr>`;
+
+const InviteList = (invites) =>
+  invites.length
+    ? html`
+    <${Table} label="Invites" columns=${["For", "State", "Role", "Invited by", "Expires", "Actions"]}>
+      ${invites.map((entry) => html`<${Invite} key=${entry.invite} entry=${entry} />`)}
+    <//>`
+    : html`<${Empty} icon="ticket" title="No invites yet"><p>An invite is one line that a person or a bot pastes to join.</p><//>`;
+
+export const Invites = ({ state }) => html`
+  <${Header} title="Invites" subtitle="Each invite works once"><${InviteButton} /><//>
+  <div class="page"><${Loaded} resource=${useResource("invites", state.directory)}>${InviteList}<//></div>`;

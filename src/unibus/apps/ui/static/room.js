@@ -1,0 +1,157 @@
+// Creating a room, and managing its members and settings.
+import { post, useResource } from "./api.js";
+import { Avatar, confirmDanger, Field, html, Icon, IconButton, Loaded, openDialog, Select } from "./components.js";
+import { capitalize, formatDuration, formatSize } from "./format.js";
+import { compareFingerprint } from "./people.js";
+
+const ROLES = {
+  member: "Member: reads and writes",
+  reader: "Reader: only reads",
+  owner: "Owner: also manages the room",
+};
+const HISTORY = { shared: "All earlier messages", "since-join": "Only new messages" };
+const AGES = [1, 7, 30, 90, 365].map((days) => days * 86400);
+const SIZES = [10, 100, 1024, 10240].map((mebibytes) => mebibytes * 2 ** 20);
+
+const change = (room, action, values) => post(`rooms/${room.id}/${action}`, values);
+const userOptions = (users) => Object.fromEntries(users.map((user) => [user.user, user.handle]));
+const limitOptions = (limits, format) =>
+  Object.fromEntries([[0, "No limit"], ...limits.filter(Boolean).map((limit) => [limit, format(limit)])]);
+
+export const createRoom = () =>
+  openDialog({
+    title: "New room",
+    submit: "Create room",
+    body: html`
+    <${Field} label="Name" name="name" maxlength="64" required hint="The server can see a room’s name and members." />
+    <${Select} label="New members can read" name="history" options=${HISTORY} />`,
+    async action(values) {
+      location.hash = `/${await post("rooms", values)}`;
+    },
+  });
+
+const addMember = (room, candidates) =>
+  openDialog({
+    title: "Add a member",
+    submit: candidates.length ? "Add" : null,
+    body: candidates.length
+      ? html`
+      <${Select} label="Person" name="handle" options=${userOptions(candidates)} />
+      <${Select} label="Role" name="role" options=${ROLES} />`
+      : html`<p>Everyone on the bus is already here. An admin can invite more people.</p>`,
+    action: (values) => change(room, "add", values),
+  });
+
+const setRole = (room, member) =>
+  openDialog({
+    title: `Change the role of ${member.handle}`,
+    submit: "Save",
+    body: html`<${Select} label="Role" name="role" options=${ROLES} initial=${member.role} />`,
+    action: ({ role }) => change(room, "set_role", { handle: member.user, role }),
+  });
+
+const remove = (room, member) =>
+  confirmDanger(
+    `Remove ${member.handle}?`,
+    "They lose access at once, and the room gets a new key. They keep what they have already read.",
+    "Remove",
+    () => change(room, "remove", { handle: member.user }),
+  );
+
+const rename = (room) =>
+  openDialog({
+    title: "Rename the room",
+    submit: "Save",
+    body: html`<${Field} label="Name" name="name" defaultValue=${room.name} maxlength="64" required />`,
+    action: ({ name }) => change(room, "rename", { name, unique: true }),
+  });
+
+const setRetention = (room, { seconds, bytes }) =>
+  openDialog({
+    title: "Retention",
+    submit: "Save",
+    body: html`
+    <p>The server permanently deletes the oldest messages beyond either limit.</p>
+    <${Select} label="Maximum age" name="age" initial=${seconds} options=${limitOptions([...AGES, seconds], formatDuration)} />
+    <${Select} label="Maximum size" name="size" initial=${bytes} options=${limitOptions([...SIZES, bytes], formatSize)} />`,
+    action: ({ age, size }) =>
+      change(room, "set_retention", { max_age: Number(age) || null, max_bytes: Number(size) || null }),
+  });
+
+const rotate = (room) =>
+  openDialog({
+    title: "Rotate the key?",
+    submit: "Rotate",
+    body: html`<p>New messages will use a new key, which only the current members get. History stays readable.</p>`,
+    action: () => change(room, "rotate"),
+  });
+
+const archive = (room) =>
+  confirmDanger(
+    `Archive ${room.name}?`,
+    "The room becomes read-only for everyone. This cannot be undone.",
+    "Archive",
+    () => change(room, "archive"),
+  );
+
+const leave = (room, others) =>
+  openDialog({
+    title: `Leave ${room.name}?`,
+    submit: "Leave",
+    danger: true,
+    body: html`
+    <p>You can return only if an owner adds you again.</p>
+    ${
+      room.role === "owner" &&
+      others.length > 0 &&
+      others.every((member) => member.role !== "owner") &&
+      html`<${Select} label="New owner" name="successor" options=${userOptions(others)} />`
+    }`,
+    action: (values) => change(room, "leave", values),
+  });
+
+const Member = ({ room, member, manage }) => html`
+  <div class="row member">
+    <${Avatar} handle=${member.handle} />
+    <div class="grow">
+      <strong>${member.handle}</strong>
+      <small>${capitalize(member.role)}${member.me && " · you"}${member.verified && " · verified"}</small>
+    </div>
+    ${manage && !member.me && html`<${IconButton} icon="x" label="Remove ${member.handle}" onClick=${() => remove(room, member)} />`}
+    ${manage && html`<${IconButton} icon="pencil" label="Change the role of ${member.handle}" onClick=${() => setRole(room, member)} />`}
+    <${IconButton} icon="shield-check" label="Fingerprint of ${member.handle}" onClick=${() => compareFingerprint(member)} />
+  </div>`;
+
+const Action = ({ icon, children, ...props }) =>
+  html`<button class="link" ...${props}><${Icon} icon=${icon} />${children}</button>`;
+
+export function RoomDetails({ state, room }) {
+  const resource = useResource(`rooms/${room.id}`, `${room.head} ${state.directory} ${state.verified}`);
+  const manage = room.role === "owner" && !room.archived;
+  return html`
+    <${Loaded} resource=${resource}>${({ members, candidates, retention, history, epoch }) => html`
+      <h3>Members</h3>
+      ${members.map((member) => html`<${Member} key=${member.user} room=${room} member=${member} manage=${manage} />`)}
+      ${manage && html`<${Action} icon="plus" onClick=${() => addMember(room, candidates)}>Add a member<//>`}
+      <h3>Settings</h3>
+      <dl>
+        <dt>New members read</dt><dd>${HISTORY[history]}</dd>
+        <dt>Maximum age</dt><dd>${retention.seconds ? formatDuration(retention.seconds) : "No limit"}</dd>
+        <dt>Maximum size</dt><dd>${retention.bytes ? formatSize(retention.bytes) : "No limit"}</dd>
+        <dt>Key epoch</dt><dd>${epoch}</dd>
+      </dl>
+      ${
+        manage &&
+        html`
+        <${Action} icon="pencil" onClick=${() => rename(room)}>Rename<//>
+        <${Action} icon="clock" onClick=${() => setRetention(room, retention)}>Change retention<//>
+        <${Action} icon="key-round" onClick=${() => rotate(room)}>Rotate the key<//>
+        <${Action} icon="archive" onClick=${() => archive(room)}>Archive the room<//>`
+      }
+      <${Action} icon="log-out" onClick=${() =>
+        leave(
+          room,
+          members.filter((member) => !member.me),
+        )}>Leave the room<//>`}
+    <//>`;
+}

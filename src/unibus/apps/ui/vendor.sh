@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Replace static/vendor with unmodified files from pinned npm releases. Run it with `make vendor-ui`.
+set -euo pipefail
+target="$(cd "$(dirname "$0")" && pwd)/static/vendor"
+work="$(mktemp -d)"
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+# Usage: copy DIRECTORY PACKAGE@VERSION FILE...
+copy() {
+    local directory="vendor/$1" archive
+    archive="$(npm pack --silent "$2")"
+    shift 2
+    mkdir -p "$directory"
+    tar -xzf "$archive" "${@/#/package/}"
+    cp "${@/#/package/}" "$directory"
+}
+
+copy preact preact@10.29.8 LICENSE dist/preact.module.js hooks/dist/hooks.module.js
+copy htm htm@3.1.1 LICENSE dist/htm.module.js
+copy pico @picocss/pico@2.1.1 LICENSE.md css/pico.indigo.min.css
+copy inter @fontsource-variable/inter@5.3.2 LICENSE files/inter-latin-wght-normal.woff2
+copy lucide lucide-static@1.94.0 LICENSE \
+    icons/{archive,arrow-down,bell,check,clock,cloud-off,copy,database,download,file,hash,key-round,lock}.svg \
+    icons/{log-out,menu,messages-square,paperclip,pencil,plus,refresh-cw,reply,scroll-text,search}.svg \
+    icons/{send-horizontal,server,settings,shield-alert,shield-check,ticket,user-x,users,x}.svg
+
+rm -rf "$target"
+mv vendor "$target"

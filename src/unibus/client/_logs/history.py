@@ -1,0 +1,68 @@
+"""Lists a room's past changes. The replica keeps only record hashes, so the records are fetched again."""
+
+from contextlib import aclosing
+from dataclasses import dataclass
+from datetime import datetime
+
+from unibus.client._http.api import ControlApi
+from unibus.client._http.pages import read_pages
+from unibus.client.messages import from_unix_ms
+from unibus.errors import LogForkedError
+from unibus.model.directory import Directory
+from unibus.model.records import Record, room_log
+from unibus.model.room import VerifiedRoom
+
+
+@dataclass(frozen=True, slots=True)
+class RoomChange:
+    """One verified record of a room's log, as returned by `Room.changes`.
+
+    Attributes:
+        sequence: The record's number, from 1.
+        kind: "create", "add", "remove", "leave", "role", "rename", "rotate", "retention" or "archive".
+        at: When it was signed, by the signer's clock.
+        actor: The signer's handle.
+        handle: The affected member. For "leave", the new owner, if any.
+        role: The member's new role, for "add" and "role".
+        name: The room's name, for "create" and "rename".
+    """
+
+    sequence: int
+    kind: str
+    at: datetime
+    actor: str
+    handle: str | None
+    role: str | None
+    name: str | None
+
+
+async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Directory, after: int) -> list[RoomChange]:
+    """Fetch the records between `after` and the verified head, and check each against its verified hash."""
+    log, end = room_log(room.id), room.head.sequence
+    if after >= end:
+        return []
+    changes: list[RoomChange] = []
+    mismatch = LogForkedError(f"the server's history of room {room.name!r} differs from the verified log")
+    async with aclosing(read_pages(lambda start: api.get_records(log, start, end), after)) as pages:
+        async for page in pages:
+            for record in page.records:
+                if not isinstance(record, Record) or record.head != room.head_at(after + len(changes) + 1):
+                    raise mismatch
+                changes.append(_to_change(record, directory))
+                if record.sequence == end:
+                    return changes
+    raise mismatch
+
+
+def _to_change(record: Record, directory: Directory) -> RoomChange:
+    body = dict(record.body)
+    user = body.get("user") or body.get("successor")
+    return RoomChange(
+        record.sequence,
+        record.type.removeprefix("room."),
+        from_unix_ms(record.at * 1000),
+        directory.handle_of(record.signer),
+        directory.handle_of(user) if user else None,
+        body.get("role"),
+        body.get("name"),
+    )

@@ -1,0 +1,19 @@
+"""Drive the system's Chromium with Playwright."""
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from playwright.async_api import Browser, async_playwright
+
+
+@asynccontextmanager
+async def launch_chromium() -> AsyncIterator[Browser]:
+    path = shutil.which("chromium")
+    assert path, "chromium is not on the path"
+    flags = ["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"]
+    async with (
+        async_playwright() as playwright,
+        await playwright.chromium.launch(executable_path=path, args=flags) as browser,
+    ):
+        yield browser

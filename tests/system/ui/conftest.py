@@ -1,0 +1,58 @@
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from tempfile import mkdtemp
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import Browser, Page, expect
+
+from tests.support.browser import launch_chromium
+from tests.support.ui import RestartableNode, run_node
+from tests.system.ui.pages import OpenPage
+from unibus.apps.ui.account import Account
+from unibus.apps.ui.server import serve_ui, write_redirect
+
+TIMEOUT_MS = 45_000
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def browser() -> AsyncIterator[Browser]:
+    async with launch_chromium() as instance:
+        yield instance
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def node(tmp_path: Path) -> AsyncIterator[RestartableNode]:
+    async with run_node(tmp_path / "data") as instance:
+        yield instance
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def open_page(browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[OpenPage]:
+    """Serve and open the interface. A script error, a CSP violation or an outside request fails the test."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    errors: list[str] = []
+    console: list[str] = []
+    requests: list[str] = []
+    async with AsyncExitStack() as stack:
+        context = await browser.new_context(viewport={"width": 1280, "height": 800}, permissions=["notifications"])
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda event: errors.append(f"{event.error.stack}"))
+        context.on("console", lambda message: console.append(message.text))
+        context.on("request", lambda request: requests.append(request.url))
+
+        async def open_as(account: Account) -> Page:
+            page = await context.new_page()
+            link = await stack.enter_async_context(serve_ui(account))
+            await page.goto(write_redirect(link, Path(mkdtemp(dir=tmp_path))), wait_until="commit")
+            await expect(page.get_by_role("main")).to_be_visible()
+            assert "token" not in await page.evaluate("location.href")
+            return page
+
+        async with context:
+            yield open_as
+    assert errors == []
+    assert [text for text in console if "Content Security Policy" in text] == []
+    assert [url for url in requests if not url.startswith(("http://127.0.0.1:", "blob:", "file:"))] == []

@@ -1,0 +1,60 @@
+"""What a user does on the page. Set UI_SCREENSHOTS to a directory to save a picture of every checked screen."""
+
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from axe_playwright_python.async_playwright import Axe
+from playwright.async_api import Locator, Page, expect
+
+from unibus.apps.ui.account import Account
+
+OpenPage = Callable[[Account], Awaitable[Page]]
+
+
+def composer(page: Page) -> Locator:
+    return page.get_by_label("Message", exact=True)
+
+
+def bodies(page: Page) -> Locator:
+    return page.locator(".timeline .prose")
+
+
+async def say(page: Page, text: str) -> None:
+    await composer(page).fill(text)
+    await composer(page).press("Enter")
+
+
+async def press(page: Page | Locator, *buttons: str) -> None:
+    for name in buttons:
+        await page.get_by_role("button", name=name, exact=True).press("Enter")
+
+
+async def submit(page: Page, button: str) -> None:
+    await press(page.get_by_role("dialog"), button)
+    await expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+async def visit(page: Page, link: str) -> None:
+    await page.get_by_role("navigation").get_by_role("link", name=link).click()
+    await expect(page.locator(".bar h1")).to_have_text(link)
+
+
+async def see(page: Page, text: str) -> None:
+    await expect(page.get_by_text(text).first).to_be_visible()
+
+
+async def check_screen(page: Page, name: str, text: str) -> None:
+    """Wait for `text`, and require that axe-core finds nothing serious and that the page fits the window."""
+    await see(page, text)
+    if directory := os.environ.get("UI_SCREENSHOTS"):
+        await page.screenshot(path=Path(directory, f"{name}.png"), caret="initial")
+    if not await page.evaluate("'axe' in window"):
+        await page.evaluate(Axe().axe_script)
+    findings = await page.evaluate(
+        """async () => (await axe.run({preload: false, resultTypes: ["violations"]})).violations
+            .filter((rule) => ["serious", "critical"].includes(rule.impact))
+            .map((rule) => `${rule.id}: ${rule.nodes[0].html} ${rule.nodes[0].failureSummary}`)"""
+    )
+    assert not findings, f"{name}: {findings}"
+    assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")

@@ -48,7 +48,7 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
             ]
             pid = await stack.enter_async_context(_run_server(command, ntfy_port, directory / "ntfy.log"))
             # ntfy commits each message separately, so it gets fewer.
-            variants.append(Variant("ntfy", partial(_publish, ntfy_port, pid, plan.requests // 5, {}), (">= 2",)))
+            variants.append(Variant("ntfy", partial(_publish, ntfy_port, pid, plan.requests // 10, {}), (">= 2",)))
         elif plan.external_servers:
             print("skipping ntfy: not installed (see docs/benchmarks.md)", file=sys.stderr)
         metrics = Metric("HTTP publish, 32 at once", "messages/s"), Metric("gateway peak memory", "MB", "<= 120")

@@ -40,7 +40,7 @@ def test_matches_package_metadata() -> None:
     for root in roots:
         expected |= collect_dependencies(root, set())
     assert expected <= names | {"typing-extensions"}
-    assert names - expected <= {"nkeys"}  # by nats-py's extra
+    assert names - expected <= {"linkify-it-py", "nkeys"}  # required through extras
     assert not names & {"pytest", "mypy", "ruff", "hypothesis", "schemathesis", "import-linter"}
     assert all(pin.hashes for pin in pins)
 

@@ -25,8 +25,7 @@ from unibus.platforms import LINUX, WINDOWS
 from unibus.tasks import cancel_tasks
 
 if TYPE_CHECKING:
-    from unibus import Blob, Position, PublishFuture, Room
-    from unibus.client.client import Client
+    from unibus import Blob, Client, Position, PublishFuture, Room
 
 MAX_PENDING = 50_000  # unacknowledged messages at which reading pauses
 READ_SIZE = 2**16

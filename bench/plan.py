@@ -10,6 +10,8 @@ class Plan:
     windows: tuple[int, ...] = (256, 1000, 4000)  # limits on unacknowledged messages to try for nats-py
     latency_messages: int = 400
     senders: int = 64
+    history_messages: int = 1000000  # sent in bulk
+    history_frames: int = 10000  # of one message each, in other rooms
     read_messages: int = 100000
     receivers: tuple[int, ...] = (10, 100)
     deliveries: int = 20000
@@ -34,6 +36,8 @@ QUICK = Plan(
     windows=(1000,),
     latency_messages=50,
     senders=16,
+    history_messages=10000,
+    history_frames=1000,
     read_messages=10000,
     receivers=(10,),
     deliveries=2000,

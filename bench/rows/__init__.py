@@ -4,6 +4,9 @@ ROWS = {
     1: ["publish"],
     2: ["latency"],
     3: ["senders"],
+    4: ["history"],
+    5: ["empty_room"],
+    6: ["send_command"],
     7: ["gateway"],
     8: ["websocket"],
     9: ["ui"],
@@ -14,4 +17,4 @@ ROWS = {
     14: ["startup"],
     15: ["control", "connections"],
 }
-SLOW_ROWS = {9, 12}  # --quick runs these only if --rows names them
+SLOW_ROWS = {4, 5, 6, 9, 12}  # --quick runs these only if --rows names them

@@ -4,9 +4,7 @@ import asyncio
 import itertools
 import secrets
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager
-from pathlib import Path
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 
 import nats
 import nats.errors
@@ -15,18 +13,15 @@ from nats.js.client import JetStreamContext
 
 from bench.harness import Case, Metric, Sample, Variant
 from bench.plan import Plan
-from bench.support.clusters import NODES, PlainCluster, plain_cluster, unibus_cluster
+from bench.support.clusters import NODES, PlainCluster, connect_owner, plain_cluster, unibus_cluster
 from bench.support.processes import make_directory, nats_client
 from bench.testbed import Testbed
 from unibus.cli.cluster.local_nodes import LocalNodes
-from unibus.client.client import Client, connect
-from unibus.client.identities.bootstrap import create_bus
+from unibus.client.client import Client
 from unibus.crypto.identity import Identity
-from unibus.deploy.local import LocalNode, client_ca_path, data_dir
+from unibus.deploy.local import LocalNode
 from unibus.errors import UnibusError
-from unibus.server.data_dir import TOKEN_FILE
 
-CLIENT_TIMEOUT = 30.0
 ATTEMPT_TIMEOUT, RETRY_INTERVAL = 0.5, 0.1
 POLL_INTERVAL = 0.1
 BUCKET = "raw"
@@ -37,7 +32,7 @@ Attempt = Callable[[], Awaitable[bool]]
 
 async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
     base, plain = make_directory(testbed.directory / "failover"), make_directory(testbed.directory / "plain-failover")
-    async with unibus_cluster(base) as nodes, _connect_owner(base, nodes) as bus, plain_cluster(plain) as servers:
+    async with unibus_cluster(base) as nodes, connect_owner(base, nodes) as bus, plain_cluster(plain) as servers:
         await _create_bucket(servers)
         numbers = itertools.count()
         yield Case(
@@ -52,15 +47,6 @@ async def cases(testbed: Testbed, plan: Plan) -> AsyncGenerator[Case, None]:
             rounds=plan.kills,
             timeout=120,
         )
-
-
-@asynccontextmanager
-async def _connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Client]:
-    owner = Identity.from_secret(secrets.token_bytes(32))
-    token = (data_dir(base, nodes.nodes[0]) / TOKEN_FILE).read_text().strip()
-    await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
-    async with connect(nodes.url, owner, ca=client_ca_path(base), timeout=CLIENT_TIMEOUT) as bus:
-        yield bus
 
 
 async def _time_until_success(attempt: Attempt) -> Sample:

@@ -1,16 +1,21 @@
 """Local three-node clusters of unibus and of plain nats-server."""
 
 import os
+import secrets
 import signal
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from bench.support.processes import Server, run_nats, wait_healthy
+from unibus import Client, Identity, connect, create_bus
 from unibus.cli.cluster.local_nodes import LocalNodes, local_nodes
+from unibus.deploy.local import client_ca_path, data_dir
 from unibus.deploy.ports import free_nodes, free_ports
+from unibus.server.data_dir import TOKEN_FILE
 
 NODES = 3
+CLIENT_TIMEOUT = 30.0
 
 
 @asynccontextmanager
@@ -21,6 +26,15 @@ async def unibus_cluster(base: Path) -> AsyncIterator[LocalNodes]:
             await cluster.start(node)
         await cluster.wait_healthy()
         yield cluster
+
+
+@asynccontextmanager
+async def connect_owner(base: Path, nodes: LocalNodes) -> AsyncIterator[Client]:
+    owner = Identity.from_secret(secrets.token_bytes(32))
+    token = (data_dir(base, nodes.nodes[0]) / TOKEN_FILE).read_text().strip()
+    await create_bus(nodes.nodes[0].url, owner, token, "owner", tls=nodes.tls)
+    async with connect(nodes.url, owner, ca=client_ca_path(base), timeout=CLIENT_TIMEOUT) as bus:
+        yield bus
 
 
 class PlainCluster:

@@ -7,10 +7,11 @@ from tests.support.builders import identity
 from tests.vectors.keys import EPOCH, KEY
 from unibus.crypto import nkeys
 from unibus.crypto.encoding import b64u
-from unibus.crypto.frames import MAX_COUNTER, FrameContent, seal_frame
+from unibus.crypto.frames import HEADERS_FLAG, MAX_COUNTER, FrameContent, MessageWithHeaders, seal_frame
 from unibus.crypto.heads import Head
 from unibus.crypto.roomkey import EpochRef
 from unibus.errors import FrameInvalidError
+from unibus.model.headers import add_headers
 
 Json = dict[str, object]
 SESSION = bytes(range(16))
@@ -35,6 +36,7 @@ def frame_vectors() -> Json:
         _valid_case("the same as the second frame of the session", 1, (b"hello",)),
         _valid_case("three messages, one of them empty", 2, (b"hello", b"", "wörld".encode())),
         _valid_case("the last frame of a session", MAX_COUNTER - 1, (b"",)),
+        _valid_case("the second message has headers", 3, (b"a", add_headers({"reply_to": [1, 0]}, b"b"), b"c")),
     ]
     content = FrameContent(1_800_000_000_123, *HEADS, (b"hello",))
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content)
@@ -60,6 +62,7 @@ def frame_vectors() -> Json:
         ("no messages", 0, [], b""),
         ("lengths that add up to less", 1, [4], b"hello"),
         ("lengths that add up to more", 1, [6], b"hello"),
+        ("a flagged length that adds up to more", 1, [HEADERS_FLAG | 6], b"hello"),
         ("more messages than lengths", 3, [5], b"hello"),
         ("a number of messages that overflows 32 bits", 2**32 - 1, [5], b"hello"),
     ):
@@ -94,6 +97,7 @@ def _valid_case(comment: str, counter: int, messages: tuple[bytes, ...]) -> Json
         "room_head": {"sequence": HEADS[0].sequence, "hash": HEADS[0].hash},
         "directory_head": {"sequence": HEADS[1].sequence, "hash": HEADS[1].hash},
         "messages_hex": [message.hex() for message in messages],
+        "with_headers": [index for index, message in enumerate(messages) if isinstance(message, MessageWithHeaders)],
         "frame_hex": frame.hex(),
     }
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from tests.vectors.blobs import blob_vectors
 from tests.vectors.changes import change_vectors
 from tests.vectors.frames import frame_vectors
+from tests.vectors.headers import header_vectors
 from tests.vectors.identities import card_vectors, login_vectors, nkey_vectors
 from tests.vectors.keys import fresh_sealed, key_vectors, opens
 from tests.vectors.logs import log_vectors
@@ -27,6 +28,7 @@ def vectors() -> Mapping[str, str]:
         "records.json": log_vectors(),
         "room-keys.json": key_vectors(_sealed()),
         "frames.json": frame_vectors(),
+        "headers.json": header_vectors(),
         "blobs.json": blob_vectors(),
         "changes.json": change_vectors(),
     }

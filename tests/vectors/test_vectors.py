@@ -12,7 +12,14 @@ from tests.vectors.generate import HERE, vectors
 from unibus.crypto import nkeys
 from unibus.crypto.blobs import CHUNK_BYTES, BlobDecryptor, sealed_size
 from unibus.crypto.encoding import b64u, unb64u
-from unibus.crypto.frames import MESSAGE_PURPOSE, FrameContent, open_frame, read_envelope, seal_frame
+from unibus.crypto.frames import (
+    MESSAGE_PURPOSE,
+    FrameContent,
+    MessageWithHeaders,
+    open_frame,
+    read_envelope,
+    seal_frame,
+)
 from unibus.crypto.heads import Head
 from unibus.crypto.identity import Identity, read_card
 from unibus.crypto.invites import read_token, verify_invite_proof
@@ -21,6 +28,7 @@ from unibus.crypto.roomkey import EpochRef, derive_pairwise_key, follow_link, op
 from unibus.errors import BY_CODE, UnibusError
 from unibus.model.blobs import manifest_purpose
 from unibus.model.directory import Directory, reduce_directory
+from unibus.model.headers import split_headers
 from unibus.model.records import RECORD_TYPES, read_record
 
 Case = dict[str, Any]
@@ -205,7 +213,10 @@ def test_digests_of_sealed_keys() -> None:
 
 @cases("frames.json", "frames")
 def test_frames(case: Case) -> None:
-    messages = tuple(bytes.fromhex(text) for text in case["messages_hex"])
+    messages = tuple(
+        (MessageWithHeaders if index in case["with_headers"] else bytes).fromhex(text)
+        for index, text in enumerate(case["messages_hex"])
+    )
     content = FrameContent(case["sent_at_ms"], head(case["room_head"]), head(case["directory_head"]), messages)
     key, session = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["session_hex"])
     signing = Identity.from_seed(case["seed"]).signing
@@ -219,6 +230,19 @@ def test_invalid_frames(case: Case) -> None:
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
     with raises_code(case["error"]):
         open_frame(frame, read_envelope(frame), key, epoch(case))
+
+
+@cases("headers.json", "messages")
+def test_headers(case: Case) -> None:
+    block, payload = split_headers(MessageWithHeaders.fromhex(case["message_hex"]))
+    assert block is not None
+    assert (block.model_dump(exclude_none=True), payload.hex()) == (case["fields"], case["payload_hex"])
+
+
+@cases("headers.json", "refused")
+def test_invalid_headers(case: Case) -> None:
+    with raises_code(case["error"]):
+        split_headers(MessageWithHeaders.fromhex(case["message_hex"]))
 
 
 def decrypt_blob(key: bytes, sealed: bytes) -> bytes:

@@ -7,7 +7,6 @@ from typing import Annotated
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from unibus.crypto.blobs import MAX_PLAINTEXT_BYTES
 from unibus.crypto.encoding import dump_json, load_json
 from unibus.crypto.frames import MessageWithHeaders
 from unibus.errors import FrameInvalidError, InvalidInputError, TooLargeError
@@ -34,7 +33,7 @@ class Attachment(StrictModel):
 
     id: Digest
     name: BlobName
-    size: Annotated[int, Field(ge=0, le=MAX_PLAINTEXT_BYTES)]
+    size: _Number
 
 
 class HeaderBlock(StrictModel):

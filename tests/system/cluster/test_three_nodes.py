@@ -48,6 +48,18 @@ async def test_unused_bootstrap_tokens_are_invalidated(shared_cluster: Cluster) 
     assert not any(shared_cluster.token_path(node.name).exists() for node in shared_cluster.nodes)
 
 
+async def test_history_is_complete_on_every_node(shared_cluster: Cluster) -> None:
+    async with shared_cluster.connect_as("ada") as writer:
+        room, sent = await writer.create_room("history"), []
+        assert await room.history() == []
+        for node in shared_cluster.nodes:
+            async with shared_cluster.connect_as("ada", node.name, only=True) as reader:
+                view = await reader.room(room.id)
+                sent += [await room.send(bytes(size)) for size in (1, 2, 999_000)]
+                assert [message.position for message in await view.history(2)] == sent[-2:]
+                assert [message.position async for message in view.messages("start", follow=False)] == sent
+
+
 @pytest.mark.smoke
 async def test_removal_disconnects_reader_on_another_node(shared_cluster: Cluster) -> None:
     async with AsyncExitStack() as stack:

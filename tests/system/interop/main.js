@@ -14,9 +14,9 @@ const COMMANDS = {
     const member = await loadMember(file);
     return member.read(await member.room(room), count, after);
   },
-  send: async ({ file, room, texts }) => {
+  send: async ({ file, room, texts, fields }) => {
     const member = await loadMember(file);
-    return { numbers: await member.send(await member.room(room), texts) };
+    return { numbers: await member.send(await member.room(room), texts, fields) };
   },
   put: async ({ file, room, name, data }) => {
     const member = await loadMember(file);

@@ -54,7 +54,7 @@ async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusE
         room = await ada.create_room("ops")
         await room.add("bob")
         await room.add("cyd", "reader")
-        await room.send("one")
+        await room.send("one", headers={"title": "first"})
         await room.rotate()
         await (await bob.room("ops")).send("two")
         await room.remove("cyd")
@@ -67,11 +67,15 @@ async def test_joins_reads_all_epochs_and_sends(client: JsClient, endpoint: BusE
         assert result["rejected"] == []
         expected = [("ada", "one"), ("bob", "two"), ("ada", "three"), ("ada", "four")]
         assert [(item["handle"], item["text"]) for item in result["messages"]] == expected
+        assert result["messages"][0]["headers"] == {"title": "first"}
         async with tail(await bob.room("ops")) as bob_reader:
-            sent = await client.call("send", file=str(jay), room="ops", texts=["five", "söx"])
+            sent = await client.call(
+                "send", file=str(jay), room="ops", texts=["five", "söx"], fields={"reply_to": [1, 0]}
+            )
             assert len(sent["numbers"]) == 2
             assert (await bob_reader.wait_for(6))[4:] == ["five", "söx"]
             assert [message.handle for message in bob_reader.messages[4:]] == ["jay", "jay"]
+            assert bob_reader.messages[4].reply_to == bob_reader.positions[0]
             assert bob_reader.rejected == []
 
 

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { unb64u } from "./client/encoding.js";
 import { Directory } from "./client/directory.js";
 import { openFrame, sealFrame } from "./client/frames.js";
+import { splitHeaders } from "./client/headers.js";
 import { cardOf, fingerprint, identityOf, identitySeed, natsLogin, readCard } from "./client/identity.js";
 import { seedKey, seedOf, userKey, userOf } from "./client/nkeys.js";
 import { signedHeaders } from "./client/requests.js";
@@ -115,6 +116,7 @@ testEach("frames", "frames", async (vector) => {
     directoryHead: headOf(vector.directory_head),
     messages: vector.messages_hex.map(hex),
   };
+  for (const index of vector.with_headers) content.messages[index].hasHeaders = true;
   const key = hex(vector.room_key_hex);
   const args = [hex(vector.session_hex), vector.counter, content];
   const frame = sealFrame(await identityOf(vector.seed), key, epochOf(vector), ...args);
@@ -124,6 +126,12 @@ testEach("frames", "frames", async (vector) => {
 testEach("frames", "refused", (vector) =>
   assertRejects(vector.error, () => openFrame(hex(vector.frame_hex), hex(vector.room_key_hex), epochOf(vector))),
 );
+
+const splitVector = (vector) => splitHeaders(Object.assign(hex(vector.message_hex), { hasHeaders: true }));
+testEach("headers", "messages", (vector) =>
+  assert.deepEqual(splitVector(vector), { fields: vector.fields, payload: hex(vector.payload_hex) }),
+);
+testEach("headers", "refused", (vector) => assertRejects(vector.error, () => splitVector(vector)));
 
 // Clients only sign requests, so the cases for rejected signatures do not apply.
 const requests = load("http-signatures");

@@ -21,6 +21,7 @@ from unibus.client._reading.validator import IDLE_GRACE_PERIOD
 from unibus.errors import (
     EpochHiddenError,
     FrameInvalidError,
+    FrameMissingError,
     FrameReplayedError,
     LogForkedError,
     LogInvalidError,
@@ -28,6 +29,7 @@ from unibus.errors import (
     NotFoundError,
     RoomMissingError,
     UnibusError,
+    VerificationError,
 )
 from unibus.model.bodies import RoomRename
 
@@ -309,3 +311,25 @@ async def test_history_read_waits_for_lagging_node(
     broker.build_reply = lambda request: {"after": request["after"], "last": last_sequence}
     async with asyncio.timeout(20), connect(urls(*servers), identity("bob"), bus=world.bus) as client:
         assert await read_texts(client) == ["m0", "m1"]
+
+
+async def test_read_ends_at_last_frame_without_waiting(broker: FakeDataPlane, bob: Client) -> None:
+    """The frames arrive before any heartbeat, so a reader that waited for one would return them."""
+    broker.build_reply = lambda _: {"after": 0, "last": 0}
+    assert await read_texts(bob) == []
+
+
+async def test_history_reports_gap_between_pages_and_replay(
+    broker: FakeDataPlane, bob: Client, world: World, room_id: str
+) -> None:
+    broker.frames += [(9, *broker.frames[1][1:]), (11, *build_frame(world, room_id, "ada", "m3", 3))]
+    broker.build_reply = lambda _: {"after": 6, "last": 11}
+    room, rejections = await bob.room("plans"), list[RejectedFrame]()
+    assert [message.text for message in await room.history(2, "11.0", on_rejected=rejections.append)] == ["m0", "m1"]
+    assert [type(rejection.error) for rejection in rejections] == [FrameReplayedError, FrameMissingError]
+
+
+async def test_history_fails_if_server_does_not_go_back(broker: FakeDataPlane, bob: Client) -> None:
+    broker.build_reply = lambda _: {"after": 7, "last": 8}
+    with pytest.raises(VerificationError, match="did not go back"):
+        await (await bob.room("plans")).history()

@@ -28,6 +28,19 @@ async def test_starts_after_requested_sequence(harness: BrokerHarness) -> None:
         assert await delivery.bodies(2) == [b"two", b"three"]
 
 
+async def test_rewind_counts_only_its_room_and_needs_access(harness: BrokerHarness) -> None:
+    async with (
+        harness.connect(harness.member(ROOM)) as alice_conn,
+        harness.connect(harness.member(OTHER_ROOM)) as bob_conn,
+    ):
+        for number in range(5):
+            await alice_conn.publish(data=b"%d" % number)
+            await bob_conn.publish(OTHER_ROOM, data=b"%d" % number)
+        request = {"room": ROOM, "token": TOKEN, "rewind": {"frames": 2, "bytes": 10**6}}
+        assert _code(await bob_conn.request_delivery(request)) == "not-found"
+        assert await alice_conn.request_delivery(request) == {"after": 5, "last": 9}
+
+
 async def test_starts_at_end_by_default(harness: BrokerHarness) -> None:
     async with harness.connect(harness.member(ROOM)) as alice_conn:
         await alice_conn.publish(data=b"before")

@@ -13,6 +13,7 @@ const MIN_FRAME_SIZE = 225;
 const MAX_FRAME_SIZE = 1_000_000;
 const HEADER_SIZE = 61;
 const MAX_COUNTER = 2 ** 32;
+const HEADERS_FLAG = 2 ** 31;
 
 /** A purpose separates kinds of frames by `label`. Its `context` is authenticated but not transmitted. */
 export const MESSAGE = { label: "unibus frame", context: [] };
@@ -65,7 +66,7 @@ export function openFrame(frame, key, epoch, purpose = MESSAGE) {
       bigEndian(counter, 12),
     );
     cipher.setAAD(aad).setAuthTag(ciphertext.subarray(-16));
-    return decodeContent(Buffer.concat([cipher.update(ciphertext.subarray(0, -16)), cipher.final()]));
+    return decodeContent(Buffer.concat([cipher.update(ciphertext.subarray(0, -16)), cipher.final()]), purpose);
   } catch (error) {
     return invalid(error.message);
   }
@@ -79,11 +80,11 @@ const signingInput = ({ label }, ...parts) => transcript(`${label} signature v1`
 
 function encodeContent({ sentAt, roomHead, directoryHead, messages }) {
   const heads = [roomHead, directoryHead].flatMap(({ seq, hash }) => [bigEndian(seq, 4), unb64u(hash, 32)]);
-  const lengths = messages.map((message) => bigEndian(message.length, 4));
+  const lengths = messages.map((message) => bigEndian(message.length + (message.hasHeaders ? HEADERS_FLAG : 0), 4));
   return Buffer.concat([bigEndian(sentAt, 8), ...heads, bigEndian(messages.length, 4), ...lengths, ...messages]);
 }
 
-function decodeContent(plaintext) {
+function decodeContent(plaintext, purpose) {
   const headAt = (offset) => ({
     seq: plaintext.readUInt32BE(offset),
     hash: b64u(plaintext.subarray(offset + 4, offset + 36)),
@@ -93,9 +94,11 @@ function decodeContent(plaintext) {
   if (count < 1 || offset > plaintext.length) throw new Error("invalid message count");
   const messages = [];
   for (let index = 0; index < count; index++) {
-    const end = offset + plaintext.readUInt32BE(84 + 4 * index);
+    const length = plaintext.readUInt32BE(84 + 4 * index);
+    const hasHeaders = purpose === MESSAGE && length >= HEADERS_FLAG;
+    const end = offset + length - (hasHeaders ? HEADERS_FLAG : 0);
     if (end > plaintext.length) throw new Error("invalid message lengths");
-    messages.push(plaintext.subarray(offset, end));
+    messages.push(Object.assign(plaintext.subarray(offset, end), hasHeaders && { hasHeaders }));
     offset = end;
   }
   if (offset !== plaintext.length) throw new Error("invalid message lengths");

@@ -9,6 +9,7 @@ import { connectTo, publish } from "./connection.js";
 import { deliver } from "./delivery.js";
 import { b64u, ProtocolError, transcript, unb64u } from "./encoding.js";
 import { sealFrame } from "./frames.js";
+import { addHeaders } from "./headers.js";
 import { cardOf, identityOf, identitySeed } from "./identity.js";
 import { FrameValidator } from "./validator.js";
 import { Logs } from "./logs.js";
@@ -113,9 +114,9 @@ class Member {
           return null;
         });
         result.rejected.push(...validator.missing.map(() => "frame-missing"));
-        for (const message of frame?.messages ?? []) {
+        for (const { fields, payload } of frame?.messages ?? []) {
           const { handle } = this.logs.directory.users.get(frame.sender);
-          result.messages.push({ handle, text: message.toString("utf-8"), number });
+          result.messages.push({ handle, text: payload.toString("utf-8"), number, ...fields });
         }
         if (result.messages.length + result.rejected.length >= count) return;
       }
@@ -123,13 +124,14 @@ class Member {
     return result;
   }
 
-  /** Send each text as one frame and return the frame numbers. */
-  async send(room, texts) {
+  /** Send each text as one frame, with the header `fields` if given, and return the frame numbers. */
+  async send(room, texts, fields) {
     const seal = await this.sealer(room);
     return this.withConnection([room.id], async (connection) => {
       const numbers = [];
       for (const text of texts) {
-        numbers.push(await publish(connection, this.identity, room.id, seal(Buffer.from(text, "utf-8"))));
+        const message = fields ? addHeaders(fields, Buffer.from(text)) : Buffer.from(text);
+        numbers.push(await publish(connection, this.identity, room.id, seal(message)));
       }
       return numbers;
     });

@@ -6,6 +6,7 @@
 
 import { ProtocolError } from "./encoding.js";
 import { MESSAGE, verifySignature, openFrame, readEnvelope } from "./frames.js";
+import { splitHeaders } from "./headers.js";
 
 const REPLAY_WINDOW = 256; // how far below a session's newest counter another may be
 const MAX_CLOCK_SKEW = 300; // seconds
@@ -33,7 +34,7 @@ export class FrameValidator {
     this.#checkReplay(frame);
     this.newestHeads.room = Math.max(this.newestHeads.room, content.roomHead.seq);
     this.newestHeads.directory = Math.max(this.newestHeads.directory, content.directoryHead.seq);
-    return content;
+    return { ...content, messages: content.messages.map(splitHeaders) };
   }
 
   /** Like `accept`, for any purpose and without the subject and replay checks. */

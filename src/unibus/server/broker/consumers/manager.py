@@ -41,6 +41,8 @@ MAX_CONCURRENT_REQUESTS = 2 * MAX_USER_REQUESTS
 """Higher than the limit per user, so that one user cannot block the others."""
 OPEN_RATE, OPEN_BURST = 20, 2000
 """Per second and user, because creating a consumer delays writes. The burst is twice a user's delivery limit."""
+REWIND_COST = 4
+"""Extra tokens for the temporary consumers of a typical rewind."""
 MAX_CONCURRENT_SEEKS = 4
 """At most one per user. A seek loads a frame of up to 1 MB and may create several temporary consumers."""
 _MAX_SEEK_TIME = 2**33  # Unix seconds; nats-server's timestamps overflow soon after
@@ -222,6 +224,7 @@ class ConsumerManager:
         if request.time is not None:
             after = numbering.number(await last_before(conns, room, min(request.time / 1000, _MAX_SEEK_TIME)))
         if request.rewind is not None:
+            self._open_rates.charge(request.delivery.user, REWIND_COST, asyncio.get_running_loop().time())
             start = await seek.rewind_from(conns, room, numbering.sequence(after), last, request.rewind)
             after = numbering.number(start)
         return after, numbering.number(last)

@@ -1,0 +1,43 @@
+"""Time whole `unibus` processes."""
+
+import asyncio
+import sys
+import sysconfig
+import time
+from asyncio.subprocess import DEVNULL, PIPE
+from pathlib import Path
+
+from bench.harness import Sample
+from bench.support.processes import make_directory
+from unibus import Identity, UnibusError
+from unibus.files import write_new
+
+
+async def time_python(directory: Path, *arguments: str, lines: int = 0) -> Sample:
+    """Run Python, check that it prints `lines` lines, and return its milliseconds."""
+    started = time.perf_counter()
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, *arguments, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env={"HOME": str(directory)}
+    )
+    try:
+        output, errors = await process.communicate()
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if process.returncode or len(output.splitlines()) != lines:
+        raise UnibusError(f"{' '.join(arguments)} failed or did not print {lines} lines: {errors.decode()}")
+    return (1000 * (time.perf_counter() - started),)
+
+
+class CommandLine:
+    """The `unibus` command of one identity, with its files in the new `directory`."""
+
+    def __init__(self, directory: Path, url: str, identity: Identity, *options: str) -> None:
+        self._directory = make_directory(directory)
+        path, script = directory / "identity.nk", Path(sysconfig.get_path("scripts")) / "unibus"
+        write_new(path, f"{identity.seed}\n".encode())
+        self._prefix = (str(script), "--json", "--url", url, "--identity", str(path), *options)
+
+    async def time(self, *arguments: str, lines: int) -> Sample:
+        return await time_python(self._directory, *self._prefix, *arguments, lines=lines)

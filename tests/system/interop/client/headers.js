@@ -1,0 +1,43 @@
+/** Encode and decode a message that starts with headers. (docs/reference/protocol.md, "Message headers") */
+
+import { bigEndian, ProtocolError, strictJson } from "./encoding.js";
+import { bytes, integer, text } from "./schemas.js";
+
+const MAX_HEADER_SIZE = 16_384;
+const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+const isNumber = integer(0, Number.MAX_SAFE_INTEGER);
+const isFileName = (name) =>
+  text(/^(?: |[^/\\\p{Cc}\p{Cf}\p{Co}\p{Cs}\p{Z}])+$/u)(name) &&
+  ![".", ".."].includes(name) &&
+  name === name.normalize("NFC") &&
+  Buffer.byteLength(name) <= 255;
+
+const FIELDS = {
+  content_type: (value) => text(/^[!-~]+\/[ -~]+$/)(value) && value.length <= 255,
+  reply_to: (value) => Array.isArray(value) && value.length === 2 && value.every(isNumber),
+  attachment: (value) => isObject(value) && bytes(32)(value.id) && isFileName(value.name) && isNumber(value.size),
+  headers: (value) =>
+    isObject(value) &&
+    Object.entries(value).every(([name, item]) => text(/^[!-~]{1,64}$/)(name) && text(/^\P{Cs}*$/u)(item)),
+};
+
+/** Return a message for `sealFrame`, which flags it because of its `hasHeaders` property. */
+export function addHeaders(fields, payload) {
+  const block = Buffer.from(JSON.stringify(fields));
+  return Object.assign(Buffer.concat([bigEndian(block.length, 2), block, payload]), { hasHeaders: true });
+}
+
+/** Split a message from `openFrame` into `{fields, payload}`. Unknown fields are dropped. */
+export function splitHeaders(message) {
+  if (!message.hasHeaders) return { fields: {}, payload: message };
+  try {
+    const size = message.readUInt16BE(0);
+    if (size > Math.min(MAX_HEADER_SIZE, message.length - 2)) throw new Error("invalid header length");
+    const block = strictJson(message.subarray(2, 2 + size));
+    const known = Object.entries(block).filter(([name, value]) => Object.hasOwn(FIELDS, name) && value !== null);
+    if (!isObject(block) || !known.every(([name, value]) => FIELDS[name](value))) throw new Error("invalid headers");
+    return { fields: Object.fromEntries(known), payload: message.subarray(2 + size) };
+  } catch (error) {
+    throw new ProtocolError("frame-invalid", error.message);
+  }
+}

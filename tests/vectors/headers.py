@@ -1,0 +1,53 @@
+"""Vectors for messages that start with headers."""
+
+from unibus.crypto.encoding import b64u, dump_json
+from unibus.errors import FrameInvalidError
+from unibus.model.headers import MAX_HEADER_BYTES, add_headers
+
+ATTACHMENT = {"id": b64u(bytes(range(32))), "name": "report 1.pdf", "size": 5}
+FIELDS: dict[str, object] = {
+    "content_type": "text/plain; charset=utf-8",
+    "reply_to": [17, 2],
+    "attachment": ATTACHMENT,
+    "headers": {"title": "wörld", "empty": ""},
+}
+
+
+def header_vectors() -> dict[str, object]:
+    """Build `headers.json`."""
+    valid = [
+        ("all fields", add_headers(FIELDS, b"hello"), FIELDS, b"hello"),
+        ("no payload", add_headers({"reply_to": [1, 0]}, b""), {"reply_to": [1, 0]}, b""),
+        ("unknown and null fields", _message(b'{"future":[1],"reply_to":null}'), {}, b"hello"),
+    ]
+    invalid = {
+        "no length": b"\0",
+        "a length beyond the message": b"\0\3{}",
+        "too long": _message(b"{}".ljust(MAX_HEADER_BYTES + 1)),
+        "not JSON": _message(b"{"),
+        "not an object": _message(b"[]"),
+        "a duplicate key": _message(b'{"headers":{"a":"1","a":"2"}}'),
+        "a line break in the content type": _message(b'{"content_type":"a/b\\n"}'),
+        "a negative position": _message(b'{"reply_to":[1,-1]}'),
+        "a short position": _message(b'{"reply_to":[1]}'),
+        "a space in a name": _message(b'{"headers":{"a b":""}}'),
+        "a value that is not a string": _message(b'{"headers":{"a":1}}'),
+        "a lone surrogate": _message(b'{"headers":{"a":"\\ud800"}}'),
+        "a path as file name": _message(dump_json({"attachment": ATTACHMENT | {"name": "../x"}})),
+        "a path as blob id": _message(dump_json({"attachment": ATTACHMENT | {"id": "../x"}})),
+    }
+    return {
+        "comment": "Messages whose length has the top bit set. One in `refused` makes its whole frame invalid.",
+        "messages": [
+            {"comment": comment, "message_hex": message.hex(), "fields": fields, "payload_hex": payload.hex()}
+            for comment, message, fields, payload in valid
+        ],
+        "refused": [
+            {"comment": comment, "message_hex": message.hex(), "error": FrameInvalidError.code}
+            for comment, message in invalid.items()
+        ],
+    }
+
+
+def _message(block: bytes) -> bytes:
+    return len(block).to_bytes(2) + block + b"hello"

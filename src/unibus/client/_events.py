@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
@@ -120,7 +120,7 @@ class EventStream:
             await self._context.connections.acquire()  # raises once the client is closed
             await asyncio.sleep(delay)
 
-    async def _fetch(self, room_ids: set[str | None]) -> None:
+    async def _fetch(self, room_ids: Collection[str | None]) -> None:
         replica = self._context.replica
         if None in room_ids:
             await replica.sync_directory()

@@ -56,7 +56,7 @@ async def test_headers_arrive_and_are_encrypted(bus: BusEndpoint, room: Room) ->
     await room.send(b"\xff", content_type="image/png", attachment=blob)
     plain, mapping, model, binary = await room.history()
     assert (plain.text, plain.headers) == ("plain", {})
-    assert plain.content_type is plain.reply_to is plain.attachment is None
+    assert (plain.content_type, plain.reply_to, plain.attachment) == (None, None, None)
     assert (mapping.json(), mapping.headers) == ({"a": [1]}, {"title": "secret-title"})
     assert (model.json(), model.content_type) == ({"celsius": 21.5}, "application/json")
     assert (binary.data, binary.content_type) == (b"\xff", "image/png")

@@ -106,6 +106,12 @@ async def test_damage_seen_in_use_degrades_health_until_verification_passes(room
         shutil.rmtree(blob)
     async with run_node(data_dir) as (node, ada):
         assert "stored data is damaged" in await health_reasons(node)
+        missing = {damage.name for damage in await ada.verify_storage()}
+        assert missing == {f"{rooms[2]}/{blob.name}" for blob in blobs}
+        with pytest.raises(DataDamagedError, match="directory is missing"):
+            await ada.backup(data_dir.parent / "backup")
+        for blob in blobs:
+            (data_dir / "blobs" / "index" / f"{rooms[2]}.{blob.name}").unlink()
         assert await ada.verify_storage() == []
         assert await health_reasons(node) == ""
 

@@ -2,6 +2,7 @@
 
     uploads/<scope>.<owner>.<id>/   data, progress (size and received, 8 bytes each, big endian)
     held/<scope>/<id>/              data, meta (JSON)
+    index/<scope>.<id>              a hard link to meta, to tell a lost directory from a deleted one
     trash/<random>/                 directories being created or removed; emptied at startup
 
 Creating, publishing and removing are each one atomic directory rename. File names are built only from validated
@@ -13,6 +14,7 @@ import os
 import secrets
 import shutil
 import struct
+import threading
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from pathlib import Path
@@ -42,10 +44,13 @@ class BlobLayout:
         self._damage = damage or DamageTracker()
         self._root = path
         self._blobs, self._uploads, self._trash = (path / name for name in ("held", "uploads", "trash"))
+        self._index = path / "index"
+        # Entries are added after their blob and removed before it, so a crash never looks like a loss.
+        self._index_lock = threading.Lock()
 
     def prepare(self) -> None:
         """Create the directories with mode 0700 and clean up after a crash."""
-        for directory in (self._blobs, self._uploads, self._trash):
+        for directory in (self._blobs, self._uploads, self._trash, self._index):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._root.chmod(0o700)
         sync(self._root)
@@ -98,8 +103,11 @@ class BlobLayout:
         if not scope.exists():
             scope.mkdir(mode=0o700)
             sync(self._blobs)
-        upload.rename(scope / check_components(info.key.blob)[0])
-        sync(scope)
+        with self._index_lock:
+            upload.rename(scope / check_components(info.key.blob)[0])
+            sync(scope)
+            with contextlib.suppress(OSError):  # the blob is stored, so the upload must not fail any more
+                self._index_path(info.key.scope, info.key.blob).hardlink_to(scope / info.key.blob / "meta")
         sync(self._uploads)
 
     def find(self, scope: str, blob: str) -> BlobInfo | None:
@@ -151,8 +159,11 @@ class BlobLayout:
 
     def delete_blob(self, scope: str, blob: str) -> bool:
         """Durably delete a blob and return whether it existed."""
-        check_components(scope, blob)
-        existed = self._delete(self._blobs / scope / blob)
+        with self._index_lock:
+            with contextlib.suppress(FileNotFoundError):
+                self._index_path(scope, blob).unlink()
+                sync(self._index)
+            existed = self._delete(self._blobs / scope / blob)
         if existed:
             sync(self._blobs / scope)
         return existed
@@ -167,7 +178,8 @@ class BlobLayout:
                         yield upload
 
     def blobs(self) -> Iterator[BlobInfo]:
-        """Yield all blobs, reporting and skipping those with damaged metadata."""
+        """Yield all blobs, reporting and skipping those that are missing or have damaged metadata."""
+        self._report_missing()
         for scope in self._blobs.iterdir():
             for blob in self.list_ids(scope.name):
                 with contextlib.suppress(StorageUnavailableError):
@@ -183,6 +195,16 @@ class BlobLayout:
                 os.close(self.open_blob(key.scope, key.blob))
                 (target / f"{key.scope}.{key.blob}").hardlink_to(self._blobs / key.scope / key.blob / "data")
                 yield info
+
+    def _report_missing(self) -> None:
+        for entry in self._index.glob("*.*"):
+            scope, _, blob = entry.name.partition(".")
+            with self._index_lock:
+                if not (self._blobs / scope / blob).exists() and entry.exists():
+                    self.report_damage(scope, blob, "a blob's directory is missing")
+
+    def _index_path(self, scope: str, blob: str) -> Path:
+        return self._index / ".".join(check_components(scope, blob))
 
     def _upload_path(self, key: BlobKey) -> Path:
         return self._uploads / ".".join(check_components(key.scope, key.owner, key.blob))

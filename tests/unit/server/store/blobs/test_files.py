@@ -81,7 +81,7 @@ class TestFiles(BlobConformance):
 
 async def test_layout_and_permissions(store: FileBlobStore, path: Path) -> None:
     await put_blob(store)
-    assert names(path) == [f"held/room/{ID}", f"held/room/{ID}/data", f"held/room/{ID}/meta"]
+    assert names(path) == [f"held/room/{ID}", f"held/room/{ID}/data", f"held/room/{ID}/meta", f"index/room.{ID}"]
     assert modes(path) == {0o600, 0o700}
 
 
@@ -120,6 +120,7 @@ async def test_truncated_upload_is_detected(store: FileBlobStore, path: Path) ->
 
 
 def crash_while_removing(path: Path) -> None:
+    (path / "index" / f"room.{ID}").unlink()
     (path / "held" / "room" / ID).rename(path / "trash" / "x")
 
 

@@ -236,20 +236,19 @@ def load_replay_state(data: object) -> ReplayState:
     state = ReplayState()
     match data:
         case {
-            "last": [last_sequence, room_head, directory_head],
+            "last": last,
+            "whole": contiguous,
+            "heads": heads,
             "floors": dict(floors),
             "sessions": dict(sessions),
-            **more,
         }:
-            state.last_sequence = _parse_number(last_sequence)
-            start, end = _parse_numbers(more.get("whole", [last_sequence, last_sequence]), 2)
+            state.last_sequence = _parse_numbers(last, 3)[0]
+            start, end = _parse_numbers(contiguous, 2)
             state._contiguous = (start, end)  # noqa: SLF001 - same module
-            for entry in _parse_list(more.get("heads", [[last_sequence, room_head, directory_head]])):
+            for entry in _parse_list(heads):
                 state.record_heads(*_parse_numbers(entry, 3))
             for sender, floor in floors.items():
-                state.raise_floor(
-                    sender, *_parse_numbers(floor if isinstance(floor, list) else [floor, last_sequence], 2)
-                )
+                state.raise_floor(sender, *_parse_numbers(floor, 2))
             for sender, fields in sessions.items():
                 for session, window in map(_parse_session, _parse_list(fields)):
                     state._add((sender, session), window)  # noqa: SLF001 - same module

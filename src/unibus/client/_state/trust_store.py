@@ -259,7 +259,7 @@ def _parse(path: Path, content: bytes | None) -> _State:
             f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
         ) from error
     match data:
-        case {"version": 1 | 2, "bus": str(bus), "heads": dict(heads), **more}:
+        case {"version": 2, "bus": str(bus), "heads": dict(heads), **more}:
             try:
                 return _State(
                     bus,

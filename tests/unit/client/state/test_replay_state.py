@@ -18,7 +18,6 @@ from unibus.client._state.replay_state import (
     ReplayState,
     load_replay_state,
 )
-from unibus.crypto.encoding import b64u
 from unibus.crypto.frames import Envelope, FrameContent
 from unibus.crypto.heads import EMPTY_HEAD, Head
 from unibus.errors import FrameReplayedError, InvalidInputError
@@ -244,20 +243,6 @@ def test_heads_are_independent_of_read_order() -> None:
     assert state.heads() == (5, 8)
 
 
-def test_version_1_state_is_loaded() -> None:
-    bob, old = user("bob"), [b64u(bytes(16)), 2, 30, 1_002, 0b111]
-    state = load_replay_state({"last": [40, 6, 5], "whole": [0, 40], "floors": {bob: 900}, "sessions": {bob: [old]}})
-    assert (state.last_sequence, state.heads(), state.heads(40)) == (40, (6, 5), (0, 0))
-    read(state, [StoredFrame("bob", 0, counter, 10 * counter + 10) for counter in range(3)])
-    for replayed in (StoredFrame("bob", 0, 1, 31), StoredFrame("bob", 0, 2, 41)):
-        with pytest.raises(FrameReplayedError):
-            read(state, [replayed])
-    evicted = Envelope(1, bob, bytes([7]) * 16, 0)
-    state.check(evicted, 900, 40, None)
-    with pytest.raises(FrameReplayedError):
-        state.check(evicted, 900, 41, None)
-
-
 def test_merge_combines_processes() -> None:
     first, second, stream = ReplayState(), ReplayState(), build_stream(200, 2)
     read(first, stream[:120])
@@ -270,28 +255,34 @@ def test_merge_combines_processes() -> None:
     read(round_trip(first), stream)
 
 
+VALID_STATE = {"last": [1, 2, 3], "whole": [0, 1], "heads": [], "floors": {}, "sessions": {}}
+
+
 @pytest.mark.parametrize(
     "content",
     [
         None,
         [],
         {},
-        {"last": [1, 2], "floors": {}, "sessions": {}},
-        {"last": [1, 2, "3"], "floors": {}, "sessions": {}},
-        {"last": [1, 2, -3], "floors": {}, "sessions": {}},
-        {"last": [1, 2, True], "floors": {}, "sessions": {}},
-        {"last": [1, 2, 3], "floors": {"U": None}, "sessions": {}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {"U": 1}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {"U": [["A", 1, 1, 1, 1]]}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1]]}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1, 1.5]]}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1, 1, "0"]]}},
-        {"last": [1, 2, 3], "floors": {"U": [1]}, "sessions": {}},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {}, "heads": [[1, 2]]},
-        {"last": [1, 2, 3], "floors": {}, "sessions": {}, "whole": 1},
+        {"last": [1, 2, 3], "floors": {}, "sessions": {}},
+        {**VALID_STATE, "floors": {"U": 1}},
+        {**VALID_STATE, "last": [1, 2]},
+        {**VALID_STATE, "last": [1, 2, "3"]},
+        {**VALID_STATE, "last": [1, 2, -3]},
+        {**VALID_STATE, "last": [1, 2, True]},
+        {**VALID_STATE, "floors": {"U": None}},
+        {**VALID_STATE, "sessions": {"U": 1}},
+        {**VALID_STATE, "sessions": {"U": [["A", 1, 1, 1, 1]]}},
+        {**VALID_STATE, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1]]}},
+        {**VALID_STATE, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1, 1.5]]}},
+        {**VALID_STATE, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1, 1, "0"]]}},
+        {**VALID_STATE, "floors": {"U": [1]}},
+        {**VALID_STATE, "heads": [[1, 2]]},
+        {**VALID_STATE, "whole": 1},
     ],
     ids=str,
 )
 def test_malformed_state_is_rejected(content: object) -> None:
+    assert load_replay_state(VALID_STATE).last_sequence == 1
     with pytest.raises(InvalidInputError):
         load_replay_state(content)

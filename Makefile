@@ -1,4 +1,4 @@
-# The two commands of the README are `make run` and `make test`; the rest is for people who work on unibus.
+# Start with `make run` or `make test`. The other targets are for development.
 # Needs Python >= 3.11 and make. Everything else comes from requirements.lock into .venv.
 
 PYTHON ?= python3

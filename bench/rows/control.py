@@ -77,19 +77,19 @@ async def _append(testbed: Testbed, count: int) -> Sample:
     return (await request_rate(url.port, requests, CONCURRENCY),)
 
 
-def _create_room_request(bus: Client, number: int) -> tuple[str, bytes]:
-    signer = RecordSigner(bus.identity, int(time.time()), os.urandom)
-    room, change = signer.create_room(bus.directory, f"room {number}", "shared")
+def _create_room_request(client: Client, number: int) -> tuple[str, bytes]:
+    signer = RecordSigner(client.identity, int(time.time()), os.urandom)
+    room, change = signer.create_room(client.directory, f"room {number}", "shared")
     sealed = {user: b64u(key) for user, key in change.sealed.items()}
     return f"v1/rooms/{room}/records", AppendRequest(
         record=change.record.decode(), sealed=sealed
     ).model_dump_json().encode()
 
 
-def _sign_post(bus: Client, target: URL, body: bytes, node_nonce: str) -> bytes:
+def _sign_post(client: Client, target: URL, body: bytes, node_nonce: str) -> bytes:
     nonce, now = b64u(os.urandom(16)), int(time.time())
-    key = bus.identity.signing
-    signed = sign(key, "POST", str(target), body, bus=bus.id, created=now, nonce=nonce, server_nonce=node_nonce)
+    key = client.identity.signing
+    signed = sign(key, "POST", str(target), body, bus=client.id, created=now, nonce=nonce, server_nonce=node_nonce)
     return encode_request("POST", target, signed, body)
 
 

@@ -23,8 +23,8 @@ from unibus.crypto.identity import Identity
 from unibus.model.bodies import RoomArchive, RoomSetRole, UserRevoke
 
 
-def context_of(bus: Client) -> ClientContext:
-    return bus._context  # noqa: SLF001 - to time the request without the signing
+def context_of(client: Client) -> ClientContext:
+    return client._context  # noqa: SLF001 - to time the request without the signing
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,34 +38,34 @@ class DisconnectDelay:
 BuildChange = Callable[[Client, Identity, str], Awaitable[SignedChange]]
 
 
-async def _revoke(bus: Client, victim: Identity, _room: str) -> SignedChange:
-    return context_of(bus).writer.signer().sign_directory_record(bus.directory, UserRevoke(user=victim.user))
+async def _revoke(client: Client, victim: Identity, _room: str) -> SignedChange:
+    return context_of(client).writer.signer().sign_directory_record(client.directory, UserRevoke(user=victim.user))
 
 
-async def _remove(bus: Client, victim: Identity, room: str) -> SignedChange:
-    state = context_of(bus).replica.rooms[room]
+async def _remove(client: Client, victim: Identity, room: str) -> SignedChange:
+    state = context_of(client).replica.rooms[room]
     return (
-        context_of(bus)
+        context_of(client)
         .writer.signer()
-        .remove(state, bus.directory, await context_of(bus).keyring.get_current_key(state), victim.user)
+        .remove(state, client.directory, await context_of(client).keyring.get_current_key(state), victim.user)
     )
 
 
-async def _demote(bus: Client, victim: Identity, room: str) -> SignedChange:
+async def _demote(client: Client, victim: Identity, room: str) -> SignedChange:
     return (
-        context_of(bus)
+        context_of(client)
         .writer.signer()
         .sign_room_record(
-            context_of(bus).replica.rooms[room], bus.directory, RoomSetRole(user=victim.user, role="reader")
+            context_of(client).replica.rooms[room], client.directory, RoomSetRole(user=victim.user, role="reader")
         )
     )
 
 
-async def _archive(bus: Client, _victim: Identity, room: str) -> SignedChange:
+async def _archive(client: Client, _victim: Identity, room: str) -> SignedChange:
     return (
-        context_of(bus)
+        context_of(client)
         .writer.signer()
-        .sign_room_record(context_of(bus).replica.rooms[room], bus.directory, RoomArchive())
+        .sign_room_record(context_of(client).replica.rooms[room], client.directory, RoomArchive())
     )
 
 
@@ -79,7 +79,7 @@ REVOCATIONS: Mapping[str, BuildChange] = {
 
 @dataclass(frozen=True, slots=True)
 class BusyBus:
-    bus: Client
+    client: Client
     nats_port: int
     victims: list[tuple[Identity, str]]
 
@@ -97,28 +97,28 @@ async def busy_bus(directory: Path, others: int, victims: int) -> AsyncIterator[
             for first in range(victims, len(users), 50):
                 batch = users[first : first + 50]
                 connections += await asyncio.gather(*(connect(port, user.nats_login(id_), []) for user in batch))
-            async with connect_client(url, owner) as bus:
-                yield BusyBus(bus, port, list(zip(users[:victims], rooms, strict=True)))
+            async with connect_client(url, owner) as client:
+                yield BusyBus(client, port, list(zip(users[:victims], rooms, strict=True)))
         finally:
             for connection in connections:
                 connection.close()
 
 
 async def measure_disconnect(busy: BusyBus, victim: Identity, room: str, build_change: BuildChange) -> DisconnectDelay:
-    bus = busy.bus
-    await (await bus.room(room)).add(victim.user)
-    connection = await connect(busy.nats_port, victim.nats_login(busy.bus.id), [room])
+    client = busy.client
+    await (await client.room(room)).add(victim.user)
+    connection = await connect(busy.nats_port, victim.nats_login(busy.client.id), [room])
     try:
-        change = await build_change(bus, victim, room)
+        change = await build_change(client, victim, room)
         closing = asyncio.create_task(connection.wait_closed())
         requested = time.perf_counter()
-        await context_of(bus).api.append(change.log, change.record, change.sealed)
+        await context_of(client).api.append(change.log, change.record, change.sealed)
         responded = time.perf_counter()
         async with asyncio.timeout(5.0):
             closed = await closing
     finally:
         connection.close()
-    await context_of(bus).replica.sync_directory()
+    await context_of(client).replica.sync_directory()
     return DisconnectDelay(closed - requested, closed - responded)
 
 

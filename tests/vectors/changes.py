@@ -34,23 +34,23 @@ from unibus.model.records import DIRECTORY, room_log, write_record
 
 def change_vectors() -> Json:
     """Build `changes.json`, of the same form as `records.json`."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd")
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd")
     for name in ("open", "used", "withdrawn"):
-        story.apply(story.sign("ada", _invitation(name)))
-    story.apply(story.sign("ada", _invitation("named", "yan")))
+        dir_builder.apply(dir_builder.sign("ada", _invitation(name)))
+    dir_builder.apply(dir_builder.sign("ada", _invitation("named", "yan")))
     for name, seconds in (("short", 60), ("less short", 61)):
-        story.apply(
-            story.sign("ada", InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + seconds))
+        dir_builder.apply(
+            dir_builder.sign("ada", InviteCreate(invite=_key(name).public, role="member", expires=SIGNED_AT + seconds))
         )
-    story.apply(_join_record(story, "used", "zoe"))
-    story.apply(story.sign("ada", InviteWithdraw(invite=_key("withdrawn").public)))
-    story.apply(story.sign("ada", UserRole(user=user("bob"), role="admin")))
-    story.apply(story.sign("bob", _invitation("lost")))
-    story.apply(story.sign("ada", UserRole(user=user("bob"), role="member")))
-    story.apply(story.sign("bob", UserRename(user=user("bob"), handle="robert")))
-    story.apply(story.sign("ada", UserRole(user=user("bob"), role="admin")))
-    live, archived = RoomBuilder(story), RoomBuilder(story, name="closed")
+    dir_builder.apply(_join_record(dir_builder, "used", "zoe"))
+    dir_builder.apply(dir_builder.sign("ada", InviteWithdraw(invite=_key("withdrawn").public)))
+    dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="admin")))
+    dir_builder.apply(dir_builder.sign("bob", _invitation("lost")))
+    dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="member")))
+    dir_builder.apply(dir_builder.sign("bob", UserRename(user=user("bob"), handle="robert")))
+    dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("bob"), role="admin")))
+    live, archived = RoomBuilder(dir_builder), RoomBuilder(dir_builder, name="closed")
     live.add("bob", "cyd", "zoe")
     for body in (
         RoomSetRole(user=user("zoe"), role="reader"),
@@ -61,17 +61,17 @@ def change_vectors() -> Json:
     live.apply(_sign(live, "cyd", RoomLeave()))
     live.apply(_sign(live, "ada", RoomLeave(successor=user("bob"))))
     archived.apply(_sign(archived, "ada", RoomArchive()))
-    _later_changes(story)
-    ownerless = RoomBuilder(story, "gus", name="left behind")
+    _later_changes(dir_builder)
+    ownerless = RoomBuilder(dir_builder, "gus", name="left behind")
     ownerless.apply(ownerless.sign_add("zoe", by="gus", role="reader"))
-    story.revoke("gus")
+    dir_builder.revoke("gus")
     ownerless.apply(_sign(ownerless, "zoe", RoomLeave()))
     return {
         "comment": "Same format as records.json: complete logs, and invalid next records with their error codes.",
         "directory": {
-            "bus": story.bus,
-            "records": valid_cases(story.records),
-            "refused": invalid_cases(_directory_rejections(story)),
+            "bus": dir_builder.bus,
+            "records": valid_cases(dir_builder.records),
+            "refused": invalid_cases(_directory_rejections(dir_builder)),
         },
         "rooms": [
             room_case(live, _live_rejections(live)),
@@ -81,23 +81,23 @@ def change_vectors() -> Json:
     }
 
 
-def _later_changes(story: DirectoryBuilder) -> None:
+def _later_changes(dir_builder: DirectoryBuilder) -> None:
     """Add records that exercise invite expiry and automatic withdrawal."""
-    story.at = SIGNED_AT + 361  # late enough to expire the short invite, whatever time the invitee claims
-    story.apply(story.sign("bob", UserRename(user=user("bob"), handle="robbie")))
-    story.apply(_join_record(story, "less short", "wim"))
-    story.at = SIGNED_AT + 10_000  # a member's timestamp expires no invite
-    story.apply(story.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
-    story.at = SIGNED_AT  # an earlier timestamp does not revive one
-    story.admit("gus")
-    story.admit("dan", "fay", role="admin")
-    story.apply(story.sign("dan", _invitation("of who goes")))
-    story.apply(story.sign("fay", _invitation("of who steps down")))
-    story.revoke("dan")
-    story.apply(story.sign("ada", UserRole(user=user("fay"), role="member")))
+    dir_builder.at = SIGNED_AT + 361  # late enough to expire the short invite, whatever time the invitee claims
+    dir_builder.apply(dir_builder.sign("bob", UserRename(user=user("bob"), handle="robbie")))
+    dir_builder.apply(_join_record(dir_builder, "less short", "wim"))
+    dir_builder.at = SIGNED_AT + 10_000  # a member's timestamp expires no invite
+    dir_builder.apply(dir_builder.sign("cyd", UserRename(user=user("cyd"), handle="cydney")))
+    dir_builder.at = SIGNED_AT  # an earlier timestamp does not revive one
+    dir_builder.admit("gus")
+    dir_builder.admit("dan", "fay", role="admin")
+    dir_builder.apply(dir_builder.sign("dan", _invitation("of who goes")))
+    dir_builder.apply(dir_builder.sign("fay", _invitation("of who steps down")))
+    dir_builder.revoke("dan")
+    dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("fay"), role="member")))
     for name in ("late", "too late"):
-        story.apply(story.sign("ada", _invitation(name, "robert")))
-    story.apply(_join_record(story, "late", "xan", handle="robert", at=SIGNED_AT + 3600))
+        dir_builder.apply(dir_builder.sign("ada", _invitation(name, "robert")))
+    dir_builder.apply(_join_record(dir_builder, "late", "xan", handle="robert", at=SIGNED_AT + 3600))
 
 
 def _key(name: str) -> SigningKey:
@@ -109,7 +109,7 @@ def _invitation(name: str, handle: str | None = None) -> InviteCreate:
 
 
 def _join_record(
-    story: DirectoryBuilder,
+    dir_builder: DirectoryBuilder,
     invite: str,
     name: str,
     *,
@@ -118,24 +118,26 @@ def _join_record(
     proof: str | None = None,
     by: str | None = None,
 ) -> bytes:
-    valid_proof = InviteToken(story.bus, _key(invite), "").prove(user(name))
+    valid_proof = InviteToken(dir_builder.bus, _key(invite), "").prove(user(name))
     body = UserJoin(
         invite=_key(invite).public, handle=handle or name, card=identity(name).card(), proof=proof or valid_proof
     )
-    return write_record(identity(by or name).signing, story.bus, DIRECTORY, story.directory.head, body, at=at)
+    return write_record(
+        identity(by or name).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at
+    )
 
 
-def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
-    eves_proof = InviteToken(story.bus, _key("open"), "").prove(user("eve"))
+def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
+    eves_proof = InviteToken(dir_builder.bus, _key("open"), "").prove(user("eve"))
     mistyped = InviteCreate.model_construct(invite="U" + "A" * 55, role="member", expires=SIGNED_AT + 3600, handle=None)
     with_user_key = InviteCreate(invite=user("cyd"), role="member", expires=SIGNED_AT + 3600)
-    expired = InviteCreate(invite=_key("another").public, role="member", expires=story.at)
+    expired = InviteCreate(invite=_key("another").public, role="member", expires=dir_builder.at)
 
     def join(comment: str, error: type[UnibusError], invite: str, **overrides: object) -> Rejection:
-        return (comment, _join_record(story, invite, "yan", **overrides), error)  # type: ignore[arg-type]  # of _joining's names
+        return (comment, _join_record(dir_builder, invite, "yan", **overrides), error)  # type: ignore[arg-type]  # of _joining's names
 
     def by(signer: str, comment: str, body: StrictModel, error: type[UnibusError]) -> Rejection:
-        return (comment, story.sign(signer, body), error)
+        return (comment, dir_builder.sign(signer, body), error)
 
     return [
         join("an unknown invite", InviteUnknownError, "unheard of"),
@@ -155,7 +157,11 @@ def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
         join(
             "a handle that was somebody else's, which the invite does not give", ConstraintError, "open", handle="bob"
         ),
-        ("somebody who is on the bus already", _join_record(story, "open", "bob", handle="bobby"), ConstraintError),
+        (
+            "somebody who is on the bus already",
+            _join_record(dir_builder, "open", "bob", handle="bobby"),
+            ConstraintError,
+        ),
         by("cyd", "a member invites", _invitation("another"), ForbiddenError),
         by("ada", "an invite with a key that was used before", _invitation("withdrawn"), ConstraintError),
         by("ada", "an invite with a user's key", with_user_key, ConstraintError),
@@ -180,10 +186,16 @@ def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
 
 
 def _sign(room: RoomBuilder, by: str, body: StrictModel) -> SignedChange:
-    story, log = room.builder, room_log(room.id)
+    dir_builder, log = room.builder, room_log(room.id)
     return SignedChange(
         write_record(
-            identity(by).signing, story.bus, log, room.state.head, body, at=SIGNED_AT, directory=story.directory.head
+            identity(by).signing,
+            dir_builder.bus,
+            log,
+            room.state.head,
+            body,
+            at=SIGNED_AT,
+            directory=dir_builder.directory.head,
         )
     )
 

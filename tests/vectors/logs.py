@@ -34,16 +34,16 @@ Rejection = tuple[str, bytes, type[UnibusError]]
 
 def log_vectors() -> Json:
     """Build `records.json`."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "eve", "rex")
-    before = story.directory.head
-    shared = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "eve", "rex")
+    before = dir_builder.directory.head
+    shared = RoomBuilder(dir_builder)
     shared.add("bob", "eve")
     shared.add("rex", role="reader")
     shared.apply(shared.sign_remove("eve"))
-    since_join = RoomBuilder(story, history="since-join", name="secrets")
+    since_join = RoomBuilder(dir_builder, history="since-join", name="secrets")
     since_join.add("bob")
-    story.revoke("eve")
+    dir_builder.revoke("eve")
     shared.apply(shared.sign_rotate(by="bob"))
     shared_rejections = _shared_rejections(shared, before)
     return {
@@ -52,9 +52,9 @@ def log_vectors() -> Json:
             "against the complete directory. `holders` are the recipients of the current epoch's key."
         ),
         "directory": {
-            "bus": story.bus,
-            "records": valid_cases(story.records),
-            "refused": invalid_cases(_directory_rejections(story)),
+            "bus": dir_builder.bus,
+            "records": valid_cases(dir_builder.records),
+            "refused": invalid_cases(_directory_rejections(dir_builder)),
         },
         "rooms": [room_case(shared, shared_rejections), room_case(since_join, _since_join_rejections(since_join))],
     }
@@ -127,41 +127,45 @@ def _flip_unused_bit(character: str) -> str:
     return alphabet[alphabet.index(character) ^ 1]
 
 
-def _directory_rejections(story: DirectoryBuilder) -> list[Rejection]:
+def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
     bob = UserRevoke(user=user("bob"))
 
     def sign(bus: str | None, after: Head) -> bytes:
         return write_record(identity("ada").signing, bus, DIRECTORY, after, bob, at=SIGNED_AT)
 
-    head = story.directory.head
+    head = dir_builder.directory.head
     return [
-        *_malformed_variants(story.sign_revoke("bob")),
+        *_malformed_variants(dir_builder.sign_revoke("bob")),
         ("another bus", sign(ANY_DIGEST, head), WrongBusError),
         ("no bus", sign(None, head), WrongBusError),
-        ("another predecessor", sign(story.bus, Head(head.sequence, bytes(32))), HeadConflictError),
-        ("a gap", sign(story.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
-        ("a second first record", sign(story.bus, EMPTY_HEAD), HeadConflictError),
-        ("a member admits", story.sign_admit("zoe", by="bob"), ForbiddenError),
-        ("an unknown user admits", story.sign_admit("zoe", by="zoe"), UnknownUserError),
-        ("a revoked user revokes", story.sign_revoke("ada", by="eve"), UnknownUserError),
-        ("a revoked identity comes back", story.sign_admit("eve", handle="eva"), ConstraintError),
-        ("an identity under a second handle", story.sign_admit("bob", handle="bobby"), ConstraintError),
-        ("a handle that is taken", story.sign_admit("zoe", handle="bob"), ConstraintError),
-        ("the last admin leaves", story.sign_revoke("ada"), ConstraintError),
-        ("the last admin steps down", story.sign("ada", UserRole(user=user("ada"), role="member")), ConstraintError),
-        ("a room's record", RoomBuilder(story, name="x").records[0], MalformedRecordError),
+        ("another predecessor", sign(dir_builder.bus, Head(head.sequence, bytes(32))), HeadConflictError),
+        ("a gap", sign(dir_builder.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
+        ("a second first record", sign(dir_builder.bus, EMPTY_HEAD), HeadConflictError),
+        ("a member admits", dir_builder.sign_admit("zoe", by="bob"), ForbiddenError),
+        ("an unknown user admits", dir_builder.sign_admit("zoe", by="zoe"), UnknownUserError),
+        ("a revoked user revokes", dir_builder.sign_revoke("ada", by="eve"), UnknownUserError),
+        ("a revoked identity comes back", dir_builder.sign_admit("eve", handle="eva"), ConstraintError),
+        ("an identity under a second handle", dir_builder.sign_admit("bob", handle="bobby"), ConstraintError),
+        ("a handle that is taken", dir_builder.sign_admit("zoe", handle="bob"), ConstraintError),
+        ("the last admin leaves", dir_builder.sign_revoke("ada"), ConstraintError),
+        (
+            "the last admin steps down",
+            dir_builder.sign("ada", UserRole(user=user("ada"), role="member")),
+            ConstraintError,
+        ),
+        ("a room's record", RoomBuilder(dir_builder, name="x").records[0], MalformedRecordError),
     ]
 
 
 def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
-    story = room.builder
+    dir_builder = room.builder
 
     def sign(body: StrictModel, *, by: str = "bob", bus: str | None = None, directory: Head | None = None) -> bytes:
-        directory_head = directory or story.directory.head
+        directory_head = directory or dir_builder.directory.head
         head = room.state.head
         return write_record(
             identity(by).signing,
-            bus or story.bus,
+            bus or dir_builder.bus,
             room_log(room.id),
             head,
             body,
@@ -175,7 +179,7 @@ def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
     def rejection(change: SignedChange, error: type[UnibusError], comment: str) -> Rejection:
         return (comment, change.raw, error)
 
-    unknown = Head(story.directory.head.sequence, bytes(32))
+    unknown = Head(dir_builder.directory.head.sequence, bytes(32))
     commitment = ANY_DIGEST[:-1] + "B"
     return [
         *_malformed_variants(room.sign_rotate().raw),

@@ -27,9 +27,9 @@ MANIFEST = BlobManifest(name="report", size=10, key=b64u(bytes([9]) * 32))
 @pytest.fixture
 def room() -> RoomBuilder:
     """Ada's room, with bob as a member and rex as a reader."""
-    story = DirectoryBuilder()
-    story.admit("bob", "rex", "eve")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "rex", "eve")
+    room = RoomBuilder(dir_builder)
     room.add("bob")
     room.add("rex", role="reader")
     return room

@@ -27,20 +27,20 @@ def genesis(by: str, card_of: str) -> bytes:
 
 
 @pytest.fixture
-def story() -> DirectoryBuilder:
+def dir_builder() -> DirectoryBuilder:
     """A bus of Ada (admin), Bob and Cyd, from which Dan was revoked by record 5."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "dan")
-    story.revoke("dan")
-    return story
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "dan")
+    dir_builder.revoke("dan")
+    return dir_builder
 
 
 def test_genesis_creates_bus_and_admin() -> None:
-    story = DirectoryBuilder()
-    assert story.bus == story.directory.head.hash
-    assert story.directory.is_admin(user("ada"))
-    assert story.directory.by_handle("ada") == story.directory.users[user("ada")]
-    assert story.directory.users[user("ada")].sealing == identity("ada").sealing.public
+    dir_builder = DirectoryBuilder()
+    assert dir_builder.bus == dir_builder.directory.head.hash
+    assert dir_builder.directory.is_admin(user("ada"))
+    assert dir_builder.directory.by_handle("ada") == dir_builder.directory.users[user("ada")]
+    assert dir_builder.directory.users[user("ada")].sealing == identity("ada").sealing.public
 
 
 def test_genesis_must_be_signed_by_card_owner() -> None:
@@ -48,8 +48,8 @@ def test_genesis_must_be_signed_by_card_owner() -> None:
         Directory().check(read_record(genesis("eve", "ada")))
 
 
-def test_user_history(story: DirectoryBuilder) -> None:
-    directory = story.directory
+def test_user_history(dir_builder: DirectoryBuilder) -> None:
+    directory = dir_builder.directory
     assert [directory.handle_of(name) for name in directory.users if directory.is_active(name)] == ["ada", "bob", "cyd"]
     assert directory.last_revocation == 5
     assert [directory.active_at(user("dan"), sequence) for sequence in range(7)] == [False] * 4 + [True] + [False] * 2
@@ -60,9 +60,9 @@ def test_user_history(story: DirectoryBuilder) -> None:
     assert directory.by_handle("dan") is None
 
 
-def test_head_history(story: DirectoryBuilder) -> None:
-    assert [story.directory.head_at(n) is None for n in (-1, 0, 1, 5, 6)] == [True, True, False, False, True]
-    assert story.directory.head_at(5) == story.directory.head
+def test_head_history(dir_builder: DirectoryBuilder) -> None:
+    assert [dir_builder.directory.head_at(n) is None for n in (-1, 0, 1, 5, 6)] == [True, True, False, False, True]
+    assert dir_builder.directory.head_at(5) == dir_builder.directory.head
 
 
 REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]]] = [
@@ -133,56 +133,56 @@ REJECTED: list[tuple[str, Callable[[DirectoryBuilder], bytes], type[UnibusError]
 
 @pytest.mark.parametrize(("forge", "error"), [row[1:] for row in REJECTED], ids=[row[0] for row in REJECTED])
 def test_rejected_record_changes_nothing(
-    story: DirectoryBuilder, forge: Callable[[DirectoryBuilder], bytes], error: type[UnibusError]
+    dir_builder: DirectoryBuilder, forge: Callable[[DirectoryBuilder], bytes], error: type[UnibusError]
 ) -> None:
-    raw = forge(story)
-    before = vars(reduce_directory(map(read_record, story.records)))
+    raw = forge(dir_builder)
+    before = vars(reduce_directory(map(read_record, dir_builder.records)))
     with pytest.raises(UnibusError) as caught:
-        story.directory.check(read_record(raw))
+        dir_builder.directory.check(read_record(raw))
     assert type(caught.value) is error
-    assert vars(story.directory) == before
+    assert vars(dir_builder.directory) == before
 
 
-def test_handle_can_be_reassigned_after_self_revocation(story: DirectoryBuilder) -> None:
-    story.apply(story.sign_revoke("bob", by="bob"))
-    story.apply(story.sign_admit("eve", handle="bob"))
-    owner = story.directory.by_handle("bob")
+def test_handle_can_be_reassigned_after_self_revocation(dir_builder: DirectoryBuilder) -> None:
+    dir_builder.apply(dir_builder.sign_revoke("bob", by="bob"))
+    dir_builder.apply(dir_builder.sign_admit("eve", handle="bob"))
+    owner = dir_builder.directory.by_handle("bob")
     assert owner is not None
     assert owner.user == user("eve")
 
 
-def test_old_handle_needs_previous_owner_or_admin(story: DirectoryBuilder) -> None:
-    story.apply(story.sign_rename("bob", "robert", by="bob"))
+def test_old_handle_needs_previous_owner_or_admin(dir_builder: DirectoryBuilder) -> None:
+    dir_builder.apply(dir_builder.sign_rename("bob", "robert", by="bob"))
     with pytest.raises(ConstraintError, match="belonged to another user"):
-        story.apply(story.sign_rename("cyd", "bob", by="cyd"))
-    story.apply(story.sign_rename("bob", "bob", by="bob"))
-    story.apply(story.sign_rename("bob", "robert", by="bob"))
-    story.apply(story.sign_rename("cyd", "bob", by="ada"))
-    story.apply(story.sign_rename("cyd", "cyd", by="cyd"))
+        dir_builder.apply(dir_builder.sign_rename("cyd", "bob", by="cyd"))
+    dir_builder.apply(dir_builder.sign_rename("bob", "bob", by="bob"))
+    dir_builder.apply(dir_builder.sign_rename("bob", "robert", by="bob"))
+    dir_builder.apply(dir_builder.sign_rename("cyd", "bob", by="ada"))
+    dir_builder.apply(dir_builder.sign_rename("cyd", "cyd", by="cyd"))
     with pytest.raises(ConstraintError, match="belonged to another user"):
-        story.apply(story.sign_rename("bob", "bob", by="bob"))
-    assert [story.directory.handle_of(user(name)) for name in ("bob", "cyd")] == ["robert", "cyd"]
+        dir_builder.apply(dir_builder.sign_rename("bob", "bob", by="bob"))
+    assert [dir_builder.directory.handle_of(user(name)) for name in ("bob", "cyd")] == ["robert", "cyd"]
 
 
-def test_admin_can_leave_unless_last(story: DirectoryBuilder) -> None:
-    story.admit("eve", role="admin")
-    story.apply(story.sign_revoke("ada", by="ada"))
-    story.apply(story.sign_revoke("bob", by="eve"))
+def test_admin_can_leave_unless_last(dir_builder: DirectoryBuilder) -> None:
+    dir_builder.admit("eve", role="admin")
+    dir_builder.apply(dir_builder.sign_revoke("ada", by="ada"))
+    dir_builder.apply(dir_builder.sign_revoke("bob", by="eve"))
     with pytest.raises(ConstraintError, match="last admin"):
-        story.directory.check(read_record(story.sign_revoke("eve", by="eve")))
+        dir_builder.directory.check(read_record(dir_builder.sign_revoke("eve", by="eve")))
 
 
-def test_fork_is_rejected(story: DirectoryBuilder) -> None:
-    first, second = story.sign_admit("eve"), story.sign_admit("fay")
-    story.apply(first)
+def test_fork_is_rejected(dir_builder: DirectoryBuilder) -> None:
+    first, second = dir_builder.sign_admit("eve"), dir_builder.sign_admit("fay")
+    dir_builder.apply(first)
     with pytest.raises(HeadConflictError) as caught:
-        story.directory.check(read_record(second))
-    assert caught.value.extra == {"sequence": 6, "hash": story.directory.head.hash}
+        dir_builder.directory.check(read_record(second))
+    assert caught.value.extra == {"sequence": 6, "hash": dir_builder.directory.head.hash}
 
 
 @pytest.mark.parametrize("omitted", range(5))
-def test_missing_record_is_detected(story: DirectoryBuilder, omitted: int) -> None:
-    records = [raw for index, raw in enumerate(story.records) if index != omitted]
+def test_missing_record_is_detected(dir_builder: DirectoryBuilder, omitted: int) -> None:
+    records = [raw for index, raw in enumerate(dir_builder.records) if index != omitted]
     if omitted == 4:  # a truncated log is still valid; only a pinned head detects that
         assert reduce_directory(map(read_record, records)).head.sequence == 4
         return

@@ -9,23 +9,23 @@ from unibus.errors import MalformedRecordError
 from unibus.model.bodies import StrictModel, UserJoin, UserRename
 from unibus.model.records import DIRECTORY, Record, read_record, read_records, write_record
 
-STORY = DirectoryBuilder()
-STORY.admit("bob", "eve")
-STORY.apply(STORY.sign_rename("bob", "robert", by="bob"))
-STORY.admit("joe")
-HEAD = STORY.directory.head
+DIR_BUILDER = DirectoryBuilder()
+DIR_BUILDER.admit("bob", "eve")
+DIR_BUILDER.apply(DIR_BUILDER.sign_rename("bob", "robert", by="bob"))
+DIR_BUILDER.admit("joe")
+HEAD = DIR_BUILDER.directory.head
 
 
 def forged(by: str) -> bytes:
     """Build the log's next record with an invalid signature."""
-    signed, _, _ = STORY.sign_rename("eve", "mallory", by=by).rpartition(b".")
+    signed, _, _ = DIR_BUILDER.sign_rename("eve", "mallory", by=by).rpartition(b".")
     return signed + b"." + b64u(bytes(64)).encode()
 
 
 def sign_after(record: bytes, by: str, body: StrictModel) -> bytes:
     """Sign a record that follows `record`."""
     return write_record(
-        identity(by).signing, STORY.bus, DIRECTORY, Head(HEAD.sequence + 1, digest(record)), body, at=SIGNED_AT
+        identity(by).signing, DIR_BUILDER.bus, DIRECTORY, Head(HEAD.sequence + 1, digest(record)), body, at=SIGNED_AT
     )
 
 
@@ -34,7 +34,7 @@ JOINING = UserJoin(invite=user("an invite"), handle="eva", card=identity("eve").
 
 
 def test_valid_page_matches_single_reads() -> None:
-    assert read_records(STORY.records) == [*map(read_record, STORY.records)]
+    assert read_records(DIR_BUILDER.records) == [*map(read_record, DIR_BUILDER.records)]
     assert read_records([]) == []
 
 
@@ -44,7 +44,7 @@ def test_valid_page_matches_single_reads() -> None:
         ("ada", []),
         ("ada", [sign_after(forged("ada"), "ada", RENAMING)]),
         ("ada", [sign_after(forged("ada"), "bob", RENAMING)]),
-        ("ada", [STORY.sign("ada", RENAMING)]),
+        ("ada", [DIR_BUILDER.sign("ada", RENAMING)]),
         ("ada", [sign_after(forged("ada"), "ada", RENAMING)[:-86] + b"A" * 86]),
         ("ada", [sign_after(forged("ada"), "ada", RENAMING), b"no record"]),
         ("eve", [sign_after(forged("eve"), "eve", JOINING)]),
@@ -60,7 +60,7 @@ def test_valid_page_matches_single_reads() -> None:
     ],
 )
 def test_stops_at_forged_record(by: str, following: list[bytes]) -> None:
-    *records, error = read_records([*STORY.records, forged(by), *following])
+    *records, error = read_records([*DIR_BUILDER.records, forged(by), *following])
     assert [record.head.sequence for record in records if isinstance(record, Record)] == [*range(1, HEAD.sequence + 1)]
     assert isinstance(error, MalformedRecordError)
     assert "signature" in error.message

@@ -14,16 +14,16 @@ from unibus.errors import HeadConflictError, MalformedRecordError, UnibusError, 
 from unibus.model.bodies import InviteCreate, RoomRetention, StrictModel, UserRevoke
 from unibus.model.records import DIRECTORY, check_chain, read_record, room_id, write_record
 
-STORY = DirectoryBuilder()
-STORY.admit("bob")
-ROOM = RoomBuilder(STORY)
-GENESIS, ADMISSION, CREATION = STORY.records[0], STORY.records[1], ROOM.records[0]
+DIR_BUILDER = DirectoryBuilder()
+DIR_BUILDER.admit("bob")
+ROOM = RoomBuilder(DIR_BUILDER)
+GENESIS, ADMISSION, CREATION = DIR_BUILDER.records[0], DIR_BUILDER.records[1], ROOM.records[0]
 ROTATION = ROOM.sign_rotate().raw
 ADDITION = ROOM.sign_add("bob").raw
 MIN_RETENTION, MAX_RETENTION = (
     ROOM.sign("ada", RoomRetention(seconds=seconds, bytes=size)).raw for seconds, size in ((60, 2**16), (2**32, 2**50))
 )
-INVITE = STORY.sign("ada", InviteCreate(invite=user("an invite"), role="member", expires=2**40))
+INVITE = DIR_BUILDER.sign("ada", InviteCreate(invite=user("an invite"), role="member", expires=2**40))
 
 
 def sign(payload: object) -> bytes:
@@ -206,7 +206,7 @@ def test_card_is_not_a_record() -> None:
 
 
 def revocation(**changes: Any) -> bytes:
-    position: dict[str, Any] = {"bus": STORY.bus, "log": DIRECTORY, "after": STORY.directory.head} | changes
+    position: dict[str, Any] = {"bus": DIR_BUILDER.bus, "log": DIRECTORY, "after": DIR_BUILDER.directory.head} | changes
     body = UserRevoke(user=user("bob"))
     return write_record(
         identity("ada").signing, position["bus"], position["log"], position["after"], body, at=SIGNED_AT
@@ -219,20 +219,20 @@ def revocation(**changes: Any) -> bytes:
         ({"bus": ANY_DIGEST}, WrongBusError),
         ({"bus": None}, WrongBusError),
         ({"after": EMPTY_HEAD}, HeadConflictError),
-        ({"after": Head(1, STORY.directory.head.digest)}, HeadConflictError),
-        ({"after": Head(3, STORY.directory.head.digest)}, HeadConflictError),
+        ({"after": Head(1, DIR_BUILDER.directory.head.digest)}, HeadConflictError),
+        ({"after": Head(3, DIR_BUILDER.directory.head.digest)}, HeadConflictError),
         ({"after": Head(2, bytes(32))}, HeadConflictError),
     ],
 )
 def test_broken_chain_is_rejected(changes: dict[str, Any], error: type[UnibusError]) -> None:
     with pytest.raises(error) as caught:
-        check_chain(read_record(revocation(**changes)), STORY.bus, DIRECTORY, STORY.directory.head)
+        check_chain(read_record(revocation(**changes)), DIR_BUILDER.bus, DIRECTORY, DIR_BUILDER.directory.head)
     if error is HeadConflictError:
-        assert caught.value.extra == {"sequence": 2, "hash": STORY.directory.head.hash}
+        assert caught.value.extra == {"sequence": 2, "hash": DIR_BUILDER.directory.head.hash}
     with pytest.raises(error):
-        STORY.directory.check(read_record(revocation(**changes)))
+        DIR_BUILDER.directory.check(read_record(revocation(**changes)))
     with pytest.raises(MalformedRecordError, match="belongs to the log"):
-        check_chain(read_record(ADDITION), STORY.bus, DIRECTORY, STORY.directory.head)
+        check_chain(read_record(ADDITION), DIR_BUILDER.bus, DIRECTORY, DIR_BUILDER.directory.head)
 
 
 def test_genesis_with_predecessor_is_rejected() -> None:
@@ -244,7 +244,7 @@ def test_genesis_with_predecessor_is_rejected() -> None:
 def test_room_id_depends_on_all_inputs() -> None:
     inputs = [
         (bus, creator, text)
-        for bus in (STORY.bus, ANY_DIGEST)
+        for bus in (DIR_BUILDER.bus, ANY_DIGEST)
         for creator in (user("ada"), user("bob"))
         for text in (salt("a"), salt("b"))
     ]
@@ -254,5 +254,5 @@ def test_room_id_depends_on_all_inputs() -> None:
 
 
 def test_head_hashes_exact_bytes() -> None:
-    assert read_record(GENESIS).head == Head(1, unb64u(STORY.bus))
-    assert b64u(read_record(ADMISSION).previous or b"") == STORY.bus
+    assert read_record(GENESIS).head == Head(1, unb64u(DIR_BUILDER.bus))
+    assert b64u(read_record(ADMISSION).previous or b"") == DIR_BUILDER.bus

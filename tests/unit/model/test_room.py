@@ -50,13 +50,13 @@ Forge = Callable[[RoomBuilder], SignedChange]
 @pytest.fixture
 def room() -> RoomBuilder:
     """Ada's room with Bob (member) and Rex (reader); Cyd and Dan are on the bus; Dan was removed; Eve was revoked."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "dan", "eve", "rex")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "dan", "eve", "rex")
+    room = RoomBuilder(dir_builder)
     room.add("bob", "dan", "eve")
     room.add("rex", role="reader")
     room.apply(room.sign_remove("dan"))
-    story.revoke("eve")
+    dir_builder.revoke("eve")
     room.apply(room.sign_rotate())
     return room
 
@@ -147,19 +147,19 @@ def test_left_with_key(room: RoomBuilder) -> None:
 
 
 def test_revocations_of_key_holders() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd")
+    room = RoomBuilder(dir_builder)
     room.add("bob", "cyd")
     for _ in range(2):
         room.apply(room.sign_remove("cyd"))
         room.add("cyd")
-    story.revoke("cyd")
-    story.revoke("bob")
+    dir_builder.revoke("cyd")
+    dir_builder.revoke("bob")
     room.apply(room.sign_rotate())
     assert [user("cyd") in room.state.holders(epoch) for epoch in (1, 2, 3, 4)] == [True, True, True, False]
-    cyd_revocation, bob_revocation = (story.directory.users[user(name)].revoked for name in ("cyd", "bob"))
-    assert room.state.revocations(story.directory) == [
+    cyd_revocation, bob_revocation = (dir_builder.directory.users[user(name)].revoked for name in ("cyd", "bob"))
+    assert room.state.revocations(dir_builder.directory) == [
         *((2, bob_revocation), (3, cyd_revocation)),
         *((4, bob_revocation), (5, cyd_revocation)),
         *((6, bob_revocation), (7, cyd_revocation)),
@@ -301,9 +301,9 @@ def test_log_must_start_with_create(room: RoomBuilder) -> None:
 
 
 def test_since_join_rotates_without_links() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob")
-    room = RoomBuilder(story, history="since-join")
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob")
+    room = RoomBuilder(dir_builder, history="since-join")
     with pytest.raises(ConstraintError, match="must start a new epoch"):
         room.apply(room.sign("ada", RoomAdd(user=user("bob"), role="member", sealed=ANY_DIGEST)))
     with pytest.raises(ConstraintError, match="must link"):
@@ -315,29 +315,29 @@ def test_since_join_rotates_without_links() -> None:
 
 
 def test_revocation_requires_rotation(room: RoomBuilder) -> None:
-    story, state = room.builder, room.state
-    assert not state.rotation_due(story.directory)
-    story.revoke("bob")
-    assert state.rotation_due(story.directory)
-    assert not state.may_write(user("bob"), story.directory)
+    dir_builder, state = room.builder, room.state
+    assert not state.rotation_due(dir_builder.directory)
+    dir_builder.revoke("bob")
+    assert state.rotation_due(dir_builder.directory)
+    assert not state.may_write(user("bob"), dir_builder.directory)
     room.add("cyd")
-    assert state.rotation_due(story.directory)
+    assert state.rotation_due(dir_builder.directory)
     room.apply(room.sign_rotate(by="cyd"))
-    assert not state.rotation_due(story.directory)
+    assert not state.rotation_due(dir_builder.directory)
     assert state.holders() == user_ids("ada", "cyd", "rex")
 
 
 def test_revoked_owner_is_locked_out_by_next_record() -> None:
     # Eve owned the room and was revoked. With the server's help, she signs against the earlier directory head.
-    story = DirectoryBuilder()
-    story.admit("bob", "eve", "mal")
-    room = RoomBuilder(story, "eve")
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "eve", "mal")
+    room = RoomBuilder(dir_builder, "eve")
     room.apply(room.sign_add("bob", by="eve", role="owner"))
-    before = story.directory.head
-    story.revoke("eve")
+    before = dir_builder.directory.head
+    dir_builder.revoke("eve")
     backdated = room.sign_add("mal", by="eve", directory_head=before)
-    room.state.check(read_record(backdated.raw), story.directory)
-    assert room.state.rotation_due(story.directory)
+    room.state.check(read_record(backdated.raw), dir_builder.directory)
+    assert room.state.rotation_due(dir_builder.directory)
 
     room.apply(room.sign_rotate(by="bob"))
     for late in (
@@ -346,20 +346,20 @@ def test_revoked_owner_is_locked_out_by_next_record() -> None:
         backdated,
     ):
         with pytest.raises((ConstraintError, HeadConflictError)):
-            room.state.check(read_record(late.raw), story.directory)
+            room.state.check(read_record(late.raw), dir_builder.directory)
     assert room.state.holders() == user_ids("bob")
 
 
 def test_rotation_with_stale_directory_is_insufficient() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob", "eve")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "eve")
+    room = RoomBuilder(dir_builder)
     room.add("bob", "eve")
-    before = story.directory.head
-    story.revoke("eve")
+    before = dir_builder.directory.head
+    dir_builder.revoke("eve")
     room.apply(room.sign_rotate(by="bob", directory_head=before))
     assert user("eve") in room.state.holders()
-    assert room.state.rotation_due(story.directory)
+    assert room.state.rotation_due(dir_builder.directory)
 
 
 def test_revoked_user_can_be_removed_but_not_added(room: RoomBuilder) -> None:
@@ -371,12 +371,12 @@ def test_revoked_user_can_be_removed_but_not_added(room: RoomBuilder) -> None:
 
 
 def test_last_active_owner_must_remain() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd")
+    room = RoomBuilder(dir_builder)
     room.apply(room.sign_add("bob", role="owner"))
-    story.admit("eve", role="admin")
-    story.revoke("bob")
+    dir_builder.admit("eve", role="admin")
+    dir_builder.revoke("bob")
     for body, message in (
         (RoomLeave(), "name a successor"),
         (RoomSetRole(user=user("ada"), role="member"), "one owner"),
@@ -387,19 +387,19 @@ def test_last_active_owner_must_remain() -> None:
 
 @pytest.mark.parametrize("role", ["reader", "member"])
 def test_can_leave_ownerless_room(role: RoomRole) -> None:
-    story = DirectoryBuilder()
-    story.admit("bob", "eve")
-    room = RoomBuilder(story, "eve")
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "eve")
+    room = RoomBuilder(dir_builder, "eve")
     room.apply(room.sign_add("bob", by="eve", role=role))
-    story.revoke("eve")
+    dir_builder.revoke("eve")
     room.apply(room.sign("bob", RoomLeave()))
     assert user("bob") not in room.state.roles
 
 
 def test_member_can_take_over_ownerless_room() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "eve", "rex")
-    room = RoomBuilder(story, "eve")
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "eve", "rex")
+    room = RoomBuilder(dir_builder, "eve")
     for name in ("bob", "cyd"):
         room.apply(room.sign_add(name, by="eve"))
     room.apply(room.sign_add("rex", by="eve", role="reader"))
@@ -409,7 +409,7 @@ def test_member_can_take_over_ownerless_room() -> None:
 
     with pytest.raises(ForbiddenError, match="only an owner"):
         room.apply(role("bob", "owner", "bob"))
-    story.revoke("eve")
+    dir_builder.revoke("eve")
     for change in (
         role("cyd", "owner", "bob"),
         role("bob", "reader", "bob"),

@@ -32,8 +32,8 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @initialize(history=st.sampled_from(["shared", "since-join"]))
     def begin(self, history: History) -> None:
-        self.story = DirectoryBuilder()
-        self.room = RoomBuilder(self.story, history=history)
+        self.dir_builder = DirectoryBuilder()
+        self.room = RoomBuilder(self.dir_builder, history=history)
         self.admins = {"ada"}
         self.admitted = {"ada"}
         self.revoked: set[str] = set()
@@ -53,7 +53,7 @@ class MembershipMachine(RuleBasedStateMachine):
         return self._try(self.room.state, lambda: self.room.apply(change))
 
     def _directory_head(self, lag: int) -> Head | None:
-        return self.story.directory.head_at(max(1, self.story.directory.head.sequence - lag))
+        return self.dir_builder.directory.head_at(max(1, self.dir_builder.directory.head.sequence - lag))
 
     def _is_active(self, name: str) -> bool:
         return name in self.admitted - self.revoked
@@ -64,8 +64,8 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(name=NAMES, by=NAMES, role=BUS_ROLES, handle=NAMES)
     def admit(self, name: str, by: str, role: Any, handle: str) -> None:
-        raw = self.story.sign_admit(name, by=by, role=role, handle=handle)
-        if self._try(self.story.directory, lambda: self.story.apply(raw)):
+        raw = self.dir_builder.sign_admit(name, by=by, role=role, handle=handle)
+        if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(raw)):
             assert by in self.admins
             assert name not in self.admitted
             self.admitted.add(name)
@@ -74,7 +74,9 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(name=NAMES, by=NAMES)
     def revoke(self, name: str, by: str) -> None:
-        if self._try(self.story.directory, lambda: self.story.apply(self.story.sign_revoke(name, by=by))):
+        if self._try(
+            self.dir_builder.directory, lambda: self.dir_builder.apply(self.dir_builder.sign_revoke(name, by=by))
+        ):
             assert by in self.admins or by == name
             assert self._is_active(name)
             self.revoked.add(name)
@@ -82,8 +84,8 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(name=NAMES, by=NAMES, role=BUS_ROLES)
     def set_role(self, name: str, by: str, role: Any) -> None:
-        raw = self.story.sign(by, UserRole(user=user(name), role=role))
-        if self._try(self.story.directory, lambda: self.story.apply(raw)):
+        raw = self.dir_builder.sign(by, UserRole(user=user(name), role=role))
+        if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(raw)):
             assert by in self.admins
             assert self._is_active(name)
             if role == "admin":
@@ -93,16 +95,16 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @rule(key=INVITES, by=NAMES, role=BUS_ROLES)
     def invite(self, key: str, by: str, role: Any) -> None:
-        raw = self.story.sign(by, InviteCreate(invite=user(key), role=role, expires=SIGNED_AT + 1))
-        if self._try(self.story.directory, lambda: self.story.apply(raw)):
+        raw = self.dir_builder.sign(by, InviteCreate(invite=user(key), role=role, expires=SIGNED_AT + 1))
+        if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(raw)):
             assert by in self.admins
             self.invites[key] = by, role
 
     @rule(key=INVITES, name=NAMES, proof_for=NAMES)
     def join(self, key: str, name: str, proof_for: str) -> None:
-        proof = InviteToken(self.story.bus, identity(key).signing, "").prove(user(proof_for))
+        proof = InviteToken(self.dir_builder.bus, identity(key).signing, "").prove(user(proof_for))
         body = UserJoin(invite=user(key), handle=name, card=identity(name).card(), proof=proof)
-        if self._try(self.story.directory, lambda: self.story.apply(self.story.sign(name, body))):
+        if self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(self.dir_builder.sign(name, body))):
             _, role = self.invites.pop(key)
             assert proof_for == name
             assert name not in self.admitted
@@ -137,7 +139,7 @@ class MembershipMachine(RuleBasedStateMachine):
                 assert successor in self.roles
                 self.roles[successor] = "owner"
             assert "owner" in self.roles.values()
-            assert self.room.state.rotation_due(self.story.directory)
+            assert self.room.state.rotation_due(self.dir_builder.directory)
 
     @rule(name=NAMES, by=NAMES, role=ROLES, lag=st.integers(0, 2))
     def set_room_role(self, name: str, by: str, role: Any, lag: int) -> None:
@@ -162,11 +164,13 @@ class MembershipMachine(RuleBasedStateMachine):
     @rule()
     def replay(self) -> None:
         assert self._change(SignedChange(self.room.records[-1])) is None
-        assert self._try(self.story.directory, lambda: self.story.apply(self.story.records[-1])) is None
+        assert (
+            self._try(self.dir_builder.directory, lambda: self.dir_builder.apply(self.dir_builder.records[-1])) is None
+        )
 
     @invariant()
     def directory_matches_model(self) -> None:
-        directory = self.story.directory
+        directory = self.dir_builder.directory
         active = [entry for entry in directory.users.values() if entry.revoked is None]
         assert {entry.user for entry in active} == {user(name) for name in self.admitted - self.revoked}
         assert {entry.user for entry in active if entry.role == "admin"} == {user(name) for name in self.admins}
@@ -176,7 +180,7 @@ class MembershipMachine(RuleBasedStateMachine):
 
     @invariant()
     def room_matches_model(self) -> None:
-        state, directory = self.room.state, self.story.directory
+        state, directory = self.room.state, self.dir_builder.directory
         assert state.members(directory) == {user(n): role for n, role in self.roles.items() if self._is_active(n)}
         assert list(state.epochs) == [epoch.number for epoch in state.epochs.values()]
         assert list(state.epochs) == list(range(1, len(state.epochs) + 1))
@@ -196,11 +200,11 @@ class MembershipMachine(RuleBasedStateMachine):
             assert record.directory is not None
             for holder in state.holders(epoch.number):
                 assert any(state.role_at(holder, n) for n in range(epoch_state.start_sequence, state.head.sequence + 1))
-                assert not self.story.directory.revoked_at(holder, record.directory.sequence)
+                assert not self.dir_builder.directory.revoked_at(holder, record.directory.sequence)
 
     @invariant()
     def holders_match_recipients(self) -> None:
-        state, directory = VerifiedRoom(self.story.bus, self.room.id), self.story.directory
+        state, directory = VerifiedRoom(self.dir_builder.bus, self.room.id), self.dir_builder.directory
         sealed: dict[int, set[str]] = {}
         for record in map(read_record, self.room.records):
             recipients = state.recipients(record, directory)
@@ -210,8 +214,8 @@ class MembershipMachine(RuleBasedStateMachine):
 
     def check_departed_holders(self) -> None:
         """Compare the departure and revocation history with a replay of the log."""
-        directory, state = self.story.directory, self.room.state
-        replayed, revocations = VerifiedRoom(self.story.bus, self.room.id), state.revocations(directory)
+        directory, state = self.dir_builder.directory, self.room.state
+        replayed, revocations = VerifiedRoom(self.dir_builder.bus, self.room.id), state.revocations(directory)
         for record in map(read_record, self.room.records):
             replayed.apply(record, directory)
             assert state.left_with_key(record.sequence) == bool(replayed.holders() - set(replayed.roles))
@@ -222,9 +226,9 @@ class MembershipMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         self.check_departed_holders()
-        directory = reduce_directory(map(read_record, self.story.records))
-        assert snapshot(directory) == snapshot(self.story.directory)
-        rebuilt = reduce_room(self.story.bus, self.room.id, map(read_record, self.room.records), directory)
+        directory = reduce_directory(map(read_record, self.dir_builder.records))
+        assert snapshot(directory) == snapshot(self.dir_builder.directory)
+        rebuilt = reduce_room(self.dir_builder.bus, self.room.id, map(read_record, self.room.records), directory)
         assert snapshot(rebuilt) == snapshot(self.room.state)
 
 

@@ -106,7 +106,7 @@ def deploy(
 @click.option("--all", "restart_all", is_flag=True, help="Also restart nodes that are up to date.")
 @click.option("--new-secret", is_flag=True, help="Roll out a new cluster secret. Writes pause until a majority has it.")
 @click.option(
-    "--patience",
+    "--node-timeout",
     "timeout",
     default=120,
     show_default=True,

@@ -132,7 +132,7 @@ def _verify_directory(snapshot: SnapshotReader, verified: VerifiedState, progres
             record = read_record(raw)
             directory.check(record)
             if attachments:
-                raise BackupInvalidError("a directory record has unexpected sealed keys")
+                raise BackupInvalidError("a user directory record has unexpected sealed keys")
             directory.apply(record)
             progress()
     verified.records += directory.head.sequence

@@ -135,7 +135,8 @@ async def _external_messages(path: Path, node: Node) -> MessageExporter | None:
         return None
     if state.last < (expected := read_checkpoint(path / CHECKPOINT_FILE).last):
         raise ConstraintError(
-            f"the messages in {node.state.options.nats_url} end at {state.last}, but this bus has reached {expected}: "
+            f"the messages in {node.state.options.nats_url} end at sequence {state.last}, "
+            f"but this bus has reached {expected}: "
             "use the server that the daemon last ran with or, if that was the embedded one, an empty server"
         )
     return node.broker.messages

@@ -159,7 +159,7 @@ class MembershipService:
             raise MalformedRecordError(f"this record belongs to the log {record.log}, not to {log}")
         if record.log == DIRECTORY:
             if sealed:
-                raise InvalidInputError("a directory record cannot have sealed keys")
+                raise InvalidInputError("a user directory record cannot have sealed keys")
             if record.sequence == 1:
                 raise ConstraintError("this bus already exists")
         return record

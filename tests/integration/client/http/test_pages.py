@@ -45,14 +45,14 @@ class FakeLog:
 
 
 @pytest.fixture(scope="module")
-def story() -> DirectoryBuilder:
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "dan", "eve")
-    return story
+def dir_builder() -> DirectoryBuilder:
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "dan", "eve")
+    return dir_builder
 
 
-async def test_prefetches_one_page(story: DirectoryBuilder) -> None:
-    log = FakeLog(story.records, story.directory.head, 2)
+async def test_prefetches_one_page(dir_builder: DirectoryBuilder) -> None:
+    log = FakeLog(dir_builder.records, dir_builder.directory.head, 2)
     history = []
     async for page in log.read():
         await asyncio.sleep(0)
@@ -61,33 +61,33 @@ async def test_prefetches_one_page(story: DirectoryBuilder) -> None:
 
 
 @pytest.mark.parametrize(("after", "pages"), [(5, [[]]), (3, [[4, 5]])])
-async def test_starts_after_given_sequence(story: DirectoryBuilder, after: int, pages: list[list[int]]) -> None:
-    log = FakeLog(story.records, story.directory.head, 2)
+async def test_starts_after_given_sequence(dir_builder: DirectoryBuilder, after: int, pages: list[list[int]]) -> None:
+    log = FakeLog(dir_builder.records, dir_builder.directory.head, 2)
     assert [page async for page in log.read(after)] == pages
     assert log.requested == [after]
 
 
-async def test_empty_page_stops_reading(story: DirectoryBuilder) -> None:
-    log = FakeLog(story.records[:2], story.directory.head, 2)
+async def test_empty_page_stops_reading(dir_builder: DirectoryBuilder) -> None:
+    log = FakeLog(dir_builder.records[:2], dir_builder.directory.head, 2)
     assert [page async for page in log.read()] == [[1, 2], []]
     assert log.requested == [0, 2]
 
 
-async def test_fetch_error_follows_earlier_pages(story: DirectoryBuilder) -> None:
-    pages = FakeLog(story.records, story.directory.head, 2, fail_at=2).read()
+async def test_fetch_error_follows_earlier_pages(dir_builder: DirectoryBuilder) -> None:
+    pages = FakeLog(dir_builder.records, dir_builder.directory.head, 2, fail_at=2).read()
     assert await anext(pages) == [1, 2]
     with pytest.raises(UnreachableError):
         await anext(pages)
 
 
-async def test_malformed_record_ends_page(story: DirectoryBuilder) -> None:
-    records = [*story.records[:1], story.records[1][:-6] + b"AAAAAA", *story.records[2:]]
-    log = FakeLog(records, story.directory.head, 5)
+async def test_malformed_record_ends_page(dir_builder: DirectoryBuilder) -> None:
+    records = [*dir_builder.records[:1], dir_builder.records[1][:-6] + b"AAAAAA", *dir_builder.records[2:]]
+    log = FakeLog(records, dir_builder.directory.head, 5)
     assert [page async for page in log.read()] == [[1, MalformedRecordError]]
 
 
-async def test_close_cancels_prefetch(story: DirectoryBuilder) -> None:
-    log = FakeLog(story.records, story.directory.head, 1)
+async def test_close_cancels_prefetch(dir_builder: DirectoryBuilder) -> None:
+    log = FakeLog(dir_builder.records, dir_builder.directory.head, 1)
     async with aclosing(read_pages(log.fetch, 0)) as pages:
         await anext(pages)
         await asyncio.sleep(0)
@@ -96,11 +96,11 @@ async def test_close_cancels_prefetch(story: DirectoryBuilder) -> None:
 
 
 async def test_parallel_parsing_keeps_order() -> None:
-    story = DirectoryBuilder()
-    while story.directory.head.sequence < 3 * MIN_ITEMS_PER_THREAD:
-        handle = f"user{story.directory.head.sequence}"
-        story.admit(handle)
-    assert [page async for page in FakeLog(story.records, story.directory.head, 500).read()] == [
+    dir_builder = DirectoryBuilder()
+    while dir_builder.directory.head.sequence < 3 * MIN_ITEMS_PER_THREAD:
+        handle = f"user{dir_builder.directory.head.sequence}"
+        dir_builder.admit(handle)
+    assert [page async for page in FakeLog(dir_builder.records, dir_builder.directory.head, 500).read()] == [
         list(range(1, 3 * MIN_ITEMS_PER_THREAD + 1))
     ]
 

@@ -187,7 +187,7 @@ async def test_messages_already_in_the_external_server_stay(operator: CliUser, t
             source_bus = await populate_bus(BusEndpoint(url, options.data_dir), tmp_path)
         async with nats_server(tmp_path / "wrong", f"{jetstream_config(tmp_path / 'wrong')}\n{config}") as wrong:
             error = await asyncio.to_thread(operator.run_error, "migrate-to-kv", "--nats-url", wrong.url)
-        assert "end at 0, but this bus has reached" in error
+        assert "end at sequence 0, but this bus has reached" in error
         assert (await convert(operator, "--nats-url", server.url))["messages"] == 6
         async with healthy_node(replace(options, store="kv")) as url:
             await assert_migrated(source_bus, url, tmp_path / "members")

@@ -1,5 +1,5 @@
 """Reuses the service fixtures as the source of a migration."""
 
-from tests.integration.server.services.conftest import node, room, story
+from tests.integration.server.services.conftest import dir_builder, node, room
 
-__all__ = ["node", "room", "story"]
+__all__ = ["dir_builder", "node", "room"]

@@ -14,9 +14,9 @@ AHEAD = 366 * 86_400
 
 
 async def test_last_entry_overrides_future_dated_entry(tmp_path: Path) -> None:
-    story = DirectoryBuilder()
+    dir_builder = DirectoryBuilder()
     async with open_services(tmp_path / "unibus.db") as node:
-        await node.create_bus(story)
+        await node.create_bus(dir_builder)
     for now, latest in ((SIGNED_AT + AHEAD, SIGNED_AT + AHEAD), (SIGNED_AT + 5, SIGNED_AT + 5)):
         async with open_services(tmp_path / "unibus.db", now=now) as node:
             await node.audit.record("backup", actor=user("ada"))
@@ -25,4 +25,4 @@ async def test_last_entry_overrides_future_dated_entry(tmp_path: Path) -> None:
             heads = [
                 LogHead(log=log, sequence=number, hash=b64u(digest(last))) for log, number, last in snapshot.heads()
             ]
-            assert verify_records(snapshot, story.bus, heads, lambda: None).latest_audit_time == latest
+            assert verify_records(snapshot, dir_builder.bus, heads, lambda: None).latest_audit_time == latest

@@ -47,7 +47,9 @@ def body(text: bytes, edit: HeaderEdit = unchanged) -> Callable[[ApiHarness], by
 
 def handle(text: str) -> Callable[[ApiHarness], bytes]:
     """Add zoe with the handle `text`."""
-    return lambda harness: harness.change_directory(alter_record(harness.story.sign_admit("zoe"), "body.handle", text))
+    return lambda harness: harness.change_directory(
+        alter_record(harness.dir_builder.sign_admit("zoe"), "body.handle", text)
+    )
 
 
 def room_change(path: str, value: object) -> Callable[[ApiHarness], bytes]:
@@ -108,26 +110,26 @@ def too_many_fields(harness: ApiHarness) -> bytes:
 
 def admission_by(name: str) -> Callable[[ApiHarness], bytes]:
     """Have `name` add zoe to the bus."""
-    return lambda harness: harness.change_directory(harness.story.sign_admit("zoe", by=name), by=name)
+    return lambda harness: harness.change_directory(harness.dir_builder.sign_admit("zoe", by=name), by=name)
 
 
 def unexpected_sealed_key(harness: ApiHarness) -> bytes:
     """Attach a sealed key to a directory record."""
-    record = harness.story.sign_admit("zoe").decode()
+    record = harness.dir_builder.sign_admit("zoe").decode()
     return harness.signed("POST", DIRECTORY_PATH, dump_json({"record": record, "sealed": {user("ada"): "AAAA"}}))
 
 
 def other_bus(harness: ApiHarness) -> bytes:
     """A revocation signed for another bus."""
-    other_story = DirectoryBuilder("bob", at=harness.story.at)
+    other_builder = DirectoryBuilder("bob", at=harness.dir_builder.at)
     return harness.change_directory(
         write_record(
             identity("ada").signing,
-            other_story.bus,
+            other_builder.bus,
             DIRECTORY,
-            harness.story.directory.head,
+            harness.dir_builder.directory.head,
             UserRevoke(user=user("bob")),
-            at=harness.story.at,
+            at=harness.dir_builder.at,
         )
     )
 
@@ -139,20 +141,20 @@ def add_member_by(name: str, sender: str | None = None) -> Callable[[ApiHarness]
 
 def without_signature(harness: ApiHarness) -> bytes:
     """Send a record with an all-zero signature."""
-    signed = harness.story.sign_admit("zoe")
+    signed = harness.dir_builder.sign_admit("zoe")
     return harness.change_directory(signed.rpartition(b".")[0] + b"." + b64u(bytes(64)).encode())
 
 
 def algorithm(name: str) -> Callable[[ApiHarness], bytes]:
     """Send a record with another JWS algorithm."""
     return lambda harness: harness.change_directory(
-        token(header(alg=name), payload_of(harness.story.sign_admit("zoe")))
+        token(header(alg=name), payload_of(harness.dir_builder.sign_admit("zoe")))
     )
 
 
 def create_second_bus(harness: ApiHarness) -> bytes:
     """Try to create the bus again with a guessed token."""
-    text = dump_json({"record": harness.story.records[0].decode()})
+    text = dump_json({"record": harness.dir_builder.records[0].decode()})
     headers = [("Host", harness.server.host), ("Authorization", "Bearer guessed"), ("Content-Length", str(len(text)))]
     return raw_request("POST", "/v1/bus", headers, text)
 
@@ -257,13 +259,13 @@ CASES = [
         "a user twice",
         422,
         "constraint-violated",
-        lambda s: s.change_directory(s.story.sign_admit("bob", handle="bob2")),
+        lambda s: s.change_directory(s.dir_builder.sign_admit("bob", handle="bob2")),
     ),
     Case(
         "the last admin is revoked",
         422,
         "constraint-violated",
-        lambda s: s.change_directory(s.story.sign_revoke("ada")),
+        lambda s: s.change_directory(s.dir_builder.sign_revoke("ada")),
     ),
     Case("keys with a directory record", 400, "invalid-input", unexpected_sealed_key),
     # Sealed keys.

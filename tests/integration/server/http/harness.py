@@ -25,19 +25,19 @@ _nonces = count(time.time_ns())
 class ApiHarness:
     """A node with ada (admin), bob, rex and cyd. The first three are a room's owner, member and reader.
 
-    `story` and `room` mirror the logs, so that tests can sign the next record.
+    `dir_builder` and `room` mirror the logs, so that tests can sign the next record.
     """
 
     def __init__(self, node: Node, endpoint: BusEndpoint) -> None:
         self.node = node
         self.endpoint = endpoint
         self.server = RunningServer(node.http_port, [])
-        self.story = DirectoryBuilder(at=int(time.time()))
-        self.room = RoomBuilder(self.story)
+        self.dir_builder = DirectoryBuilder(at=int(time.time()))
+        self.room = RoomBuilder(self.dir_builder)
 
     async def populate(self) -> None:
         """Create the bus and the room over HTTP."""
-        record = dump_json({"record": self.story.records[0].decode()})
+        record = dump_json({"record": self.dir_builder.records[0].decode()})
         headers = [
             ("Host", self.server.host),
             ("Authorization", f"Bearer {self.endpoint.token}"),
@@ -45,11 +45,11 @@ class ApiHarness:
         ]
         await self._expect_created(raw_request("POST", "/v1/bus", headers, record))
         for name in ("bob", "rex", "cyd"):
-            admission = self.story.sign_admit(name)
+            admission = self.dir_builder.sign_admit(name)
             await self._expect_created(self.change_directory(admission))
-            self.story.apply(admission)
+            self.dir_builder.apply(admission)
         # Recreate the room so that its first record refers to the current directory.
-        self.room = RoomBuilder(self.story)
+        self.room = RoomBuilder(self.dir_builder)
         await self._expect_created(self.change_room(self.room.created))
         additions: list[tuple[str, RoomRole]] = [("bob", "member"), ("rex", "reader")]
         for name, role in additions:
@@ -79,7 +79,7 @@ class ApiHarness:
             "target": target,
             "body": body,
             "key": identity(by).signing,
-            "bus": self.story.bus,
+            "bus": self.dir_builder.bus,
             "created": int(time.time()),
             "nonce": b64u(next(_nonces).to_bytes(16)),
         }

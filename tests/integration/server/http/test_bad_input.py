@@ -45,7 +45,7 @@ async def test_bad_input_is_rejected(harness: ApiHarness, case: Case) -> None:
 
 async def test_truncated_body_changes_nothing(harness: ApiHarness) -> None:
     before = harness.snapshot()
-    request = harness.change_directory(harness.story.sign_admit("zoe"))
+    request = harness.change_directory(harness.dir_builder.sign_admit("zoe"))
     assert await harness.send(request[:-10], then_close=True) is None
     assert harness.snapshot() == before
 

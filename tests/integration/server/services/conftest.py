@@ -10,25 +10,25 @@ from tests.support.builders import DirectoryBuilder, RoomBuilder
 
 
 @pytest.fixture
-def story() -> DirectoryBuilder:
+def dir_builder() -> DirectoryBuilder:
     """Ada (admin), Bob, Cyd and Eve, and Rex."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "eve", "rex")
-    return story
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "eve", "rex")
+    return dir_builder
 
 
 @pytest.fixture
-async def node(tmp_path: Path, story: DirectoryBuilder) -> AsyncIterator[ServiceHarness]:
+async def node(tmp_path: Path, dir_builder: DirectoryBuilder) -> AsyncIterator[ServiceHarness]:
     async with open_services(tmp_path / "unibus.db") as node:
-        await node.create_bus(story)
+        await node.create_bus(dir_builder)
         node.effects.calls.clear()
         yield node
 
 
 @pytest.fixture
-async def room(node: ServiceHarness, story: DirectoryBuilder) -> RoomBuilder:
+async def room(node: ServiceHarness, dir_builder: DirectoryBuilder) -> RoomBuilder:
     """Ada's room with Bob as a member and Rex as a reader."""
-    room = RoomBuilder(story)
+    room = RoomBuilder(dir_builder)
     await node.submit("ada", room, room.created)
     await node.commit("ada", room, room.sign_add("bob"))
     await node.commit("ada", room, room.sign_add("rex", role="reader"))

@@ -70,10 +70,10 @@ class ServiceHarness:
     effects: RecordingEffects
     audit: AuditLog
 
-    async def create_bus(self, story: DirectoryBuilder) -> None:
-        """Append all directory records of `story`."""
-        await self.membership.create_bus(TOKEN, story.records[0])
-        for raw in story.records[1:]:
+    async def create_bus(self, dir_builder: DirectoryBuilder) -> None:
+        """Append all directory records of `dir_builder`."""
+        await self.membership.create_bus(TOKEN, dir_builder.records[0])
+        for raw in dir_builder.records[1:]:
             await self.membership.append_directory(user("ada"), raw)
 
     async def submit(self, by: str, room: RoomBuilder, change: SignedChange) -> Head:

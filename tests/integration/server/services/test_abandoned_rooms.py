@@ -39,7 +39,7 @@ class Scenario:
     """A node with two rooms: `solo` has only Eve, and `shared` has Ada, Bob and Eve."""
 
     node: ServiceHarness
-    story: DirectoryBuilder
+    dir_builder: DirectoryBuilder
     solo: RoomBuilder
     shared: RoomBuilder
     files: FileBlobStore
@@ -62,8 +62,8 @@ class Scenario:
         )
 
     async def revoke(self, name: str) -> None:
-        raw = self.story.sign_revoke(name)
-        self.story.apply(raw)
+        raw = self.dir_builder.sign_revoke(name)
+        self.dir_builder.apply(raw)
         await self.node.membership.append_directory(user("ada"), raw)
 
     async def blob_count(self, room: RoomBuilder) -> int:
@@ -73,8 +73,8 @@ class Scenario:
 
 
 @pytest.fixture
-async def scenario(node: ServiceHarness, story: DirectoryBuilder, tmp_path: Path) -> Scenario:
-    solo, shared = RoomBuilder(story, "eve", name="alone"), RoomBuilder(story, name="shared")
+async def scenario(node: ServiceHarness, dir_builder: DirectoryBuilder, tmp_path: Path) -> Scenario:
+    solo, shared = RoomBuilder(dir_builder, "eve", name="alone"), RoomBuilder(dir_builder, name="shared")
     await node.submit("eve", solo, solo.created)
     await node.submit("ada", shared, shared.created)
     await node.commit("ada", shared, shared.sign_add("eve"))
@@ -84,7 +84,7 @@ async def scenario(node: ServiceHarness, story: DirectoryBuilder, tmp_path: Path
         await files.begin_upload(BlobKey(room.id, ID, user("eve")), 100)
     blobs = BlobService(node.cache, node.authorizer, files, node.audit, lambda: SIGNED_AT)
     await blobs.recount()
-    return Scenario(node, story, solo, shared, files, blobs, FakePurger({solo.id: 5, shared.id: 7}))
+    return Scenario(node, dir_builder, solo, shared, files, blobs, FakePurger({solo.id: 5, shared.id: 7}))
 
 
 async def test_purged_after_grace_period(scenario: Scenario) -> None:
@@ -127,12 +127,12 @@ async def test_active_member_prevents_purge(scenario: Scenario) -> None:
 
 
 async def test_grace_period_starts_at_last_revocation(scenario: Scenario) -> None:
-    other = RoomBuilder(scenario.story, "eve", name="two")
+    other = RoomBuilder(scenario.dir_builder, "eve", name="two")
     await scenario.node.submit("eve", other, other.created)
     await scenario.node.commit("eve", other, other.sign_add("cyd", by="eve"))
     scenario.messages.counts[other.id] = 1
     await scenario.revoke("eve")
-    scenario.story.at = SIGNED_AT + 200
+    scenario.dir_builder.at = SIGNED_AT + 200
     await scenario.revoke("cyd")
     scenario.now = SIGNED_AT + GRACE_PERIOD + 199
     await scenario.purger().sweep()

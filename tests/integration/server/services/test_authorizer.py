@@ -15,21 +15,21 @@ from unibus.server.store.interface import Entry
 from unibus.server.store.sqlite.engine import SqliteStore
 
 
-async def revoke(node: ServiceHarness, story: DirectoryBuilder, name: str) -> None:
-    raw = story.sign_revoke(name)
+async def revoke(node: ServiceHarness, dir_builder: DirectoryBuilder, name: str) -> None:
+    raw = dir_builder.sign_revoke(name)
     await node.membership.append_directory(user("ada"), raw)
-    story.apply(raw)
+    dir_builder.apply(raw)
 
 
-async def test_log_pagination(node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder) -> None:
+async def test_log_pagination(node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder) -> None:
     page = await node.queries.directory(user("bob"), 0, 2)
-    assert (page.records, page.head) == (story.records[:2], story.directory.head)
+    assert (page.records, page.head) == (dir_builder.records[:2], dir_builder.directory.head)
     rest = await node.queries.directory(user("bob"), 2, 500)
-    assert [*page.records, *rest.records] == story.records
+    assert [*page.records, *rest.records] == dir_builder.records
     room_page = await node.queries.room(user("rex"), room.id, 1, 500)
     assert (room_page.records, room_page.head) == (room.records[1:], room.state.head)
-    assert await node.queries.genesis() == story.records[0]
-    assert node.queries.bus_id() == story.bus
+    assert await node.queries.genesis() == dir_builder.records[0]
+    assert node.queries.bus_id() == dir_builder.bus
 
 
 async def test_foreign_and_missing_rooms_are_indistinguishable(node: ServiceHarness, room: RoomBuilder) -> None:
@@ -72,9 +72,9 @@ async def test_invalid_room_id_is_rejected(node: ServiceHarness, room_id: str) -
 
 
 async def test_revoked_and_unknown_users_have_no_access(
-    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    await revoke(node, story, "bob")
+    await revoke(node, dir_builder, "bob")
     for name in ("bob", "zoe"):
         for attempt in (
             node.queries.directory(user(name), 0, 10),
@@ -89,20 +89,20 @@ async def test_revoked_and_unknown_users_have_no_access(
                 await attempt
 
 
-async def test_require_admin(node: ServiceHarness, story: DirectoryBuilder) -> None:
+async def test_require_admin(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     assert node.authorizer.require_admin(user("ada")) == user("ada")
     for name in ("bob", "zoe"):
         with pytest.raises(ForbiddenError):
             node.authorizer.require_admin(user(name))
-    story.admit("dan", role="admin")
-    await node.membership.append_directory(user("ada"), story.records[-1])
-    await revoke(node, story, "dan")
+    dir_builder.admit("dan", role="admin")
+    await node.membership.append_directory(user("ada"), dir_builder.records[-1])
+    await revoke(node, dir_builder, "dan")
     with pytest.raises(ForbiddenError):
         node.authorizer.require_admin(user("dan"))
 
 
-async def test_connection_grants(node: ServiceHarness, room: RoomBuilder, story: DirectoryBuilder) -> None:
-    other = RoomBuilder(story, "bob", name="other")
+async def test_connection_grants(node: ServiceHarness, room: RoomBuilder, dir_builder: DirectoryBuilder) -> None:
+    other = RoomBuilder(dir_builder, "bob", name="other")
     await node.submit("bob", other, other.created)
     both = tuple(sorted((room.id, other.id)))
     assert await node.authorizer.authorize_connection(user("bob"), None) == Grants(user("bob"), both, both)
@@ -140,9 +140,9 @@ class SlowStore(SqliteStore):
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
 async def test_access_lost_during_authorization_is_not_granted(
-    tmp_path: Path, node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder, how: str
+    tmp_path: Path, node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder, how: str
 ) -> None:
-    other = RoomBuilder(story, "bob", name="other")
+    other = RoomBuilder(dir_builder, "bob", name="other")
     await node.submit("bob", other, other.created)
     async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
         assert isinstance(peer.store, SlowStore)
@@ -152,7 +152,7 @@ async def test_access_lost_during_authorization_is_not_granted(
         if how == "removed":
             await peer.submit("ada", room, room.sign_remove("bob"))
         else:
-            await revoke(peer, story, "bob")
+            await revoke(peer, dir_builder, "bob")
         peer.store.resume.set()
         if how == "removed":
             assert await admission == Grants(user("bob"), (other.id,), (other.id,))
@@ -179,22 +179,22 @@ async def test_slow_read_does_not_restore_stale_state(tmp_path: Path, node: Serv
 
 
 async def test_revocation_during_room_load_denies_access(
-    tmp_path: Path, node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    tmp_path: Path, node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    assert node.queries.bus_id() == story.bus
+    assert node.queries.bus_id() == dir_builder.bus
     async with open_services(tmp_path / "unibus.db", engine=SlowStore) as peer:
         assert isinstance(peer.store, SlowStore)
         peer.store.pause(room_log(room.id))
         check = asyncio.create_task(peer.authorizer.require_read(user("bob"), room.id))
         await peer.store.reached.wait()
-        await revoke(peer, story, "bob")
+        await revoke(peer, dir_builder, "bob")
         peer.store.resume.set()
         with pytest.raises(NotFoundError):
             await check
 
 
-async def test_room_pagination(node: ServiceHarness, story: DirectoryBuilder) -> None:
-    rooms = [RoomBuilder(story, name=f"room {n}") for n in range(5)]
+async def test_room_pagination(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
+    rooms = [RoomBuilder(dir_builder, name=f"room {n}") for n in range(5)]
     for room in rooms:
         await node.submit("ada", room, room.created)
     ids = sorted(room.id for room in rooms)

@@ -350,10 +350,10 @@ async def test_sweep_deletes_only_idle_uploads(blobs: BlobService, room: RoomBui
 
 
 async def test_sweep_deletes_blobs_of_unknown_rooms(
-    blobs: BlobService, room: RoomBuilder, story: DirectoryBuilder, clock: Clock, tmp_path: Path
+    blobs: BlobService, room: RoomBuilder, dir_builder: DirectoryBuilder, clock: Clock, tmp_path: Path
 ) -> None:
     await store(blobs, room)
-    lost = RoomBuilder(story, name="lost").id
+    lost = RoomBuilder(dir_builder, name="lost").id
     os.rename(tmp_path / "blobs" / "held" / room.id, tmp_path / "blobs" / "held" / lost)  # noqa: PTH104 - one call in a test
     assert await blobs.sweep() == 0
     clock.now += GRACE_PERIOD + 60

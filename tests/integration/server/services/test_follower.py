@@ -15,15 +15,15 @@ from unibus.tasks import cancel_tasks
 
 
 def test_detects_revoking_records() -> None:
-    story = DirectoryBuilder()
-    story.admit("bob")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob")
+    room = RoomBuilder(dir_builder)
     removal = room.sign("ada", RoomRemove(user=user("bob"), epoch=room.epoch(), sealed=ANY_DIGEST))
     assert may_revoke_access(removal.raw)
-    assert may_revoke_access(story.sign_revoke("bob"))
+    assert may_revoke_access(dir_builder.sign_revoke("bob"))
     assert not may_revoke_access(room.created.raw)
     assert not may_revoke_access(room.sign("ada", RoomRename(name="other")).raw)
-    assert not may_revoke_access(story.sign_admit("cem"))
+    assert not may_revoke_access(dir_builder.sign_admit("cem"))
 
 
 @pytest.mark.parametrize(

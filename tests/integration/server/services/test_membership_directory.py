@@ -49,9 +49,9 @@ async def test_create_fails_without_configured_token(tmp_path: Path) -> None:
 async def test_token_is_single_use(tmp_path: Path) -> None:
     async with open_services(tmp_path / "db") as node:
         await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
-        for story in (DirectoryBuilder(), DirectoryBuilder("eve")):
+        for dir_builder in (DirectoryBuilder(), DirectoryBuilder("eve")):
             with pytest.raises(BootstrapTokenError):
-                await node.membership.create_bus(TOKEN, story.records[0])
+                await node.membership.create_bus(TOKEN, dir_builder.records[0])
         assert await node.stored_logs() == {DIRECTORY: DirectoryBuilder().records}
     async with open_services(tmp_path / "db") as node:
         # A restart does not make the token valid again.
@@ -85,10 +85,10 @@ async def test_token_is_consumed_if_request_is_cancelled(tmp_path: Path) -> None
 
 
 async def test_create_requires_genesis_record(tmp_path: Path) -> None:
-    story = DirectoryBuilder()
+    dir_builder = DirectoryBuilder()
     for raw, error in (
-        (story.sign_admit("bob"), WrongBusError),
-        (RoomBuilder(story).records[0], MalformedRecordError),
+        (dir_builder.sign_admit("bob"), WrongBusError),
+        (RoomBuilder(dir_builder).records[0], MalformedRecordError),
         (b"junk", MalformedRecordError),
     ):
         async with open_services(tmp_path / "db") as node:
@@ -141,39 +141,39 @@ REJECTED: list[tuple[str, str, Callable[[DirectoryBuilder], bytes], type[UnibusE
 @pytest.mark.parametrize(("actor", "forge", "error"), [row[1:] for row in REJECTED], ids=[row[0] for row in REJECTED])
 async def test_rejected_record_changes_nothing(
     node: ServiceHarness,
-    story: DirectoryBuilder,
+    dir_builder: DirectoryBuilder,
     actor: str,
     forge: Callable[[DirectoryBuilder], bytes],
     error: type[UnibusError],
 ) -> None:
     before = await node.stored_logs()
     with pytest.raises(UnibusError) as caught:
-        await node.membership.append_directory(user(actor), forge(story))
+        await node.membership.append_directory(user(actor), forge(dir_builder))
     assert type(caught.value) is error
     assert await node.stored_logs() == before
-    assert node.cache.directory.head == story.directory.head
+    assert node.cache.directory.head == dir_builder.directory.head
     assert node.effects.calls == []
 
 
-async def test_new_user_is_announced(node: ServiceHarness, story: DirectoryBuilder) -> None:
-    raw = story.sign_admit("zoe")
+async def test_new_user_is_announced(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
+    raw = dir_builder.sign_admit("zoe")
     head = await node.membership.append_directory(user("ada"), raw)
-    story.apply(raw)
-    assert head == story.directory.head == node.cache.directory.head
+    dir_builder.apply(raw)
+    assert head == dir_builder.directory.head == node.cache.directory.head
     all_users = frozenset(user(name) for name in ("ada", "bob", "cyd", "eve", "rex", "zoe"))
     assert node.effects.calls == [("announce", all_users, DIRECTORY, 6, head.hash)]
 
 
-async def test_revocation_disconnects_before_announcing(node: ServiceHarness, story: DirectoryBuilder) -> None:
-    head = await node.membership.append_directory(user("ada"), story.sign_revoke("eve"))
+async def test_revocation_disconnects_before_announcing(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
+    head = await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve"))
     remaining = frozenset(user(name) for name in ("ada", "bob", "cyd", "rex"))
     assert node.effects.calls == [("truncated", user("eve")), ("announce", remaining, DIRECTORY, 6, head.hash)]
     with pytest.raises(UnknownUserError):
         node.authorizer.require_user(user("eve"))
 
 
-async def test_concurrent_appends_have_one_winner(node: ServiceHarness, story: DirectoryBuilder) -> None:
-    drafts = [story.sign_admit(f"new{n}") for n in range(8)]
+async def test_concurrent_appends_have_one_winner(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
+    drafts = [dir_builder.sign_admit(f"new{n}") for n in range(8)]
     outcomes = await asyncio.gather(
         *(node.membership.append_directory(user("ada"), raw) for raw in drafts), return_exceptions=True
     )
@@ -184,24 +184,26 @@ async def test_concurrent_appends_have_one_winner(node: ServiceHarness, story: D
     assert all(error.extra == {"sequence": 6, "hash": head.hash} for error in conflicts)
 
 
-async def test_conflict_with_peer_catches_up(node: ServiceHarness, story: DirectoryBuilder, tmp_path: Path) -> None:
+async def test_conflict_with_peer_catches_up(
+    node: ServiceHarness, dir_builder: DirectoryBuilder, tmp_path: Path
+) -> None:
     async with open_services(tmp_path / "unibus.db") as other:
-        first = story.sign_admit("zoe")
+        first = dir_builder.sign_admit("zoe")
         head = await other.membership.append_directory(user("ada"), first)
-        late = story.sign_admit("yan")
+        late = dir_builder.sign_admit("yan")
         with pytest.raises(HeadConflictError) as caught:
             await node.membership.append_directory(user("ada"), late)
         assert caught.value.extra == {"sequence": 6, "hash": head.hash}
         assert node.cache.directory.head == head
-        story.apply(first)
-        await node.membership.append_directory(user("ada"), story.sign_admit("yan"))
+        dir_builder.apply(first)
+        await node.membership.append_directory(user("ada"), dir_builder.sign_admit("yan"))
 
 
-async def test_append_is_idempotent(node: ServiceHarness, story: DirectoryBuilder) -> None:
-    raw = story.sign_admit("zoe")
+async def test_append_is_idempotent(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
+    raw = dir_builder.sign_admit("zoe")
     head = await node.membership.append_directory(user("ada"), raw)
-    story.apply(raw)
-    await node.membership.append_directory(user("ada"), story.sign_admit("yan"))
+    dir_builder.apply(raw)
+    await node.membership.append_directory(user("ada"), dir_builder.sign_admit("yan"))
     node.effects.calls.clear()
     audit_entries = await node.audit.read(0, 100)
     assert await node.membership.append_directory(user("ada"), raw) == head
@@ -210,9 +212,9 @@ async def test_append_is_idempotent(node: ServiceHarness, story: DirectoryBuilde
     assert await node.audit.read(0, 100) == audit_entries  # or repeats could fill the disk
 
 
-async def test_cancelled_request_completes_and_is_audited(node: ServiceHarness, story: DirectoryBuilder) -> None:
+async def test_cancelled_request_completes_and_is_audited(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     node.effects.pause()
-    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.sign_revoke("eve")))
+    request = asyncio.create_task(node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve")))
     await node.effects.reached.wait()
     request.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -226,9 +228,9 @@ async def test_cancelled_request_completes_and_is_audited(node: ServiceHarness, 
 
 
 async def test_early_cancellation_keeps_store_and_cache_consistent(
-    node: ServiceHarness, story: DirectoryBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder
 ) -> None:
-    request = asyncio.create_task(node.membership.append_directory(user("ada"), story.sign_revoke("eve")))
+    request = asyncio.create_task(node.membership.append_directory(user("ada"), dir_builder.sign_revoke("eve")))
     await asyncio.sleep(0)
     request.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -237,40 +239,40 @@ async def test_early_cancellation_keeps_store_and_cache_consistent(
     assert len((await node.stored_logs())[DIRECTORY]) == node.cache.directory.head.sequence
 
 
-async def test_rejection_is_audited(node: ServiceHarness, story: DirectoryBuilder) -> None:
+async def test_rejection_is_audited(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     with pytest.raises(ForbiddenError):
-        await node.membership.append_directory(user("bob"), story.sign_admit("zoe", by="bob"))
+        await node.membership.append_directory(user("bob"), dir_builder.sign_admit("zoe", by="bob"))
     await node.audit.close()
     last = (await node.audit.read(0, 100))[-1]
     assert (last.outcome, last.action, last.actor, last.target) == ("refused", "user.admit", user("bob"), user("zoe"))
     assert last.facts == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
 
 
-async def test_rename_flood_cannot_block_revocation(node: ServiceHarness, story: DirectoryBuilder) -> None:
+async def test_rename_flood_cannot_block_revocation(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     async def rename(by: str, who: str, times: int) -> None:
         for number in range(times):
-            raw = story.sign(by, UserRename(user=user(who), handle=f"{who}-{number}"))
+            raw = dir_builder.sign(by, UserRename(user=user(who), handle=f"{who}-{number}"))
             await node.membership.append_directory(user(by), raw)
-            story.apply(raw)
+            dir_builder.apply(raw)
 
     with pytest.raises(RateLimitedError, match="too many changes"):
         await rename("bob", "bob", 10 * UNPRIVILEGED_BURST)
     await rename("ada", "cyd", 2 * UNPRIVILEGED_BURST)  # admins are not limited
-    await node.membership.append_directory(user("ada"), story.sign_revoke("bob"))
+    await node.membership.append_directory(user("ada"), dir_builder.sign_revoke("bob"))
 
 
-async def test_invite_expiry_uses_node_clock(node: ServiceHarness, story: DirectoryBuilder) -> None:
+async def test_invite_expiry_uses_node_clock(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:
     invite = identity("an invite")
 
     def sign(by: str, body: StrictModel, at: int) -> bytes:
-        return write_record(identity(by).signing, story.bus, DIRECTORY, story.directory.head, body, at=at)
+        return write_record(identity(by).signing, dir_builder.bus, DIRECTORY, dir_builder.directory.head, body, at=at)
 
     expired_invite = sign(
         "ada", InviteCreate(invite=invite.user, role="member", expires=SIGNED_AT - 100), SIGNED_AT - 200
     )
     await node.membership.append_directory(user("ada"), expired_invite)
-    story.apply(expired_invite)
-    proof = InviteToken(story.bus, invite.signing, "").prove(user("zoe"))
+    dir_builder.apply(expired_invite)
+    proof = InviteToken(dir_builder.bus, invite.signing, "").prove(user("zoe"))
     body = UserJoin(invite=invite.user, handle="zoe", card=identity("zoe").card(), proof=proof)
     with pytest.raises(InviteExpiredError):
         await node.membership.join(invite.user, sign("zoe", body, SIGNED_AT - 150))

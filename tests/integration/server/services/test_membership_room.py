@@ -49,12 +49,14 @@ async def test_record_keys_and_index_are_stored_together(node: ServiceHarness, r
     )
 
 
-async def test_served_sealed_key_decrypts(node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder) -> None:
+async def test_served_sealed_key_decrypts(
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
+) -> None:
     ref, cyd = room.state.epoch_ref(1), identity("cyd")
-    sealed = {cyd.user: seal_to(room.key(1), ref, cyd.user, story.directory.users[cyd.user].sealing)}
+    sealed = {cyd.user: seal_to(room.key(1), ref, cyd.user, dir_builder.directory.users[cyd.user].sealing)}
     body = RoomAdd(user=cyd.user, role="member", sealed=b64u(sealed_digest(sealed)))
-    log, head, directory = room_log(room.id), room.state.head, story.directory.head
-    raw = write_record(identity("ada").signing, story.bus, log, head, body, at=SIGNED_AT, directory=directory)
+    log, head, directory = room_log(room.id), room.state.head, dir_builder.directory.head
+    raw = write_record(identity("ada").signing, dir_builder.bus, log, head, body, at=SIGNED_AT, directory=directory)
     await node.membership.append_room(user("ada"), room.id, raw, sealed)
     (entry,) = await node.queries.keys(cyd.user, room.id, 0, 10)
     assert open_sealed(cyd, entry.value, ref, room.state.epoch.commitment) == room.key(1)
@@ -150,12 +152,12 @@ async def test_wrong_recipients_are_rejected(
 
 
 async def test_record_predating_revocation_conflicts(
-    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
     stale = room.sign_add("cyd")
-    raw = story.sign_revoke("eve")
+    raw = dir_builder.sign_revoke("eve")
     head = await node.membership.append_directory(user("ada"), raw)
-    story.apply(raw)
+    dir_builder.apply(raw)
     with pytest.raises(HeadConflictError) as caught:
         await node.submit("ada", room, stale)
     assert caught.value.extra == {"log": DIRECTORY, "sequence": head.sequence, "hash": head.hash}
@@ -163,19 +165,21 @@ async def test_record_predating_revocation_conflicts(
 
 
 async def test_record_predating_new_user_is_accepted(
-    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
     change = room.sign_add("cyd")
-    await node.membership.append_directory(user("ada"), story.sign_admit("zoe"))
+    await node.membership.append_directory(user("ada"), dir_builder.sign_admit("zoe"))
     assert (await node.submit("ada", room, change)).sequence == 4
 
 
-async def test_revoked_user_cannot_backdate(node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder) -> None:
+async def test_revoked_user_cannot_backdate(
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
+) -> None:
     await node.commit("ada", room, room.sign_add("eve", role="owner"))
-    old_head = story.directory.head
-    raw = story.sign_revoke("eve")
+    old_head = dir_builder.directory.head
+    raw = dir_builder.sign_revoke("eve")
     await node.membership.append_directory(user("ada"), raw)
-    story.apply(raw)
+    dir_builder.apply(raw)
     for change in (
         room.sign_add("cyd", by="eve", directory_head=old_head),
         room.sign_rotate(by="eve"),
@@ -251,13 +255,13 @@ async def test_cancelled_request_completes(node: ServiceHarness, room: RoomBuild
 
 
 async def test_room_must_be_created_exactly_once(
-    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
-    other = RoomBuilder(story, name="other")
+    other = RoomBuilder(dir_builder, name="other")
     with pytest.raises(NotFoundError):
         await node.submit("ada", other, other.sign_rotate())
     with pytest.raises(HeadConflictError):
-        await node.submit("ada", room, RoomBuilder(story, history="since-join").created)
+        await node.submit("ada", room, RoomBuilder(dir_builder, history="since-join").created)
 
 
 async def test_rotation_flood_cannot_block_removal(node: ServiceHarness, room: RoomBuilder) -> None:

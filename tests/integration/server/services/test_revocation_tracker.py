@@ -61,7 +61,7 @@ async def test_evicted_record_is_looked_up_in_store(node: ServiceHarness) -> Non
 
 
 async def test_only_revoking_appends_wait_for_peers(
-    node: ServiceHarness, story: DirectoryBuilder, room: RoomBuilder
+    node: ServiceHarness, dir_builder: DirectoryBuilder, room: RoomBuilder
 ) -> None:
     node.effects.confirmations.clear()
     await node.commit("ada", room, room.sign_add("cyd"))
@@ -70,7 +70,7 @@ async def test_only_revoking_appends_wait_for_peers(
     await node.commit("ada", room, removal)
     log, head = room_log(room.id), room.state.head.sequence
     assert node.effects.confirmations == [(log, head, ((user("bob"), room.id),))]
-    revocation = story.sign_revoke("eve")
+    revocation = dir_builder.sign_revoke("eve")
     await node.membership.append_directory(user("ada"), revocation)
     assert node.effects.confirmations[1:] == [(DIRECTORY, node.cache.directory.head.sequence, ((user("eve"), None),))]
 

@@ -42,22 +42,22 @@ def read_entry(path: Path, log: str, position: int) -> bytes:
 
 
 @pytest.fixture
-async def path(tmp_path: Path, story: DirectoryBuilder) -> Path:
+async def path(tmp_path: Path, dir_builder: DirectoryBuilder) -> Path:
     """A closed store with five users and one room with two records."""
     path = tmp_path / "left.db"
     async with open_services(path) as node:
-        await node.create_bus(story)
-        room = RoomBuilder(story)
+        await node.create_bus(dir_builder)
+        room = RoomBuilder(dir_builder)
         await node.submit("ada", room, room.created)
         await node.commit("ada", room, room.sign_add("bob"))
     return path
 
 
-async def test_restart_restores_state(path: Path, story: DirectoryBuilder) -> None:
-    room = RoomBuilder(story)
+async def test_restart_restores_state(path: Path, dir_builder: DirectoryBuilder) -> None:
+    room = RoomBuilder(dir_builder)
     room.add("bob")
     async with open_services(path) as node:
-        assert vars(node.cache.directory) == vars(story.directory)
+        assert vars(node.cache.directory) == vars(dir_builder.directory)
         assert vars(await node.cache.room(room.id)) == vars(room.state)
         await node.submit("ada", room, room.sign_remove("bob"))
 
@@ -74,21 +74,21 @@ async def test_corrupt_directory_fails_to_load(path: Path, position: int, part: 
             pytest.fail("a daemon must not serve an altered directory")
 
 
-async def test_forged_or_incomplete_directory_fails_to_load(path: Path, story: DirectoryBuilder) -> None:
+async def test_forged_or_incomplete_directory_fails_to_load(path: Path, dir_builder: DirectoryBuilder) -> None:
     # Replace the record that added Eve with a forged revocation of Bob.
     forged = DirectoryBuilder("eve").sign_revoke("bob", by="eve")
     alter(path, DIRECTORY, 4, forged)
     with pytest.raises(StorageUnavailableError):
         async with open_services(path):
             pytest.fail("a daemon must not serve a forged directory")
-    alter(path, DIRECTORY, 4, story.records[4])
+    alter(path, DIRECTORY, 4, dir_builder.records[4])
     with pytest.raises(StorageUnavailableError):
         async with open_services(path):
             pytest.fail("a daemon must not serve a directory with a gap")
 
 
-async def test_corrupt_room_does_not_affect_others(path: Path, story: DirectoryBuilder) -> None:
-    room, other = RoomBuilder(story), RoomBuilder(story, name="other")
+async def test_corrupt_room_does_not_affect_others(path: Path, dir_builder: DirectoryBuilder) -> None:
+    room, other = RoomBuilder(dir_builder), RoomBuilder(dir_builder, name="other")
     async with open_services(path) as node:
         await node.submit("ada", other, other.created)
     alter(path, room_log(room.id), 2, read_entry(path, room_log(other.id), 1))
@@ -107,23 +107,23 @@ async def test_missing_room_is_not_cached(node: ServiceHarness, room: RoomBuilde
     assert (await node.cache.room(room.id)).head == room.state.head
 
 
-async def test_empty_store(tmp_path: Path, story: DirectoryBuilder) -> None:
+async def test_empty_store(tmp_path: Path, dir_builder: DirectoryBuilder) -> None:
     async with open_services(tmp_path / "empty.db") as node:
         with pytest.raises(NotFoundError):
             await node.cache.room("a" * 26)
         assert await node.queries.genesis() is None
         assert node.queries.bus_id() is None
-        await node.create_bus(story)  # the earlier miss must not be cached
+        await node.create_bus(dir_builder)  # the earlier miss must not be cached
         for _ in range(2):
-            assert await node.queries.genesis() == story.records[0]
+            assert await node.queries.genesis() == dir_builder.records[0]
 
 
 @pytest.fixture
-async def large_room(tmp_path: Path, story: DirectoryBuilder) -> tuple[Path, RoomBuilder]:
+async def large_room(tmp_path: Path, dir_builder: DirectoryBuilder) -> tuple[Path, RoomBuilder]:
     """A store whose room log spans three pages, and that room."""
-    path, room = tmp_path / "long.db", RoomBuilder(story)
+    path, room = tmp_path / "long.db", RoomBuilder(dir_builder)
     async with open_services(path) as node:
-        await node.create_bus(story)
+        await node.create_bus(dir_builder)
         changes = [Append(room_log(room.id), 1, room.created.raw, room.created.sealed)]
         for position in range(2, 2 * state_cache.PAGE_SIZE + 2):
             change = room.sign_rotate()
@@ -172,10 +172,10 @@ class RacingStore(SqliteStore):
             await after_append()
 
 
-async def test_sees_peer_append_during_room_creation(tmp_path: Path, story: DirectoryBuilder) -> None:
-    path, room = tmp_path / "shared.db", RoomBuilder(story)
+async def test_sees_peer_append_during_room_creation(tmp_path: Path, dir_builder: DirectoryBuilder) -> None:
+    path, room = tmp_path / "shared.db", RoomBuilder(dir_builder)
     async with open_services(path, engine=RacingStore) as node:
-        await node.create_bus(story)
+        await node.create_bus(dir_builder)
         async with open_services(path) as other:
 
             async def add() -> None:

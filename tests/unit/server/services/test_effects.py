@@ -20,12 +20,12 @@ from unibus.server.services.effects import (
 @pytest.fixture
 def room() -> RoomBuilder:
     """Ada's room with bob (member), rex (reader) and eve, who was revoked; cyd is on the bus."""
-    story = DirectoryBuilder()
-    story.admit("bob", "cyd", "eve", "rex")
-    room = RoomBuilder(story)
+    dir_builder = DirectoryBuilder()
+    dir_builder.admit("bob", "cyd", "eve", "rex")
+    room = RoomBuilder(dir_builder)
     room.add("bob", "eve")
     room.add("rex", role="reader")
-    story.revoke("eve")
+    dir_builder.revoke("eve")
     return room
 
 
@@ -67,11 +67,11 @@ def test_retention_record_triggers_deletion(room: RoomBuilder) -> None:
 
 
 def test_directory_actions(room: RoomBuilder) -> None:
-    story = room.builder
-    record = story.apply(story.sign_revoke("bob"))
-    actions = directory_actions(record, story.directory)
+    dir_builder = room.builder
+    record = dir_builder.apply(dir_builder.sign_revoke("bob"))
+    actions = directory_actions(record, dir_builder.directory)
     remaining = frozenset(map(user, ("ada", "cyd", "rex")))
     assert actions == (Disconnect(user("bob")), Announce(remaining, record, {}))
     assert revoked_access(actions) == [(user("bob"), None)]
-    record = story.apply(story.sign("ada", UserRole(user=user("cyd"), role="admin")))
-    assert directory_actions(record, story.directory) == (Announce(remaining, record, {}),)
+    record = dir_builder.apply(dir_builder.sign("ada", UserRole(user=user("cyd"), role="admin")))
+    assert directory_actions(record, dir_builder.directory) == (Announce(remaining, record, {}),)

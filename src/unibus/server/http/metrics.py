@@ -28,6 +28,7 @@ from unibus.errors import (
 from unibus.model.api.health import BrokerStatus, Health
 from unibus.model.directory import Directory
 from unibus.server.data_dir import BLOBS_DIR, MESSAGES_DIR, DataDir
+from unibus.server.http.forwarding import FORWARDED_SCHEME
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.services.audit import ACTOR, ANONYMOUS
 from unibus.server.store.damage import DamageTracker
@@ -60,14 +61,14 @@ class _StateCollector(Collector):
         self._get_health = get_health
         self._metrics: list[Metric] = []
 
-    async def refresh(self) -> None:
+    async def refresh(self, *, tls_proxy: bool) -> None:
         directory, health = self._directory, await self._get_health()
         damaged = bool(self._damage.summary or health.broker.data_loss)
         self._metrics = [
             _gauge("users", "Active users.", len(directory.users) - len(directory.revoked)),
             _gauge("directory_records", "Records in the directory.", directory.head.sequence),
             _gauge("data_damaged", "Whether stored data is known to be damaged or lost.", damaged),
-            *_health_metrics(health),
+            *_health_metrics(health.model_copy(update={"tls_proxy": tls_proxy})),
             *_broker_metrics(health.broker),
             *await asyncio.to_thread(_disk_metrics, self._data_dir),
         ]
@@ -92,7 +93,7 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     controls = {
         "enforce": health.bus_auth == "enforce",
         "acl": health.acl,
-        "tls": health.tls,
+        "tls": health.tls or (health.tls_proxy and health.loopback_only),
         "route_tls": health.route_tls,
     }
     for control, enabled in controls.items():
@@ -215,10 +216,10 @@ class Metrics:
     def operation(self) -> Operation:
         """Return the `/metrics` operation."""
 
-        async def metrics(_request: web.Request) -> web.Response:
+        async def metrics(request: web.Request) -> web.Response:
             """Get this node's Prometheus metrics."""
             if self._state is not None:
-                await self._state.refresh()
+                await self._state.refresh(tls_proxy=request.get(FORWARDED_SCHEME) == "https")
             return web.Response(body=generate_latest(self.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
         return Operation(

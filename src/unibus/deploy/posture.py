@@ -79,7 +79,7 @@ def _node_faults(report: NodeReport) -> Iterator[str]:
             yield f"{name}: bus auth is {health.bus_auth}, not enforce"
         if not health.acl:
             yield f"{name}: subjects are not limited to members (acl)"
-        if not health.tls and not (health.tls_proxy and health.loopback_only):
+        if not health.encrypted_on_network:
             exposed = "TLS ends at the proxy, and the node accepts cleartext from the network"
             yield f"{name}: {exposed if health.tls_proxy else 'clients are not served over TLS'}"
     if health.store.engine == "kv":

@@ -164,3 +164,8 @@ class Health(_HealthModel):
         if sum(not node.alive for node in cluster.nodes) >= store.replicas // 2:
             return "a node is down, and losing another can stop the bus"
         return None
+
+    @property
+    def encrypted_on_network(self) -> bool:
+        """Whether clients' TLS ends at the node, or at a proxy on its host."""
+        return self.tls or (self.tls_proxy and self.loopback_only)

@@ -103,6 +103,8 @@ def from_problem(status: int, body: bytes) -> UnibusError:
         The matching class for a unibus problem, `UnreachableError` for a bare gateway error, and otherwise a plain
             `UnibusError`.
     """
+    if status == TooLargeError.status and PROBLEM_PREFIX.encode() not in body:
+        return TooLargeError("the request is too large for a proxy; raise its limit (nginx: client_max_body_size)")
     return _to_error(status, _parse_members(body))
 
 
@@ -114,8 +116,6 @@ def _to_error(status: int, members: Mapping[str, object]) -> UnibusError:
         if not issubclass(BY_CODE.get(code, UnibusError), _CLIENT_ONLY_ERRORS):
             extra = {name: value for name, value in members.items() if name not in _RESERVED}
             return from_code(code, detail, extra)
-    if status == TooLargeError.status:
-        return TooLargeError("the request is too large for a proxy; raise its limit (nginx: client_max_body_size)")
     if status in _GATEWAY_STATUSES and not detail:
         return UnreachableError(f"a proxy returned HTTP {status}; is the daemon running?")
     return UnibusError(detail or f"the server returned HTTP {status} without details; is this the right address?")

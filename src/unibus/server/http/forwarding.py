@@ -14,6 +14,8 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 from structlog.stdlib import BoundLogger
 
+from unibus.model.api.health import Health
+
 PUBLIC_URL = web.RequestKey("public_url", str)
 FORWARDED_SCHEME = web.RequestKey("forwarded_scheme", str)
 FORWARDED_HOST = web.RequestKey("forwarded_host", str)
@@ -76,6 +78,11 @@ def forwarding_middleware(proxies: TrustedProxies, public_url: str | None, log: 
         return await handler(request)
 
     return middleware
+
+
+def with_tls_proxy(health: Health, request: web.Request) -> Health:
+    """Add to a health report whether a trusted proxy terminated this request's TLS."""
+    return health.model_copy(update={"tls_proxy": request.get(FORWARDED_SCHEME) == "https"})
 
 
 def base_path(public_url: str | None) -> str:

@@ -93,7 +93,7 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     controls = {
         "enforce": health.bus_auth == "enforce",
         "acl": health.acl,
-        "tls": health.tls or (health.tls_proxy and health.loopback_only),
+        "tls": health.encrypted_on_network,
         "route_tls": health.route_tls,
     }
     for control, enabled in controls.items():

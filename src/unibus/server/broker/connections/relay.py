@@ -41,6 +41,6 @@ async def open_relay(
             raise BrokerUnavailableError("nats-server is not accepting connections; retry shortly") from error
         registry.relayed[cid] = client_address
         # The login of a client that hangs up at once is still decided afterwards.
-        stack.callback(asyncio.get_running_loop().call_later, PENDING_TIMEOUT, registry.relayed.pop, cid, None)
+        stack.callback(lambda: asyncio.get_running_loop().call_later(PENDING_TIMEOUT, registry.relayed.pop, cid, ""))
         greeting = json.dumps({name: value for name, value in info.items() if name not in _HOP_FIELDS})
         yield RelayedConnection(f"INFO {greeting}\r\n".encode(), reader, writer)

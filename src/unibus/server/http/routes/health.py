@@ -12,7 +12,7 @@ from aiohttp import web
 
 from unibus.model.api.health import BrokerStatus, Health, HeartbeatStatus, StoreStatus, TlsStatus
 from unibus.model.sizes import format_size
-from unibus.server.http.forwarding import FORWARDED_SCHEME
+from unibus.server.http.forwarding import with_tls_proxy
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 
 EXPIRY_WARNING_SECONDS = 7 * 86_400
@@ -127,7 +127,7 @@ def health_operations(get_health: HealthReporter, get_readiness_errors: Callable
 
     async def healthz(request: web.Request) -> web.Response:
         """Get the node's health and its effective security posture."""
-        report = (await get_health()).model_copy(update={"tls_proxy": request.get(FORWARDED_SCHEME) == "https"})
+        report = with_tls_proxy(await get_health(), request)
         return _response(200 if report.status == "ok" else 503, report.model_dump_json(indent=2), "application/json")
 
     async def readyz(_request: web.Request) -> web.Response:

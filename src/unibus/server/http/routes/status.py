@@ -8,6 +8,7 @@ from aiohttp import web
 
 from unibus.model.api.health import Health
 from unibus.model.sizes import format_size, pluralize
+from unibus.server.http.forwarding import with_tls_proxy
 from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.routes.health import HealthReporter
 
@@ -28,9 +29,10 @@ _HEADERS = {
 def status_operation(get_health: HealthReporter) -> Operation:
     """Return the operation that serves the page."""
 
-    async def status_page(_request: web.Request) -> web.Response:
+    async def status_page(request: web.Request) -> web.Response:
         """View the node's health in a browser. Monitors should use `/healthz`."""
-        return web.Response(text=render_status(await get_health()), content_type="text/html", headers=_HEADERS)
+        health = with_tls_proxy(await get_health(), request)
+        return web.Response(text=render_status(health), content_type="text/html", headers=_HEADERS)
 
     return Operation("GET", "/", status_page, Auth.NONE, [ResponseSpec(200, "The page", "text/html")], allow_head=True)
 

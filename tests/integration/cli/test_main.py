@@ -77,7 +77,7 @@ def test_help_examples_parse(path: tuple[str, ...], tmp_path: Path, monkeypatch:
     assert lines
     for line in lines:
         (command_line,) = (part for part in line.strip().split(" | ") if part.startswith(PROGRAM))
-        assert _parse_command(shlex.split(command_line.partition(" > ")[0])[1:]) == path, line
+        assert _parse_command(shlex.split(command_line.partition(" >")[0])[1:]) == path, line
 
 
 def _parse_command(arguments: list[str]) -> tuple[str, ...]:

@@ -113,7 +113,7 @@ def test_unreachable_daemon(tmp_path: Path) -> None:
         "ftp://host:8470",
         "http://user@host:8470",
         "http://:word@host:8470",
-        "http://host:8470/v1",
+        "http://host:8470/?query",
         "http://host:99999",
         "\x1b[31m",
     ],

@@ -12,6 +12,8 @@ async def launch_chromium() -> AsyncIterator[Browser]:
     path = shutil.which("chromium")
     assert path, "chromium is not on the path"
     flags = ["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"]
+    # The toolbar is itself a web page, which costs CPU in every window.
+    flags.append("--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup")
     async with (
         async_playwright() as playwright,
         await playwright.chromium.launch(executable_path=path, args=flags) as browser,

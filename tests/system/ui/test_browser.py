@@ -219,6 +219,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     await check_screen(page, "rollback", "The server has rolled back")
 
 
+@pytest.mark.slow
 async def test_history_notifications_and_retry(node: RestartableNode, open_page: OpenPage, tmp_path: Path) -> None:
     await node.bus.bootstrap("bob")
     async with node.bus.connect_as("bob") as bob:

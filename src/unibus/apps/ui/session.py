@@ -17,7 +17,7 @@ from unibus.errors import NotFoundError, UnibusError, UnknownUserError, Unreacha
 from unibus.tasks import cancel_tasks
 
 # In seconds.
-MIN_UPDATE_INTERVAL = 0.05
+MIN_UPDATE_INTERVAL = 0.15
 MAX_UPDATE_INTERVAL = 1.0  # some changes, such as a key rotation, have no event
 PROBE_TIMEOUT = 4.0
 REQUEST_TIMEOUT = 15.0

@@ -87,7 +87,7 @@ function Item({ item, previous, firstUnread, ...props }) {
 
 /** Stay at the bottom while following; otherwise keep the view still when older messages are inserted. */
 function useScrollAnchor(scroller, following, first) {
-  const fromBottom = scroller.current ? scroller.current.scrollHeight - scroller.current.scrollTop : 0;
+  const fromBottom = following ? 0 : scroller.current.scrollHeight - scroller.current.scrollTop;
   useLayoutEffect(() => {
     if (!following) scroller.current.scrollTop = scroller.current.scrollHeight - fromBottom;
   }, [first]);

@@ -37,7 +37,7 @@ from unibus.server.http.routes.migration import MigrationApi
 from unibus.server.http.routes.purge import PurgeApi
 from unibus.server.http.routes.records import NatsEndpoint, RecordsApi
 from unibus.server.http.routes.relay import RelayApi
-from unibus.server.http.routes.status import status_operation
+from unibus.server.http.routes.status import status_operation, status_redirect
 from unibus.server.services.abandoned_rooms import AbandonedRoomPurger
 from unibus.server.services.audit import AuditLog
 from unibus.server.services.authorizer import Authorizer
@@ -93,6 +93,7 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     routes = [create_route(operation, limits.request_seconds) for operation in operations] + asset_routes()
     if prefix := base_path(deps.options.public_url):  # for proxies that do not strip it
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
+        routes.append(status_redirect(prefix))
     errors = error_middleware(deps.log, lambda: secrets.token_hex(8), deps.metrics, RequestAuditor(deps.audit), limiter)
     tls = deps.certificates.http if deps.certificates else None
     proxies = deps.options.trusted_proxies

@@ -115,6 +115,11 @@ async def test_only_a_trusted_proxy_can_claim_tls(bus: BusEndpoint, peer: str, b
     assert (health["tls"], health["tls_proxy"]) == (False, believed)
 
 
+async def test_base_path_without_a_slash_shows_the_status_page(bus: BusEndpoint) -> None:
+    async with aiohttp.ClientSession() as http, http.get(bus.url) as response:
+        assert (response.status, response.url.path, response.content_type) == (200, "/bus/", "text/html")
+
+
 async def test_other_sites_cannot_connect(bus: BusEndpoint) -> None:
     async with aiohttp.ClientSession() as http:
         with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):

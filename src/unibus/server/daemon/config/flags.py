@@ -195,7 +195,7 @@ class ProxyFlags(_Section):
     nats_relay: Annotated[
         str,
         Flag(
-            "Serve NATS over WebSocket on the HTTP port. auto: on, unless NATS is on loopback and admits anyone.",
+            "Serve NATS over WebSocket on the HTTP port. auto: on if auth is enforced or NATS is on all interfaces.",
             click.Choice(["auto", "on", "off"]),
         ),
     ] = "auto"

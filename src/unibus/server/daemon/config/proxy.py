@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from yarl import URL
 
 from unibus.errors import StartupError
-from unibus.model.addresses import BASE_PATH, is_loopback
+from unibus.model.addresses import BASE_PATH
 from unibus.server.http.forwarding import TrustedProxies
 
 _MAX_URL_LENGTH = 256
@@ -64,5 +64,6 @@ def parse_trusted_proxies(values: Sequence[str]) -> TrustedProxies:
 
 
 def resolve_relay(choice: str, bus_auth: str, nats_host: str) -> bool:
-    """Resolve `--nats-relay`. `auto` does not expose a server whose only protection is listening on loopback."""
-    return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or not is_loopback(nats_host)))
+    """Resolve `--nats-relay`. `auto` does not expose a server whose only protection is its bind address."""
+    on_all_interfaces = nats_host in {"0.0.0.0", "::"}  # noqa: S104 - compared, not bound
+    return choice == "on" or (choice == "auto" and (bus_auth == "enforce" or on_all_interfaces))

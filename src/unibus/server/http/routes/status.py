@@ -37,6 +37,15 @@ def status_operation(get_health: HealthReporter) -> Operation:
     return Operation("GET", "/", status_page, Auth.NONE, [ResponseSpec(200, "The page", "text/html")], allow_head=True)
 
 
+def status_redirect(prefix: str) -> web.RouteDef:
+    """Return the route that adds a trailing slash to the base path, which the page's relative links need."""
+
+    async def redirect(_request: web.Request) -> web.Response:
+        return web.Response(status=308, headers={"Location": f"{prefix}/"})
+
+    return web.get(prefix, redirect)
+
+
 def render_status(health: Health) -> str:
     """Render the page as HTML."""
     return _load_template().render(health=health)

@@ -15,6 +15,7 @@ from unibus.errors import (
     BY_CODE,
     PROBLEM_PREFIX,
     BackupInvalidError,
+    CursorInUseError,
     InvalidInputError,
     KeyStoreError,
     ReplyTimeoutError,
@@ -33,6 +34,7 @@ _RESERVED = frozenset({"type", "title", "status", "detail", "instance"})
 _CLIENT_ONLY_ERRORS = (
     VerificationError,
     BackupInvalidError,
+    CursorInUseError,
     KeyStoreError,
     StartupError,
     ReplyTimeoutError,

@@ -105,7 +105,7 @@ class Bot:
 
     def command(self, name: str) -> Callable[[C], C]:
         """Register `async def handler(message, text)` for messages of the form `/name text`."""
-        if not isinstance(name, str) or name.split() != [name]:
+        if str(name).split() != [name]:  # also catches @bot.command without parentheses
             raise InvalidInputError('a command needs a one-word name, as in @bot.command("ping")')
 
         def register(handler: C) -> C:

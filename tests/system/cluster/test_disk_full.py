@@ -32,7 +32,7 @@ async def fill_with_messages(room: Room) -> int:
         if errors := [result for result in results if isinstance(result, BaseException)]:
             for error in errors:
                 assert isinstance(error, StorageUnavailableError | QuotaExceededError), error
-                assert "out of storage for messages" in error.message or "less room than that left" in error.message
+                assert "out of storage for messages" in error.message or "message quota exceeded" in error.message
             return sent
 
 

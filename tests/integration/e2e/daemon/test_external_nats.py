@@ -182,7 +182,7 @@ async def test_tls_to_the_external_server(tmp_path: Path, data_dir: Path) -> Non
         _, stderr = await run_until_exit(
             data_dir, "--nats-url", info_first_url, "--nats-ca", str(authority.ca), **DEFAULT_BIND
         )
-        assert "does not begin with tls: put handshake_first" in stderr.splitlines()[-1]
+        assert "the TLS handshake failed: add handshake_first" in stderr.splitlines()[-1]
 
 
 @pytest.mark.parametrize("emptied", [True, False])

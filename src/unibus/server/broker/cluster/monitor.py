@@ -80,10 +80,10 @@ class ClusterMonitor:
             if not reason:
                 streams = await self._fetch_streams()
                 reason = view.stream_problem(streams.get(STREAM))
-            if not reason:
-                await (self._loss_detector.update if self._loss_checked else self._loss_detector.check_at_start)(
-                    self._conns
-                )
+            if not reason and self._loss_checked:
+                await self._loss_detector.update(self._conns)
+            elif not reason:
+                await self._loss_detector.check_at_start(self._conns, replicated=streams[STREAM].replicas > 1)
                 self._loss_checked = True
         except BrokerUnavailableError as error:
             reason = f"waiting for the cluster: {error.message}"

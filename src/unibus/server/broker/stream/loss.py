@@ -136,8 +136,10 @@ class LossDetector:
             return None
         return f"{self._checkpoint.lost}: restore a backup, or remove {self._path} to continue without them"
 
-    async def check_at_start(self, conns: SystemConnections) -> None:
+    async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
         """Compare the stream with the checkpoint. Call this once after each server start.
+
+        A loss makes the frame numbers jump, unless the stream is `replicated`: another replica may have the frames.
 
         Raises:
             BrokerUnavailableError: The stream or the file cannot be read.
@@ -152,7 +154,7 @@ class LossDetector:
                 last_intact, new_loss = min(last_intact, self._truncated_at), f"{_LOST}: {_TRUNCATED}"
                 checkpoint = checkpoint.model_copy(update={"lost": new_loss})
             starts_over = self._superseded and state.numbering.end(state.last) == 0
-            if (new_loss or starts_over) and not self._clustered:  # in a cluster, other replicas may have the frames
+            if (new_loss or starts_over) and not replicated:
                 self._numbering = state.numbering.with_jump(last_intact, time.time(), before.last)
                 await rooms_stream.set_numbering(conns, self._numbering)
             self._truncated_at = None

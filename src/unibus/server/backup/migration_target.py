@@ -11,6 +11,7 @@ import hashlib
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 from unibus.crypto.encoding import b64u, unb64u
@@ -21,8 +22,8 @@ from unibus.model.migration import MigrationStatus
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import Manifest
 from unibus.server.backup.migration_plan import MigrationPlan, blob_key, read_plan
-from unibus.server.backup.record_import import compare_snapshots, copy_records
-from unibus.server.backup.verify import verify
+from unibus.server.backup.record_import import RenameLog, compare_snapshots, copy_records, target_log_name
+from unibus.server.backup.verify import AUDIT_PREFIX, verify
 from unibus.server.services.audit import ANONYMOUS, AuditLog
 from unibus.server.services.interfaces import MessageImporter
 from unibus.server.services.membership import check_bootstrap
@@ -39,6 +40,7 @@ class MigrationService:
     """Imports one bus in idempotent steps, each of which requires the bootstrap token.
 
     `bootstrap` returns that token, or None once a bus exists. `shared` is true for the KV store, the only valid target.
+    `temporary_node` is this node's name if it only converts a data directory; the source's audit log then continues.
     Every method can raise the errors of `check`.
     """
 
@@ -54,6 +56,7 @@ class MigrationService:
         clock: Callable[[], float],
         work_dir: Path,
         shared: bool,
+        temporary_node: str = "",
     ) -> None:
         self._cache = cache
         self._store = store
@@ -64,6 +67,7 @@ class MigrationService:
         self._clock = clock
         self._work_dir = work_dir
         self._shared = shared
+        self._own_logs = AUDIT_PREFIX + temporary_node
         self._plan: MigrationPlan | None = None
         self._lock = asyncio.Lock()
         self._activity, self._done, self._total = "", 0, 0
@@ -282,21 +286,22 @@ class MigrationService:
             self._advance()
 
     async def _copy_records(self, plan: MigrationPlan) -> None:
-        manifest, bus = Manifest(plan.manifest), plan.header.bus
+        manifest = Manifest(plan.manifest)
+        rename = partial(target_log_name, bus=plan.header.bus, own_logs=self._own_logs)
         self._set_progress("copying records", sum(head.sequence for head in manifest.heads()))
         records, copy = self._work_dir / plan.records.name, self._work_dir / "copy.sqlite3"
         with read_snapshot(records, checked=True) as snapshot:
-            await copy_records(snapshot, self._store, bus, self._advance)
+            await copy_records(snapshot, self._store, rename, self._advance)
         self._set_progress("comparing records", 0)
         await self._store.sync()
         copy.unlink(missing_ok=True)
         await self._store.snapshot(copy)
-        await asyncio.to_thread(_compare, records, copy, bus)
+        await asyncio.to_thread(_compare, records, copy, rename)
 
 
-def _compare(records: Path, copy: Path, bus: str) -> None:
+def _compare(records: Path, copy: Path, rename: RenameLog) -> None:
     with read_snapshot(records, checked=True) as source, read_snapshot(copy) as target:
-        compare_snapshots(source, target, bus)
+        compare_snapshots(source, target, rename)
 
 
 async def _write(path: Path, blocks: AsyncIterator[bytes]) -> tuple[int, str]:

@@ -11,7 +11,6 @@ from itertools import zip_longest
 
 from unibus.errors import StorageUnavailableError
 from unibus.model.records import DIRECTORY, room_log
-from unibus.server.backup.verify import AUDIT_PREFIX
 from unibus.server.services.migration_log import MIGRATION_LOG
 from unibus.server.store.interface import Append, PositionConflictError, Store
 from unibus.server.store.sqlite.snapshot import SnapshotReader
@@ -19,19 +18,21 @@ from unibus.tasks import for_each
 
 MAX_CONCURRENT_LOGS = 32
 """Logs are copied concurrently because each write waits for a quorum to sync."""
+RenameLog = Callable[[str], str | None]
+"""`target_log_name` for one migration."""
 
 
-def target_log_name(log: str, bus: str) -> str | None:
+def target_log_name(log: str, bus: str, own_logs: str) -> str | None:
     """Return a log's name in the target store, or None if it is not migrated.
 
-    Target nodes already have audit logs, so migrated ones get the bus ID as a suffix.
+    A name that starts with `own_logs` could collide with the target's audit logs, so it gets the bus ID as a suffix.
     """
     if log == MIGRATION_LOG:
         return None
-    return f"{log}@{bus[:8]}" if log.startswith(AUDIT_PREFIX) else log
+    return f"{log}@{bus[:8]}" if log.startswith(own_logs) else log
 
 
-async def copy_records(source: SnapshotReader, store: Store, bus: str, progress: Callable[[], object]) -> None:
+async def copy_records(source: SnapshotReader, store: Store, rename: RenameLog, progress: Callable[[], object]) -> None:
     """Append the entries of `source` that `store` lacks, calling `progress` for each entry.
 
     Raises:
@@ -43,7 +44,7 @@ async def copy_records(source: SnapshotReader, store: Store, bus: str, progress:
         index_entries[room_log(name.rpartition("/")[2])][name] = value
 
     async def copy(log: str) -> None:
-        if (name := target_log_name(log, bus)) is not None:
+        if (name := rename(log)) is not None:
             await _copy_log(source, store, (log, name), lengths[log], index_entries.get(log, {}), progress)
 
     await for_each(copy, [log for log in lengths if log != DIRECTORY], MAX_CONCURRENT_LOGS)
@@ -70,14 +71,14 @@ async def _copy_log(
         progress()
 
 
-def compare_snapshots(source: SnapshotReader, target: SnapshotReader, bus: str) -> None:
+def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: RenameLog) -> None:
     """Check that `target` contains everything in `source`, byte for byte.
 
     Raises:
         StorageUnavailableError: A log or the index differs.
     """
     for log, _, _ in source.heads():
-        if (name := target_log_name(log, bus)) is None:
+        if (name := rename(log)) is None:
             continue
         if any(expected != actual for expected, actual in zip_longest(source.entries(log), target.entries(name))):
             raise StorageUnavailableError(

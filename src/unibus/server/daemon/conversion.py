@@ -155,6 +155,7 @@ async def _temporary_node(staging: Path, nats_url: NatsUrl | None, nats_server: 
         node_name=NODE_NAME,
         nats_url=nats_url,
         store="kv",
+        converting=True,
         abandoned_seconds=math.inf,  # the real daemon's --abandoned-days is unknown here
     )
     async with open_node(options) as node:

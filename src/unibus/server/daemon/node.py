@@ -168,6 +168,7 @@ def _create_services(
         clock=time.time,
         work_dir=options.data_dir / MIGRATION_DIR,
         shared=state.stores.kv is not None,
+        temporary_node=options.node_name if options.converting else "",
     )
     return HttpDependencies(
         options=options,

@@ -100,6 +100,9 @@ async def test_in_place_serves_at_once_but_rejects_replays(
         rooms, fast_clock, nonce = f"{url}/v1/rooms", int(time.time()) + 50, secrets.token_urlsafe(16)
         captured = httpsig.sign(key, "GET", rooms, b"", bus=source_bus.bus, created=fast_clock, nonce=nonce)
         assert await get_status(rooms, captured) == 200
+        async with BusEndpoint(url, options.data_dir).connect_as("ada") as ada:
+            audit_log = await ada.audit_log()
+    assert audit_log
     before = sqlite_file.read_bytes()
 
     summary = await convert(operator)
@@ -114,6 +117,9 @@ async def test_in_place_serves_at_once_but_rejects_replays(
         finally:
             await api.close()
         await assert_migrated(source_bus, url, tmp_path / "members")
+        async with BusEndpoint(url, options.data_dir).connect_as("ada") as ada:
+            continued = await ada.audit_log()
+    assert continued[: len(audit_log)] == audit_log != continued
     assert sqlite_file.read_bytes() == before
     assert (await convert(operator))["already_migrated"]
     (options.data_dir / "replica.sqlite3").unlink()  # even now, the outdated SQLite file must not be served

@@ -50,6 +50,8 @@ class Options:
     abandoned_seconds: float = GRACE_PERIOD
     scrub_interval: float = SCRUB_INTERVAL
     nats_operators: tuple[str, ...] = ()
+    converting: bool = False
+    """This is the temporary node of `migrate-to-kv`."""
 
     @property
     def loopback_only(self) -> bool:

@@ -9,6 +9,7 @@ parsed here; callers must verify them.
 import asyncio
 import logging
 import ssl
+import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
@@ -53,6 +54,7 @@ from unibus.model.bodies import StrictModel
 
 DEFAULT_TIMEOUT = 30.0  # seconds per call, including retries
 WAIT_NOTICE_DELAY = 1.0  # seconds of failover after which the cause is logged
+MAX_VIEW_AGE = 5.0  # seconds for which `locate` may reuse the response to `get_bus`
 Model = TypeVar("Model", bound=StrictModel)
 T = TypeVar("T")
 
@@ -86,6 +88,7 @@ class ControlApi:
         self._session = SignedSession(key, clock, timeout, tls)
         self._bus_by_node: dict[URL, str] = {}
         self._audit_node: URL | None = None
+        self._unused_view: tuple[URL, BusView, float] | None = None  # with its node and expiry
         self.bus: str | None = None
         self.public_url: str | None = None
         """The URL that a single node advertises. It is unverified."""
@@ -109,12 +112,23 @@ class ControlApi:
 
     async def get_bus(self) -> BusView:
         """Fetch the bus's public description."""
-        _, view = await self.locate()
+        node, view = await self._fetch_view()
+        self._unused_view = node, view, time.monotonic() + MAX_VIEW_AGE
         return view
 
     async def locate(self) -> tuple[URL, BusView]:
-        """Return a working node and its description of the bus, which includes its NATS address."""
+        """Return a working node and its description of the bus, which includes its NATS address.
 
+        A recent response to `get_bus` is reused only once, so a reconnect always asks again.
+        """
+        if self._unused_view is not None:
+            node, view, expires_at = self._unused_view
+            self._unused_view = None
+            if node == self.nodes.current and time.monotonic() < expires_at:
+                return node, view
+        return await self._fetch_view()
+
+    async def _fetch_view(self) -> tuple[URL, BusView]:
         async def attempt(node: URL, timeout: aiohttp.ClientTimeout | None) -> tuple[URL, BusView]:
             return node, await self._call_node(node, BusView, "GET", URL("/v1/bus"), timeout=timeout)
 

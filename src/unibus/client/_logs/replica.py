@@ -72,6 +72,9 @@ class LogReplica:
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._syncs_started = self._last_successful_sync = 0
         """The number of directory syncs started, and the number of the last successful one."""
+        self._room_syncs_started = 0
+        self._last_room_sync: dict[str, int] = {}
+        """The number of each room's latest sync, if it succeeded."""
         self._frame_sync_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._last_empty_sync: dict[tuple[str, URL], float] = {}
         """Start time of the latest sync that found nothing, by log and node."""
@@ -117,8 +120,14 @@ class LogReplica:
                 self._last_successful_sync = self._syncs_started
         return self.directory
 
-    async def sync_room(self, room: str) -> VerifiedRoom:
-        """Fetch and verify a room's new records.
+    async def catch_up(self, room: str) -> None:
+        """Sync the directory and a room, sharing any sync that starts after this call."""
+        next_sync = self._room_syncs_started + 1
+        await self.sync_directory()
+        await self.sync_room(room, share_from=next_sync)
+
+    async def sync_room(self, room: str, *, share_from: int | None = None) -> VerifiedRoom:
+        """Fetch and verify a room's new records, unless sync number `share_from` or a later one has done so.
 
         Raises:
             NotFoundError: This identity is not a member.
@@ -126,13 +135,18 @@ class LogReplica:
         """
         check_room_id(room)
         async with self._locks[room_log(room)]:
-            with self._track_verification(room_log(room)):
-                state = await self._sync_room(room)
+            if share_from is None or self._last_room_sync.get(room, 0) < share_from:
+                self._last_room_sync.pop(room, None)
+                number = self._room_syncs_started = self._room_syncs_started + 1
+                with self._track_verification(room_log(room)):
+                    await self._sync_room(room)
+                self._last_room_sync[room] = number
+        state = self.rooms[room]
         if state.departure(self.user):
             raise NotFoundError(f"you are no longer in the room {state.name!r}")
         return state
 
-    async def _sync_room(self, room: str) -> VerifiedRoom:
+    async def _sync_room(self, room: str) -> None:
         state = self.rooms.get(room) or VerifiedRoom(self.bus, room)
         try:
             await self._sync(room_log(room), state)
@@ -147,7 +161,6 @@ class LogReplica:
         if state.head.sequence == 0:
             raise NotFoundError(f"room {room} does not exist, or you are not a member")
         self.rooms[room] = state
-        return state
 
     async def apply_announced(self, log: str, raw_records: Sequence[bytes]) -> bool:
         """Apply announced records. Return False if the log must still be fetched.

@@ -39,8 +39,7 @@ class RoomLog:
 
     async def catch_up(self) -> None:
         """Sync the directory and this room's log."""
-        await self._replica.sync_directory()
-        await self._replica.sync_room(self.id)
+        await self._replica.catch_up(self.id)
 
     async def current_key(self) -> bytes:
         """Return the key to encrypt with, unless an owner has seen a different log (see `ForkEvidence`).

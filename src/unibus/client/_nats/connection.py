@@ -198,8 +198,9 @@ class BrokerConnection:
 
     async def flush_subscriptions(self) -> None:
         """Wait until the broker has registered all subscriptions."""
-        # nats-py's first flush can overtake a buffered subscription; the second cannot.
-        await self.flush(CONNECT_TIMEOUT)
+        await asyncio.sleep(0)  # nats-py writes from its own task
+        if self.nats.pending_data_size:  # this flush can overtake a buffered subscription; the next one cannot
+            await self.flush(CONNECT_TIMEOUT)
         await self.flush(CONNECT_TIMEOUT)
 
     def record_reply(self) -> None:

@@ -113,6 +113,11 @@ class ConnectionManager:
         if self._task is None and self._failure is None:
             self._task = asyncio.create_task(self._run(), name="nats connection")
 
+    def start_if_writable(self, room: str) -> None:
+        """Start connecting in the background if the local logs allow publishing to `room`."""
+        if self._may_write(room):
+            self.start()
+
     async def close(self) -> None:
         """Close the connection and stop reconnecting. Idempotent."""
         await self._fail(BrokerUnavailableError(CLOSED_MESSAGE))

@@ -183,7 +183,8 @@ class Outbox:
     async def _send_queued(self) -> None:
         while self.busy:
             if self._connection is None or self._connection.closed.is_set():
-                await self._prepare(False)  # check write access before connecting
+                self._connections.start_if_writable(self._room)
+                await self._prepare(False)  # check write access, and fetch the key while connecting
             connection = await self._connections.acquire(self._room)
             needs_sync = self._needs_sync or connection is not self._connection
             # Removals and key changes may have been announced while disconnected. This is the last await before

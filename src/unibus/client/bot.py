@@ -8,6 +8,7 @@ import inspect
 import logging
 import signal
 import sys
+import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from datetime import UTC, datetime
@@ -212,7 +213,7 @@ class Bot:
         return selected
 
     async def _read_messages(self, room: Room) -> None:
-        added_at = min(datetime.fromtimestamp(room.state.added_at[self.client.user], UTC), datetime.now(UTC))
+        added_at = datetime.fromtimestamp(min(room.state.added_at[self.client.user], time.time()), UTC)
         async with aclosing(room.messages(max(added_at, self._first_run), durable=self._name)) as messages:
             async for message in messages:
                 if self._workers.stopping:

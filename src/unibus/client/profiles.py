@@ -222,13 +222,12 @@ def default_identity_path() -> Path:
 
 def _implied_profile(identity: Path | str | None) -> Profile:
     """Return the profile that was saved for `identity`, or else the current one."""
-    if _selected_name() is None:
-        return _blank_profile(DEFAULT_NAME)
-    current = load_profile()
-    if identity is None:
+    candidates = [load_profile()] if _selected_name() else []
+    current = candidates[0] if candidates else _blank_profile(DEFAULT_NAME)
+    if identity is None or not os.access(_config_dir(), os.X_OK):
         return current
     path = Path(identity).resolve()
-    return next((profile for profile in (current, *list_profiles()) if profile.identity.resolve() == path), current)
+    return next((profile for profile in candidates + list_profiles() if profile.identity.resolve() == path), current)
 
 
 def _blank_profile(name: str) -> Profile:

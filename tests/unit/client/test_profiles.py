@@ -40,6 +40,8 @@ def test_another_identity_has_its_own_state() -> None:
 def test_identity_selects_its_own_profile() -> None:
     save_profile(home := Profile("home", "https://home", Path("/b.nk")))
     assert resolve_profile(identity="/b.nk") == home
+    remove_profile("work")  # now none is current
+    assert resolve_profile(identity="/b.nk") == home
 
 
 def test_trust_does_not_carry_over_to_another_bus() -> None:

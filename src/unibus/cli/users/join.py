@@ -3,6 +3,7 @@
 import sys
 
 import click
+from click.core import ParameterSource
 
 import unibus
 from unibus.cli.context import CliContext, pass_cli, run, timeout_for
@@ -23,6 +24,8 @@ def command(cli: CliContext, token: str, handle: str | None, url: str | None) ->
     """
     text = sys.stdin.buffer.read(65536).decode(errors="replace") if token == "-" else token  # noqa: S105 - no secret
     invite = unibus.read_token(text)
+    if click.get_current_context().find_root().get_parameter_source("url") is ParameterSource.COMMANDLINE:
+        url = url or cli.overrides["url"]  # UNIBUS_URL may belong to another bus, so it does not override the invite
     settings, timeout = cli.overrides | {"url": url}, timeout_for(url or invite.url)
     result = run(unibus.join_profile(invite, handle, name=cli.profile_name, timeout=timeout, **settings))
     print_enrollment(cli, result, f"you are {result.handle} on bus {invite.bus}", "room list")

@@ -108,3 +108,8 @@ def test_connect_without_arguments(admin: CliUser, tmp_path: Path, monkeypatch: 
     with pytest.raises(WrongBusError):
         asyncio.run(connect())
     assert profile.pinned_bus() is None
+
+
+def test_url_flag_overrides_the_invite(admin: CliUser, tmp_path: Path) -> None:
+    token = invite(admin, "hal")
+    CliUser(tmp_path).run_ok("--url", token.url, "join", replace(token, url="https://127.0.0.1:1").text)

@@ -216,6 +216,7 @@ async def test_reconnect_survives_control_plane_errors(server: FakeControlPlane,
             requested.put_nowait(request.path)
             return web.Response(status=status)
 
+        await context_of(client).api.locate()  # uses up the cached response, as a first connection does
         server.handlers["/v1/bus"] = fail
         context_of(client).connections.start()
         for _ in range(3):

@@ -349,7 +349,7 @@ async def test_client_fails_over_to_advertised_node(servers: list[FakeControlPla
         assert isinstance(genuine, bytes)
         return respond_with(200, json.dumps(json.loads(genuine) | {"nodes": others}).encode())
 
-    servers[0].handlers["/v1/bus"] = advertise(servers[1].url, "http://elsewhere.example/path", "https://127.0.0.1:1")
+    servers[0].handlers["/v1/bus"] = advertise(servers[1].url, "http://elsewhere.example/?q=1", "https://127.0.0.1:1")
     async with connect(servers[0].url, BOB, timeout=SHORT_TIMEOUT) as client:
         assert len(context_of(client).api.nodes) == 2
         servers[0].handlers[RECORDS] = respond_with(503)

@@ -199,7 +199,7 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     async with node.bus.connect_as("bob") as bob:
         room = await bob.create_room(INJECTION)
         await room.add("ada")
-        text = f"{INJECTION} [a](javascript:window.hacked=1) ![b](https://tracker.invalid/b.png)"
+        text = f"{INJECTION} [a](javascript:window.hacked=1) ![b](https://tracker.invalid/b.png) http://xn--ib9b.com"
         first = await room.send(text, headers=dict.fromkeys(("title", "priority", "tags"), INJECTION))
         await room.send(INJECTION, content_type="text/html", reply_to=first)
         svg = b'<svg xmlns="http://www.w3.org/2000/svg" onload="window.hacked=1"/>'
@@ -211,6 +211,15 @@ async def test_hostile_member_and_server(node: RestartableNode, open_page: OpenP
     await see(page, "not a valid image")
     await expect(page.locator("[onerror], [href^=javascript], svg, main img")).to_have_count(0)
     assert not await page.evaluate("window.hacked")
+
+    async with node.bus.connect_as("bob") as bob:
+        await (await bob.create_room(INJECTION, unique=False)).add("ada")
+    await expect(page.locator(".rooms a")).to_have_count(2)
+    await page.keyboard.press("Control+k")
+    await page.get_by_role("combobox").fill(INJECTION)
+    await press(page, "Go")
+    await see(page, "Several rooms match")
+    await submit(page, "Cancel")
 
     await node.kill()
     node.bus.data_dir.rename(tmp_path / "new")

@@ -32,6 +32,22 @@ def test_remote_image_becomes_a_link_without_referrer() -> None:
     assert render_body(b"![a](https://example.com/a.png) deploy.sh") == f"<p>!{link} deploy.sh</p>\n"
 
 
+@pytest.mark.parametrize("url", ["http://xn--ib9b.com", "https://xn--80ak6aa92e.com"], ids=["surrogate", "homograph"])
+def test_punycode_links_are_shown_as_written(url: str) -> None:
+    assert f">{url}</a>" in render_body(url.encode())
+
+
+@pytest.mark.parametrize("newline", [b"\n", b"\r"])
+@pytest.mark.parametrize(("size", "formatted"), [(10, True), (72, False)])
+def test_huge_tables_are_not_formatted(newline: bytes, size: int, formatted: bool) -> None:
+    table = newline.join([b"|a" * size, b"|-" * size, *[b"a"] * size])
+    assert ("<table>" in render_body(table)) == formatted
+
+
+def test_literal_text_is_escaped() -> None:
+    assert render_body(b"*<b>*", literal=True) == '<p class="plain">*&lt;b&gt;*</p>'
+
+
 def test_json_is_indented() -> None:
     assert re.sub("<.*?>", "", render_body(b'{"a":1}')) == '{\n  "a": 1\n}\n'
 

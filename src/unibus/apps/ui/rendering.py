@@ -18,6 +18,7 @@ from pygments.lexers import get_lexer_by_name
 MAX_HIGHLIGHTED_CHARS = 2_000
 MAX_FORMATTED_CHARS = 16_000
 MAX_SHOWN_CHARS = 64_000
+MAX_TABLE_CELLS = 5_000
 _LANGUAGES = {"bash", "diff", "go", "javascript", "js", "json", "py", "python", "rust", "sh", "sql", "toml", "yaml"}
 _CLEANER = nh3.Cleaner(
     tags={"a", "blockquote", "br", "code", "em", "hr", "li", "ol", "p", "pre", "s", "span", "strong", "ul"}
@@ -31,6 +32,9 @@ class _Markdown(MarkdownIt):
     def validateLink(self, url: str) -> bool:  # noqa: N802 - overrides
         return url.lower().startswith(("https://", "http://", "mailto:"))
 
+    def normalizeLinkText(self, link: str) -> str:  # noqa: N802 - overrides
+        return link  # decoded Punycode can imitate another host, or contain lone surrogates
+
 
 def _highlight(code: str, language: str, _attributes: str = "") -> str:
     if language not in _LANGUAGES or len(code) > MAX_HIGHLIGHTED_CHARS:
@@ -38,15 +42,17 @@ def _highlight(code: str, language: str, _attributes: str = "") -> str:
     return highlight(code, get_lexer_by_name(language), HtmlFormatter(nowrap=True))
 
 
-def render_body(data: bytes, content_type: str | None = None) -> str:
+def render_body(data: bytes, content_type: str | None = None, *, literal: bool = False) -> str:
     """Render JSON indented, text without another content type as Markdown, and anything else literally."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
         return f"<p><em>{len(data):,} bytes of binary data</em></p>"
-    formatted = _format(text, content_type) if len(text) <= MAX_FORMATTED_CHARS else None
-    if formatted is not None and len(formatted) <= MAX_SHOWN_CHARS:
-        return _CLEANER.clean(formatted)
+    if not literal and len(text) <= MAX_FORMATTED_CHARS:
+        with suppress(Exception):  # a parser bug must not let one message make its whole room unreadable
+            formatted = _format(text, content_type)
+            if formatted is not None and len(formatted) <= MAX_SHOWN_CHARS:
+                return _CLEANER.clean(formatted)
     note = "<p><em>Shortened. Read all of it with unibus tail.</em></p>" if len(text) > MAX_SHOWN_CHARS else ""
     return f'<p class="plain">{html.escape(text[:MAX_SHOWN_CHARS])}</p>{note}'
 
@@ -57,6 +63,9 @@ def _format(text: str, content_type: str | None) -> str | None:
             indented = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
             code = indented.encode(errors="backslashreplace").decode()  # JSON can contain lone surrogates
             return f"<pre><code>{_highlight(code, 'json')}</code></pre>"
+    lines = text.encode().splitlines() or [b""]  # unlike str, bytes split only where Markdown does
+    if len(lines) * max(line.count(b"|") for line in lines) > MAX_TABLE_CELLS:
+        return None  # short rows are padded, so a small message can describe a huge table
     if content_type is None or content_type.startswith("text/markdown"):
         return str(_MARKDOWN.render(text))
     return None

@@ -19,7 +19,7 @@ from unibus import START, Message, Position, parse_position
 from unibus.apps._web import ServerSentEvent, stream_events
 from unibus.apps.ui.feed import PAGE_SIZE, RoomFeed
 from unibus.apps.ui.session import Session
-from unibus.apps.ui.views import View, change_views, invite_views, message_view, preview_type, user_view
+from unibus.apps.ui.views import View, change_views, invite_views, message_views, preview_type, user_view
 from unibus.errors import InvalidInputError, NotFoundError, StorageUnavailableError, describe_os_error
 
 SESSION = web.AppKey("session", Session)
@@ -65,7 +65,7 @@ def _position(request: web.Request, name: str) -> Position | None:
 
 async def _render(request: web.Request, messages: list[Message]) -> list[View]:
     client, loop = request.app[SESSION].client, asyncio.get_running_loop()
-    return await loop.run_in_executor(_RENDERER, lambda: [message_view(message, client) for message in messages])
+    return await loop.run_in_executor(_RENDERER, message_views, messages, client)
 
 
 def _user_views(session: Session) -> list[View]:

@@ -1,5 +1,6 @@
 """Converts library objects to the JSON that the page shows. Fields are listed explicitly, so no key can leak."""
 
+import time
 from pathlib import PurePath
 from typing import Any
 
@@ -10,6 +11,7 @@ View = dict[str, Any]
 ID_HEADER = "message-id"
 """Lets a retry recognize a message that was stored although its acknowledgement was lost."""
 MAX_PREVIEW_BYTES = 10 * 2**20
+MAX_RENDER_CPU_SECONDS = 2.0  # for one page of messages
 # Raster formats only: SVG can contain scripts.
 _PREVIEW_TYPES = {
     ".gif": "image/gif",
@@ -47,8 +49,13 @@ def summarize(message: Message) -> str:
     return plain_text(message)[:140].replace("**", "").replace("`", "")
 
 
-def message_view(message: Message, client: Client) -> View:
-    """Describe a message. Only `html` is safe to insert as markup."""
+def message_views(messages: list[Message], client: Client) -> list[View]:
+    """Describe messages, without formatting once that has taken too long. Only `html` is safe to insert as markup."""
+    deadline = time.thread_time() + MAX_RENDER_CPU_SECONDS
+    return [_message_view(message, client, literal=time.thread_time() > deadline) for message in messages]
+
+
+def _message_view(message: Message, client: Client, *, literal: bool) -> View:
     mine, file = message.sender == client.user, message.attachment
     return {
         "position": str(message.position),
@@ -58,7 +65,7 @@ def message_view(message: Message, client: Client) -> View:
         "mine": mine,
         "revoked": not client.directory.is_active(message.sender),  # the handle may now belong to someone else
         "at": message.sent_at.timestamp(),
-        "html": render_body(message.data, message.content_type),
+        "html": render_body(message.data, message.content_type, literal=literal),
         "summary": summarize(message),
         "reply_to": str(message.reply_to) if message.reply_to else None,
         "alert": _alert_view(message.headers),

@@ -63,11 +63,13 @@ const openSwitcher = (rooms) =>
     submit: "Go",
     body: html`
     <${Field} label="Room" name="name" list="rooms" required />
-    <datalist id="rooms">${rooms.map((room) => html`<option value=${room.name} />`)}</datalist>`,
+    <datalist id="rooms">${rooms.map((room) => html`<option value=${room.label} />`)}</datalist>`,
     action({ name }) {
-      const match =
-        rooms.find((room) => room.name === name) ??
-        rooms.find((room) => room.name.toLowerCase().includes(name.toLowerCase()));
+      const similar = rooms.filter((room) => room.label.toLowerCase().includes(name.toLowerCase()));
+      const exact = similar.filter((room) => room.label === name);
+      const [match, other] = exact.length ? exact : similar;
+      // Never guess: anyone can add this user to a room that imitates another's name.
+      if (other) throw new Error(`several rooms match “${name}”: choose one from the list`);
       if (!match) throw new Error(`no room matches “${name}”`);
       location.hash = `/${match.id}`;
     },

@@ -60,15 +60,15 @@ function useMessages(room, following) {
   return { page, last, behind, error, loadOlder, loadingOlder };
 }
 
-/** Merge room changes into the messages by time, without reordering either. */
+/** Merge room changes into the messages by time, from the end so that a postdated message cannot bury later ones. */
 function interleave({ messages, more }, changes) {
-  const remaining = changes.filter((change) => !more || change.at >= messages[0].at);
+  const remaining = [...changes];
   const items = [];
-  for (const message of messages) {
-    while (remaining[0]?.at <= message.at) items.push(remaining.shift());
-    items.push(message);
+  for (const message of messages.toReversed()) {
+    while (remaining.at(-1)?.at > message.at) items.unshift(remaining.pop());
+    items.unshift(message);
   }
-  return [...items, ...remaining];
+  return more ? items : [...remaining, ...items];
 }
 
 function Item({ item, previous, firstUnread, ...props }) {

@@ -20,6 +20,7 @@ from nats.aio.transport import TcpTransport, Transport
 from nats.errors import Error, ProtocolError
 from nats.protocol.parser import Parser
 
+_OPERATIONS_PER_TURN = 16
 MAX_LINE_BYTES = 2**17
 """Limit for a protocol line: eight times the limit for members in `server.broker.process.config`."""
 MAX_MESSAGE_BYTES = 64 * 2**20
@@ -52,8 +53,12 @@ class StrictParser(Parser):
         buffer += data
         if data:
             self.nc._pings_outstanding = 0  # any data proves liveness; on a slow link the PONG is queued behind it
+        operations = 0
         while buffer:
             if self._pending_message is None:
+                operations += 1
+                if operations % _OPERATIONS_PER_TURN == 0:
+                    await asyncio.sleep(0)  # a flooded connection must not delay the others on this event loop
                 end = buffer.find(b"\r\n", 0, MAX_LINE_BYTES)
                 if end < 0:
                     if len(buffer) >= MAX_LINE_BYTES:

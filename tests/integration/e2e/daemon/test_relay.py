@@ -27,10 +27,11 @@ from unibus import Client, connect
 from unibus.client._http.tls import create_tls_context
 from unibus.client._state.trust_store import TrustStore
 from unibus.client.identities.bootstrap import create_bus
+from unibus.crypto.encoding import b64u
 from unibus.deploy.ports import free_ports
 from unibus.errors import UnknownUserError
 from unibus.model.api.schemas import AuditEntry
-from unibus.server.http.routes.relay import MAX_MESSAGE_BYTES
+from unibus.server.http.routes.relay import IDLE_MESSAGE_BURST, MAX_MESSAGE_BYTES
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 PROXY = "127.0.0.2"
@@ -135,6 +136,20 @@ async def test_flood_before_login_is_cut_off(bus: BusEndpoint, messages: list[by
             for message in [*messages, b"PING\r\n"]:
                 await ws.send_bytes(message)
         assert b"Violation" not in b"".join([reply.data async for reply in ws if isinstance(reply.data, bytes)])
+
+
+async def test_ping_flood_after_login_is_cut_off(bus: BusEndpoint) -> None:
+    async with bus.connect_as("ada") as ada:
+        login = identity("ada").nats_login(ada.id)
+    async with aiohttp.ClientSession() as http, http.ws_connect(f"{bus.url}/v1/nats", autoping=False) as ws:
+        nonce = json.loads((await ws.receive_bytes()).removeprefix(b"INFO "))["nonce"]
+        options = {"nkey": login.key.public, "sig": b64u(login.key.sign(nonce.encode())), "auth_token": login.token()}
+        await ws.send_str(f"CONNECT {json.dumps(options | {'verbose': False})}\r\nPING\r\n")
+        assert b"PONG" in await ws.receive_bytes()
+        with contextlib.suppress(ConnectionError):
+            for _ in range(10 * IDLE_MESSAGE_BURST):
+                await ws.ping()
+        assert len([reply async for reply in ws]) < 10 * IDLE_MESSAGE_BURST
 
 
 @pytest.mark.filterwarnings("ignore:parameter .timeout. of type:DeprecationWarning")  # in nats-py

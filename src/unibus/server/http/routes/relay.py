@@ -6,6 +6,7 @@ HTTP limits on connections and on buffered input apply as well.
 
 import asyncio
 import contextlib
+import time
 from typing import cast
 
 from aiohttp import ClientConnectionResetError, WSMsgType, hdrs, web
@@ -13,6 +14,7 @@ from yarl import URL
 
 from unibus.errors import BrokerUnavailableError, ForbiddenError, InvalidInputError
 from unibus.model.addresses import RELAY_PATH
+from unibus.model.rate_limit import TokenBuckets
 from unibus.server.http.body import WRITE_TIMEOUT
 from unibus.server.http.forwarding import PUBLIC_URL
 from unibus.server.http.listener import HttpConnection
@@ -22,6 +24,8 @@ from unibus.tasks import cancel_tasks
 
 MAX_MESSAGE_BYTES = 2 * 2**20
 MAX_MESSAGES_BEFORE_LOGIN = 32
+IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST = 10, 100
+"""Limits pings, pongs and empty messages, which nats-server never sees and so cannot count."""
 CLOSE_TIMEOUT = 1.0
 _READ_SIZE = 64 * 1024  # a client on a slow link sees progress only when a whole WebSocket message has arrived
 
@@ -102,9 +106,13 @@ class _Relay:
 
     async def _to_broker(self) -> None:
         writer, count = self._broker.writer, 0
+        idle_limit = TokenBuckets(IDLE_MESSAGE_RATE, IDLE_MESSAGE_BURST, max_keys=1)
         async for message in self._socket:
             count += 1
             if message.type is WSMsgType.ERROR or (count > MAX_MESSAGES_BEFORE_LOGIN and not self._logged_in):
+                return
+            idle = message.type in {WSMsgType.PING, WSMsgType.PONG} or not message.data
+            if idle and idle_limit.acquire_or_delay("", time.monotonic()):
                 return
             if message.type is WSMsgType.PING:
                 await self._socket.pong(message.data)

@@ -128,8 +128,9 @@ function NodeCard({ node: { name, url, health, error }, leader }) {
     </section>`;
 }
 
-function StreamRow([name, { leader, replicas, quorum, behind }]) {
-  const [label, tone] = behind.length ? [`Behind: ${behind.join(", ")}`, "warn"] : ["In sync", "good"];
+function StreamRow([name, { leader, replicas, quorum, behind }], unreachable) {
+  let [label, tone] = behind.length ? [`Behind: ${behind.join(", ")}`, "warn"] : ["In sync", "good"];
+  if (unreachable.includes(leader)) [label, tone] = ["Leader unreachable", "warn"];
   return html`
     <tr>
       <td><code>${name}</code></td><td>${leader ?? "None"}</td><td>${replicas}</td>
@@ -140,6 +141,7 @@ function StreamRow([name, { leader, replicas, quorum, behind }]) {
 function ClusterView(nodes) {
   const reports = nodes.map((node) => node.health).filter(Boolean);
   const cluster = (reports.find((report) => report.cluster?.quorum) ?? reports[0])?.cluster;
+  const unreachable = nodes.filter((node) => !node.health).map((node) => node.name);
   const healthy = nodes.every((node) => node.health?.status === "ok");
   let [status, tone] = healthy ? ["Healthy", "good"] : ["Degraded", "warn"];
   if (!reports.length || cluster?.quorum === false) [status, tone] = [cluster ? "No quorum" : "Unreachable", "bad"];
@@ -154,7 +156,7 @@ function ClusterView(nodes) {
       cluster &&
       html`
       <${Table} label="Replication" columns=${["Stream", "Leader", "Replicas", "State"]}>
-        ${Object.entries(cluster.streams).map(StreamRow)}
+        ${Object.entries(cluster.streams).map((stream) => StreamRow(stream, unreachable))}
       <//>`
     }`;
 }

@@ -23,7 +23,7 @@ async def test_saved_position_does_not_hide_later_messages(tmp_path: Path) -> No
             room = await ada.create_room("ops")
             positions = [await room.send(letter) for letter in "abcd"]
 
-        (block,) = tmp_path.rglob("ROOMS/msgs/1.blk")
+        (block,) = cluster.base.rglob("ROOMS/msgs/1.blk")
         host = next(node for node in cluster.nodes if block.is_relative_to(node.data_dir))
         await host.stop()
         os.truncate(block, block.stat().st_size // 2 + 9)

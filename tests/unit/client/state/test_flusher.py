@@ -55,8 +55,7 @@ async def test_pending_change_is_flushed_by_timer(tmp_path: Path) -> None:
 async def test_write_failure_is_logged_then_raised(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     flusher = create_flusher(tmp_path / "home" / "state.json", 60)
     record_frame(flusher, 1)
-    (tmp_path / "home" / "state.json").unlink()
-    (tmp_path / "home").rmdir()
+    (tmp_path / "home").rename(tmp_path / "moved")
     (tmp_path / "home").write_text("a file where a directory was")
     record_frame(flusher, 2)
     flusher.close()

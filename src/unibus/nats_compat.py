@@ -153,7 +153,9 @@ class HardenedClient(Nats):
     def abort(self) -> None:
         """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
         if (transport := self._asyncio_transport()) is not None:
-            transport.abort()
+            # Early Python 3.11 releases fail to abort a TLS transport that was closed twice.
+            with contextlib.suppress(AttributeError):
+                transport.abort()
 
     def _asyncio_transport(self) -> asyncio.WriteTransport | None:
         writer = self._transport._io_writer if isinstance(self._transport, TcpTransport) else None

@@ -60,9 +60,13 @@ class CalloutInterceptor:
             self.responses.put_nowait(message.data)
 
     async def next_request(self) -> tuple[Msg, callout_protocol.LoginAttempt]:
-        """Return the next request and its decoded login attempt."""
+        """Return the next request and its decoded login attempt, once the daemon has registered the login too.
+
+        The daemon would disconnect a client that is admitted before that.
+        """
         async with asyncio.timeout(TIMEOUT):
             message = await self.requests.get()
+            await self.bus.harness.policy.calls.get()
         server_xkey = (message.headers or {})[callout_protocol.XKEY_HEADER]
         return message, callout_protocol.decode_request(message.data, server_xkey, self.bus.keys, self.server, 0)
 

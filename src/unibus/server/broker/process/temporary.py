@@ -99,7 +99,7 @@ async def restore_stream(options: BrokerOptions, path: Path, state: StreamState)
     """
     options.store_dir.mkdir(mode=0o700)
     async with temporary_server(options, options.run_dir) as server:
-        return await snapshot.load(server.conns, path, state, options.max_payload)
+        return await snapshot.load(server.conns, path, state, options)
 
 
 async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:

@@ -14,6 +14,7 @@ import nats.errors
 
 from unibus.errors import BackupInvalidError, BrokerUnavailableError, StorageUnavailableError
 from unibus.model.subjects import STREAM
+from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
@@ -24,7 +25,7 @@ CHUNK_TIMEOUT = 60.0
 RESTORE_TIMEOUT = 3600.0
 """Seconds that the server has to build the stream from the uploaded snapshot."""
 SETTLE_TIMEOUT = 5.0
-"""Seconds until a new stream reports its full contents."""
+"""Seconds until a new stream in a cluster reports its full contents."""
 _POLL_INTERVAL = 0.1
 _ERR_INSUFFICIENT_STORAGE = 10047
 """JetStream's error code when the snapshot exceeds its storage limit."""
@@ -64,10 +65,8 @@ async def save(conns: SystemConnections, path: Path) -> StreamState:
     return state
 
 
-async def load(
-    conns: SystemConnections, path: Path, state: StreamState, max_payload: int, replicas: int = 1
-) -> StreamState:
-    """Create the stream from a snapshot and return its state. The settings in the snapshot are ignored.
+async def load(conns: SystemConnections, path: Path, state: StreamState, options: BrokerOptions) -> StreamState:
+    """Create the stream from a snapshot and return its state. Its settings come from `options`, not the snapshot.
 
     `state` is the stream's state when `save` started. Only messages deleted since then may be missing.
 
@@ -76,8 +75,9 @@ async def load(
         StorageUnavailableError: There is not enough disk space.
         BrokerUnavailableError: The import was interrupted.
     """
+    config = rooms_stream.build_config(options.max_payload, options.cluster.replicas if options.cluster else 1)
     request = {
-        "config": rooms_stream.with_numbering(rooms_stream.build_config(max_payload, replicas), state.numbering),
+        "config": rooms_stream.with_numbering(config, state.numbering),
         "state": {"messages": state.messages, "bytes": state.bytes, "first_seq": state.first, "last_seq": state.last},
     }
     response = await conns.js.request(f"STREAM.RESTORE.{STREAM}", request)
@@ -95,7 +95,7 @@ async def load(
             raise StorageUnavailableError("not enough disk space for the messages: free up space and try again")
         case {"error": _}:
             raise BackupInvalidError("nats-server cannot read the message snapshot")
-    actual = await _wait_for_state(conns, state)
+    actual = await (_wait_for_state(conns, state) if options.cluster else current_state(conns))
     if actual is None or actual.last != state.last or actual.messages > state.messages or actual.first < state.first:
         raise BackupInvalidError("the message snapshot does not match the manifest")
     return actual

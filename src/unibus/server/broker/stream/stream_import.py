@@ -46,8 +46,7 @@ async def import_snapshot(conns: SystemConnections, options: BrokerOptions, path
             raise ConstraintError("the target bus already has messages: restart it with empty data directories")
         if current is not None:
             await conns.js.delete_stream(STREAM)
-        replicas = options.cluster.replicas if options.cluster is not None else 1
-        if await snapshot.load(conns, path, state, options.max_payload, replicas) != state:
+        if await snapshot.load(conns, path, state, options) != state:
             raise BackupInvalidError("the snapshot lacks messages that the source bus had")
         await asyncio.to_thread(os.sync)  # JetStream does not sync a restored stream
     try:

@@ -1,5 +1,7 @@
-"""Save results as JSON, and render them as a Markdown table and a chart."""
+"""Save results as JSON, and render them as Markdown tables and a chart."""
 
+import operator
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,6 +12,12 @@ from bench.harness import Result
 
 START, END = "<!-- results:start -->", "<!-- results:end -->"
 CHART = "plots/benchmarks.svg"
+_COMPARISONS: dict[str, Callable[[float, float], bool]] = {
+    "<": operator.lt,
+    "<=": operator.le,
+    "=": operator.eq,
+    ">=": operator.ge,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,23 +47,54 @@ def save_row(path: Path, number: int, report: RowReport) -> None:
     path.write_bytes(_JSON.dump_json(dict(sorted(reports.items())), indent=1) + b"\n")
 
 
+@dataclass(frozen=True, slots=True)
+class _Line:
+    cells: str  # workload, unibus, reference and ratio
+    target: str
+    met: bool | None  # None without a numeric target
+
+
 def format_table(reports: Reports) -> str:
     """Tabulate the medians that have a target, or all comparisons of a row without targets."""
-    lines = ["| Row | Workload | unibus | Reference | Ratio | Target |", "| --- " * 6 + "|"]
+    rows = [
+        f"| {number} | {line.cells} | {line.target}{' **missed**' if line.met is False else ''} |"
+        for number, report in reports.items()
+        for line in _lines(report)
+    ]
+    return "\n".join(["| Row | Workload | unibus | Reference | Ratio | Target |", "| --- " * 6 + "|", *rows])
+
+
+def format_summary(reports: Reports) -> str:
+    """Tabulate the first workload of each row, and how many of the row's targets are met."""
+    rows = []
     for number, report in reports.items():
-        has_targets = any(result.target for result in report.results)
-        for own in (result for result in report.results if result.ratio is None):
-            prefix = f"| {number} | {own.metric.name} | {_format_number(own.value.median)} {own.metric.unit} |"
-            references = [result for result in report.results if result.metric == own.metric and result.ratio]
-            if own.target or not references:
-                lines.append(f"{prefix} | | {own.target} |")
-            lines += [
-                f"{prefix} {result.variant}: {_format_number(result.value.median)} "
-                f"| {_format_number(result.ratio.median)} × | {result.target} |"
-                for result in references
-                if result.ratio and (result.target or not has_targets)
-            ]
-    return "\n".join(lines)
+        lines = _lines(report)
+        first = next((line for line in lines if line.target), lines[0])
+        verdicts = [line.met for line in lines if line.met is not None]
+        score = f"{sum(verdicts)} of {len(verdicts)}" if verdicts else "no target"
+        rows.append(f"| {number} | {first.cells} | {score} |")
+    return "\n".join(["| Row | Workload | unibus | Reference | Ratio | Targets met |", "| --- " * 6 + "|", *rows])
+
+
+def _lines(report: RowReport) -> list[_Line]:
+    lines = []
+    has_targets = any(result.target for result in report.results)
+    for own in (result for result in report.results if result.ratio is None):
+        prefix = f"{own.metric.name} | {_format_number(own.value.median)} {own.metric.unit}"
+        references = [result for result in report.results if result.metric == own.metric and result.ratio]
+        if own.target or not references:
+            lines.append(_Line(f"{prefix} | |", own.target, _meets(own.value.median, own.target)))
+        for result in references:
+            if result.ratio and (result.target or not has_targets):
+                reference = f"{result.variant}: {_format_number(result.value.median)}"
+                cells = f"{prefix} | {reference} | {_format_number(result.ratio.median)} ×"
+                lines.append(_Line(cells, result.target, _meets(result.ratio.median, result.target)))
+    return lines
+
+
+def _meets(value: float, target: str) -> bool | None:
+    symbol, _, bound = target.partition(" ")
+    return _COMPARISONS[symbol](value, float(bound)) if symbol in _COMPARISONS else None
 
 
 def _format_number(value: float) -> str:
@@ -90,7 +129,7 @@ def draw_chart(reports: Reports, path: Path) -> None:
 @click.argument("results", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @click.argument("page", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 def main(results: Path, page: Path) -> None:
-    """Update the chart and table in the Markdown file PAGE from the JSON file RESULTS."""
+    """Update the chart and tables in the Markdown file PAGE from the JSON file RESULTS."""
     reports = load_reports(results)
     before, _, rest = page.read_text().partition(START)
     _, marker, after = rest.partition(END)
@@ -101,7 +140,8 @@ def main(results: Path, page: Path) -> None:
         ", ".join(f"{key}: {report.environment.get(key)}" for key in ("cores", "python", "nats-server", "workload"))
         for report in reports.values()
     }
-    parts = [START, f"![Relative speed]({CHART})", format_table(reports), *sorted(environments), END]
+    details = f"<details><summary>All workloads and targets</summary>\n\n{format_table(reports)}\n\n</details>"
+    parts = [START, f"![Relative speed]({CHART})", format_summary(reports), details, *sorted(environments), END]
     page.write_text(before + "\n\n".join(parts) + after)
 
 

@@ -1,4 +1,4 @@
-"""Benchmark statistics, reporting and cleanup. CI runs the rows with `python -m bench --quick`."""
+"""Benchmark statistics, reporting and cleanup."""
 
 import subprocess
 import sys
@@ -33,11 +33,13 @@ def test_percentile() -> None:
 
 async def test_runs_are_merged_and_rendered(tmp_path: Path) -> None:
     results, page = tmp_path / "results.json", tmp_path / "page.md"
-    for number, value in ((1, 4), (2, 6), (1, 8)):
+    for number, value in ((1, 4), (2, 14), (1, 8)):
         report.save_row(results, number, await measure(1, 1, value, 2))
     page.write_text(f"before{report.START}stale{report.END}after")
     assert CliRunner().invoke(report.main, [str(results), str(page)], catch_exceptions=False).exit_code == 0
-    assert "| 1 | publish | 8 messages/s | other: 2 | 4 × | >= 7 |\n| 2 | publish | 6 " in page.read_text()
+    missed, met = "| 1 | publish | 8 messages/s | other: 2 | 4 × |", "| 2 | publish | 14 messages/s | other: 2 | 7 × |"
+    assert f"{missed} 0 of 1 |\n{met} 1 of 1 |" in page.read_text()
+    assert f"{missed} >= 7 **missed** |\n{met} >= 7 |" in page.read_text()
     assert "stale" not in page.read_text()
     assert "publish vs. other" in (tmp_path / report.CHART).read_text()
 

@@ -10,7 +10,7 @@ Each member has exactly one valid tar header, so readers compare headers instead
 links, path traversal, long names and every other tar feature.
 """
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field, TypeAdapter, ValidationError
 
@@ -22,6 +22,7 @@ from unibus.model.blobs import MAX_MANIFEST_BYTES, MAX_SIZE
 from unibus.model.bodies import Digest, StrictModel, UserText
 from unibus.model.numbering import Numbering
 
+FORMAT_VERSION: Final = 2
 TAR_BLOCK_BYTES = 512
 """Tar members are padded to a multiple of this size (POSIX.1-1988, ustar)."""
 TAR_TRAILER = bytes(2 * TAR_BLOCK_BYTES)
@@ -31,14 +32,16 @@ MAX_SIGNATURE_BYTES = 4096
 TYP = "unibus-backup+jws"
 Count = Annotated[int, Field(ge=0, le=MAX_SIZE)]
 RoomId = Annotated[str, Field(pattern=r"^[a-z2-7]{26}$")]
-Jumps = Annotated[list[list[int]], AfterValidator(lambda jumps: Numbering.from_json(jumps).to_json())]
+Discontinuities = Annotated[
+    list[list[int]], AfterValidator(lambda discontinuities: Numbering.from_json(discontinuities).to_json())
+]
 
 
 class BackupHeader(StrictModel):
     """The manifest's first line. `at` is the backup's start time in Unix seconds, by the clock of `node`."""
 
     kind: Literal["backup"] = "backup"
-    version: Literal[1] = 1
+    version: Literal[2] = FORMAT_VERSION
     bus: Digest
     at: Count
     node: Annotated[str, Field(max_length=256)]
@@ -54,7 +57,7 @@ class MessagesPart(StrictModel):
     bytes: Count
     first: Count
     last: Count
-    jumps: Jumps = Field(default_factory=list)
+    discontinuities: Discontinuities = Field(default_factory=list)
 
     @property
     def name(self) -> str:
@@ -63,14 +66,14 @@ class MessagesPart(StrictModel):
 
 
 class BlobPart(StrictModel):
-    """Manifest line for a blob. `id` is its hash, `note` its encrypted manifest, `stored_at` in Unix seconds."""
+    """Manifest line for a blob. `id` is its hash, `manifest` is encrypted, and `stored_at` is Unix seconds."""
 
     kind: Literal["blob"] = "blob"
     room: RoomId
     id: Digest
     size: Count
     owner: UserText
-    note: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
+    manifest: Annotated[str, Field(max_length=MAX_MANIFEST_BYTES * 4 // 3 + 1)]
     stored_at: Count
 
     @property
@@ -127,7 +130,13 @@ def read_line(text: bytes) -> ManifestLine:
         BackupInvalidError: The line is malformed or from an unsupported version.
     """
     try:
-        return _LINE.validate_python(load_json(text))
+        match fields := load_json(text):
+            case {"kind": "backup", "version": int(version)} if version != FORMAT_VERSION:
+                raise BackupInvalidError(
+                    f"it has format version {version}, but this unibus reads only version {FORMAT_VERSION}: "
+                    "use the unibus version that created it"
+                )
+        return _LINE.validate_python(fields)
     except (ValidationError, InvalidInputError) as error:
         raise BackupInvalidError("the manifest has a malformed or unsupported line") from error
 

@@ -39,7 +39,7 @@ class MigrationStatus(StrictModel):
     `total` give the progress of the current `activity`.
     """
 
-    stage: Literal["none", "begun", "finished"]
+    stage: Literal["none", "started", "finished"]
     bus: Digest | None = None
     source: Digest | None = None
     messages: bool = False

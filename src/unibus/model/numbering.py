@@ -1,7 +1,7 @@
 """Maps JetStream sequences to the frame numbers in positions. No I/O.
 
-After a restore or a truncation, JetStream gives the sequences of the lost frames to new ones. Frame numbers jump ahead
-at that point instead, so a position is never reused. Until the first jump, numbers and sequences are equal.
+After a restore or a truncation, JetStream gives the sequences of the lost frames to new ones. Frame numbers skip ahead
+at that point instead, so a position is never reused. Until the first discontinuity, numbers and sequences are equal.
 """
 
 from bisect import bisect_left
@@ -17,36 +17,36 @@ NUMBERS_PER_SECOND = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Numbering:
-    """A stream's jumps in ascending order. After the jump `(sequence, number)`, `sequence + n` is `number + n`."""
+    """A stream's discontinuities in ascending order. After the discontinuity `(sequence, number)`, `sequence + n` is `number + n`."""
 
-    jumps: tuple[tuple[int, int], ...] = ()
+    discontinuities: tuple[tuple[int, int], ...] = ()
 
     @classmethod
     def from_json(cls, value: object) -> Self:
         """Read the result of `to_json`.
 
         Raises:
-            ValueError: `value` is malformed, or a jump does not go forward.
+            ValueError: `value` is malformed, or a discontinuity does not go forward.
         """
         if not isinstance(value, list):
-            raise ValueError("jumps must be a list")  # noqa: TRY004 - invalid data, not a programming error
+            raise ValueError("discontinuities must be a list")  # noqa: TRY004 - invalid data, not a programming error
         previous, offset = -1, 0
-        for jump in value:
-            match jump:
+        for discontinuity in value:
+            match discontinuity:
                 case [int(sequence), int(number)] if previous < sequence and sequence + offset < number <= MAX_NUMBER:
                     previous, offset = sequence, number - sequence
                 case _:
-                    raise ValueError("jumps must be ascending [sequence, number] pairs")
+                    raise ValueError("discontinuities must be ascending [sequence, number] pairs")
         return cls(tuple((sequence, number) for sequence, number in value))
 
     def to_json(self) -> list[list[int]]:
-        """Return the jumps as a JSON value."""
-        return [list(jump) for jump in self.jumps]
+        """Return the discontinuities as a JSON value."""
+        return [list(discontinuity) for discontinuity in self.discontinuities]
 
     def number(self, sequence: int) -> int:
         """Return the number of the frame stored at `sequence`."""
-        index = bisect_left(self.jumps, sequence, key=itemgetter(0))
-        base_sequence, base_number = self.jumps[index - 1] if index else (0, 0)
+        index = bisect_left(self.discontinuities, sequence, key=itemgetter(0))
+        base_sequence, base_number = self.discontinuities[index - 1] if index else (0, 0)
         return base_number + sequence - base_sequence
 
     def end(self, last_sequence: int) -> int:
@@ -56,13 +56,13 @@ class Numbering:
     def sequence(self, number: int) -> int:
         """Return the last sequence whose number is at most `number`."""
         offset = 0
-        for base_sequence, base_number in self.jumps:
+        for base_sequence, base_number in self.discontinuities:
             if number <= base_number:
                 return min(number - offset, base_sequence)
             offset = base_number - base_sequence
         return number - offset
 
-    def with_jump(self, last_sequence: int, now: float, highest_sequence: int = 0) -> Self:
+    def with_discontinuity(self, last_sequence: int, now: float, highest_sequence: int = 0) -> Self:
         """Return the numbering for a stream that has lost everything after `last_sequence`.
 
         Args:
@@ -70,9 +70,11 @@ class Numbering:
             now: Unix seconds. A backup cannot know how many frames followed it, or how often it was restored.
             highest_sequence: The highest sequence known to have been used, in case the clock is behind.
         """
-        highest_number = max([self.end(max(last_sequence, highest_sequence)), *(number for _, number in self.jumps)])
-        earlier_jumps = (jump for jump in self.jumps if jump[0] < last_sequence)
-        return type(self)((*earlier_jumps, (last_sequence, max(int(now * NUMBERS_PER_SECOND), highest_number + 1))))
+        highest_number = max(
+            [self.end(max(last_sequence, highest_sequence)), *(number for _, number in self.discontinuities)]
+        )
+        earlier = (discontinuity for discontinuity in self.discontinuities if discontinuity[0] < last_sequence)
+        return type(self)((*earlier, (last_sequence, max(int(now * NUMBERS_PER_SECOND), highest_number + 1))))
 
 
-NO_JUMPS = Numbering()
+CONTINUOUS = Numbering()

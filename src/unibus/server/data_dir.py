@@ -26,6 +26,8 @@ from unibus.server.store.interface import Store
 from unibus.server.store.sqlite.engine import SqliteStore
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
+FORMAT_FILE = "format-2"
+"""An empty file whose name is the version of the directory's layout and contents. It is created before any data."""
 TOKEN_FILE = "bootstrap-token"  # noqa: S105 - a file's name
 STORE_FILE, BLOBS_DIR, MESSAGES_DIR = "unibus.sqlite3", "blobs", "nats"
 """The data of a bus. A restore installs the store last."""
@@ -35,9 +37,9 @@ BACKUP_DIR = "backup"
 """Temporary copies for a backup in progress."""
 LAST_BACKUP_FILE = "last-backup"
 """The Unix time at which this node last sent a complete, verified backup."""
-MIGRATION_DIR = "moving"
+MIGRATION_DIR = "migrating"
 """Temporary copies for an incoming or outgoing migration."""
-MIGRATION_MARKER_FILE = "moved"
+MIGRATION_MARKER_FILE = "migrated"
 """Records where this directory's bus was migrated to."""
 RESTORING_DIR, RESTORED_DIR = "restoring", "restored"
 """A restore's staging directory, before and after verification."""
@@ -47,7 +49,7 @@ CONVERSION_MARKER_FILE = "kv-store"
 """Records that this directory was converted, so its SQLite store is out of date."""
 OLD_MESSAGES_DIR = "nats-before-kv"
 """The messages as they were before a conversion."""
-COMMITTED_BLOBS = Path(BLOBS_DIR) / "held"
+COMMITTED_BLOBS = Path(BLOBS_DIR) / "committed"
 _CLUSTER_META_DIR = Path(MESSAGES_DIR) / "jetstream" / "SYS" / "_js_" / "_meta_"
 """Where nats-server stores a cluster's Raft metadata."""
 _POLL_INTERVAL = 1.0  # seconds
@@ -77,7 +79,7 @@ class DataDir:
     """A context manager that locks the data directory.
 
     Raises:
-        StartupError: On entry, if the directory is unusable or locked by another process.
+        StartupError: On entry, if the directory is unusable, has another format, or is locked by another process.
     """
 
     def __init__(self, path: Path) -> None:
@@ -87,6 +89,7 @@ class DataDir:
     def __enter__(self) -> Self:
         try:
             ensure_private_dir(self.path)
+            self._ensure_format()
             self._lock_fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             hint = _HINTS.get(error.errno or 0, "")
@@ -112,6 +115,19 @@ class DataDir:
             self._lock_fd = None
             raise StartupError(f"cannot clean up the data directory {self.path}: {describe_os_error(error)}") from error
         return self
+
+    def _ensure_format(self) -> None:
+        # Look for data first, because another process may be initializing the directory.
+        in_use = self.has_data or any((self.path / name).exists() for name in (REPLICA_FILE, RESTORED_DIR))
+        if (self.path / FORMAT_FILE).exists():
+            return
+        if in_use:
+            raise StartupError(
+                f"the data directory {self.path} was written by an incompatible version of unibus "
+                f"(it has no file {FORMAT_FILE}): run that version, or use another --data-dir"
+            )
+        (self.path / FORMAT_FILE).touch(0o600)
+        sync(self.path)
 
     def _recover(self) -> None:
         for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):

@@ -226,11 +226,11 @@ def test_health_summary_and_json(outsider: CliUser) -> None:
 
 @pytest.mark.system
 def test_json_output_is_structured(ada: CliUser, add_user: UserFactory, room: str) -> None:
-    add_user("facts-fay")
-    ada.run_ok("room", "add", room, "facts-fay")
+    add_user("json-fay")
+    ada.run_ok("room", "add", room, "json-fay")
     changes: dict[tuple[str, ...], dict[str, object]] = {
         ("rotate", room): {},
-        ("role", room, "facts-fay", "owner"): {"handle": "facts-fay", "role": "owner"},
+        ("role", room, "json-fay", "owner"): {"handle": "json-fay", "role": "owner"},
         ("retain", room, "--age", "1h"): {"retention": {"seconds": 3600, "bytes": None}},
         ("rename", room, f"{room} anew"): {"name": f"{room} anew"},
     }

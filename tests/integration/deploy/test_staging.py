@@ -26,7 +26,7 @@ for number in itertools.count():
     with lock_directory(base, base / "secrets"):
         write(base, base / "secrets", {f"out/{n}": NewFile(b"%d" % number, secret=True) for n in range(20)})
     if number == 0:
-        print("begun", flush=True)
+        print("started", flush=True)
 """
 
 

@@ -54,4 +54,4 @@ async def test_migrate_to_three_nodes(tmp_path: Path) -> None:
         await asyncio.gather(*(node.stop() for node in nodes.nodes))
         first, *others = [read_replica(nodes, node.name) for node in nodes.nodes]
         assert all(other == first for other in others)
-        assert first.keys() >= {"directory", "moves", f"audit/here@{original.bus[:8]}"}
+        assert first.keys() >= {"directory", "migrations", f"audit/here@{original.bus[:8]}"}

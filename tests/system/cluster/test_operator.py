@@ -92,7 +92,7 @@ async def test_operator_scales_under_load(tmp_path: Path) -> None:
             entries = [
                 item for item in (await context_of(admin).api.get_audit_log(0, 0)).entries if item.action == "bus.scale"
             ]
-            assert {(item.actor, item.target, item.origin, item.facts["replicas"]) for item in entries} == {
+            assert {(item.actor, item.target, item.origin, item.details["replicas"]) for item in entries} == {
                 (operator.public, name, "127.0.0.1", 3) for name in STREAMS
             }
         (await nodes.leader()).kill_broker()

@@ -12,7 +12,7 @@ from unibus.client._reading.reader import parse_delivery_reply
 from unibus.client._sending.acks import read_ack
 from unibus.client.messages import Message, Position, from_unix_ms, iter_frame_messages, parse_position
 from unibus.errors import InvalidInputError, LimitReachedError, NotFoundError, UnibusError, VerificationError
-from unibus.model.numbering import MAX_NUMBER, NO_JUMPS
+from unibus.model.numbering import CONTINUOUS, MAX_NUMBER
 
 
 @pytest.mark.parametrize(
@@ -90,8 +90,8 @@ def test_backoff_has_jitter() -> None:
 
 
 def test_delivery_reply_has_start_sequence() -> None:
-    assert parse_delivery_reply(b'{"after":12}') == (12, NO_JUMPS, None)
-    assert parse_delivery_reply(b'{"after":12,"last":20}') == (12, NO_JUMPS, 20)
+    assert parse_delivery_reply(b'{"after":12}') == (12, CONTINUOUS, None)
+    assert parse_delivery_reply(b'{"after":12,"last":20}') == (12, CONTINUOUS, 20)
 
 
 @pytest.mark.parametrize(

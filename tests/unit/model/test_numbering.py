@@ -16,7 +16,7 @@ def test_every_position_resumes_at_the_first_later_frame(steps: list[tuple[int, 
             stored.append(numbering.number(len(stored) + 1))
             assert stored[-1] > issued[-1]
             issued.append(stored[-1])
-        numbering = numbering.with_jump(min(survivor_count, len(stored)), clock, len(stored))
+        numbering = numbering.with_discontinuity(min(survivor_count, len(stored)), clock, len(stored))
         del stored[survivor_count:]
         assert Numbering.from_json(numbering.to_json()) == numbering
         assert [numbering.number(index + 1) for index in range(len(stored))] == stored
@@ -25,8 +25,9 @@ def test_every_position_resumes_at_the_first_later_frame(steps: list[tuple[int, 
 
 
 @pytest.mark.parametrize(
-    "jumps", [None, [1], [[1]], [["1", 2]], [[-1, 5]], [[5, 5]], [[1, 2**53]], [[2, 9], [2, 20]], [[2, 9], [5, 10]]]
+    "discontinuities",
+    [None, [1], [[1]], [["1", 2]], [[-1, 5]], [[5, 5]], [[1, 2**53]], [[2, 9], [2, 20]], [[2, 9], [5, 10]]],
 )
-def test_invalid_jumps_are_rejected(jumps: object) -> None:
-    with pytest.raises(ValueError, match="jumps must be"):
-        Numbering.from_json(jumps)
+def test_invalid_discontinuities_are_rejected(discontinuities: object) -> None:
+    with pytest.raises(ValueError, match="discontinuities must be"):
+        Numbering.from_json(discontinuities)

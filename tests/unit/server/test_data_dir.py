@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.full_disk import full_disk
 from unibus.errors import StartupError, StorageUnavailableError
-from unibus.server.data_dir import RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir
+from unibus.server.data_dir import FORMAT_FILE, RESTORED_DIR, STORE_FILE, TOKEN_FILE, DataDir
 from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 
 
@@ -18,6 +18,26 @@ def test_writable_directory_is_rejected_untouched(tmp_path: Path, mode: int) -> 
     with pytest.raises(StartupError, match="writable by other users"), DataDir(path):
         pass
     assert list(path.iterdir()) == []
+
+
+@pytest.mark.parametrize("data", ["unibus.sqlite3", "replica.sqlite3", "blobs/held/x", "nats/x", "restored/nats/x"])
+@pytest.mark.parametrize("marker", [(), ("format-3",)], ids=["older", "newer"])
+def test_other_format_is_rejected_untouched(tmp_path: Path, data: str, marker: tuple[str, ...]) -> None:
+    for name in (data, "backup/leftover", *marker):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    before = set(tmp_path.rglob("*"))
+    with pytest.raises(StartupError, match="written by an incompatible version of unibus"), DataDir(tmp_path):
+        pass
+    assert set(tmp_path.rglob("*")) == before
+
+
+def test_directory_without_a_bus_gets_the_current_format(tmp_path: Path) -> None:
+    (tmp_path / "node.crt").touch()
+    with DataDir(tmp_path):
+        (tmp_path / STORE_FILE).touch()
+    with DataDir(tmp_path) as data_dir:
+        assert data_dir.has_data
 
 
 def test_invalid_path_gets_no_chown_hint(tmp_path: Path) -> None:
@@ -61,6 +81,7 @@ def test_restore_removes_stale_journal_files(tmp_path: Path) -> None:
     restored = tmp_path / "data" / RESTORED_DIR
     restored.mkdir(0o700, parents=True)
     (tmp_path / "data").chmod(0o700)
+    (tmp_path / "data" / FORMAT_FILE).touch()
     (restored / STORE_FILE).write_text("restored")
     for companion in SIDECAR_SUFFIXES:
         (tmp_path / "data" / (STORE_FILE + companion)).write_text("of another store")
@@ -78,7 +99,7 @@ CONVERSION_RENAMES = (
 
 @pytest.mark.parametrize("completed", range(len(CONVERSION_RENAMES) + 1))
 def test_interrupted_conversion_is_rolled_back_or_completed(tmp_path: Path, completed: int) -> None:
-    old, new = {"unibus.sqlite3", "nats/old"}, {"kv-store", "nats/new", "replica.sqlite3"}
+    old, new = {FORMAT_FILE, "unibus.sqlite3", "nats/old"}, {"kv-store", "nats/new", "replica.sqlite3"}
     for name in (*old, *(f"converting/{name}" for name in new)):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
@@ -86,4 +107,4 @@ def test_interrupted_conversion_is_rolled_back_or_completed(tmp_path: Path, comp
         (tmp_path / source).rename(tmp_path / target)
     with DataDir(tmp_path):
         files = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()} - {"lock"}
-    assert files == ({"unibus.sqlite3", "nats-before-kv/old", *new} if completed else old)
+    assert files == ({FORMAT_FILE, "unibus.sqlite3", "nats-before-kv/old", *new} if completed else old)

@@ -259,7 +259,7 @@ async def _search_audit_log(request: web.Request) -> web.Response:
             labels = {
                 "actor": _label(session, entry.actor),
                 "target": _label(session, entry.target or ""),
-                "details": ", ".join(f"{name}: {_label(session, str(value))}" for name, value in entry.facts.items()),
+                "details": ", ".join(f"{name}: {_label(session, str(value))}" for name, value in entry.details.items()),
             }
             searchable = " ".join([entry.action, entry.origin, *labels.values()]).casefold()
             if actor in labels["actor"].casefold() and outcome in entry.outcome and text in searchable:

@@ -55,6 +55,6 @@ def format_entry(entry: "AuditEntry", directory: "Directory") -> str:
     timestamp = local_time(entry.at)
     actor = directory.handle_of(entry.actor) if entry.actor != "-" else "-"
     target = f" {directory.handle_of(entry.target)}" if entry.target else ""
-    details = ", ".join(f"{name} {value}" for name, value in entry.facts.items())
-    text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:7}  {actor:12}"
+    details = ", ".join(f"{name} {value}" for name, value in entry.details.items())
+    text = f"{entry.number:6}  {timestamp:%Y-%m-%d %H:%M:%S}  {entry.outcome:8}  {actor:12}"
     return sanitize(f"{text}  {entry.action}{target}  {details}  from {entry.origin}")

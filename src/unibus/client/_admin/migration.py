@@ -115,7 +115,7 @@ async def migrate(
     if served_bus is not None:
         raise ConstraintError(f"{destination} already serves another bus ({served_bus}); migrate to an empty cluster")
     status = await target.fetch_status()
-    resumed = status.stage == "begun"
+    resumed = status.stage == "started"
     if resumed and status.bus != source.bus:
         raise ConstraintError(f"bus {status.bus} is being migrated to {destination}; finish that migration first")
     totals = await source.copy(progress)

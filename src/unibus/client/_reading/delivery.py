@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from unibus.model.numbering import NO_JUMPS, Numbering
+from unibus.model.numbering import CONTINUOUS, Numbering
 
 HEARTBEAT_INTERVAL = 2.0  # seconds; must match the daemon's consumer configuration
 IDLE_TIMEOUT = 2.5 * HEARTBEAT_INTERVAL
@@ -52,7 +52,7 @@ DeliveryAction = DeliveredFrame | FlowControlReply | Reopen | Idle | None
 class DeliveryState:
     """Tracks a delivery's sequences. `last_sequence` is that of the last frame returned."""
 
-    def __init__(self, after: int, numbering: Numbering = NO_JUMPS) -> None:
+    def __init__(self, after: int, numbering: Numbering = CONTINUOUS) -> None:
         self.numbering = numbering
         self.last_sequence = after
         self._consumer_sequence = 0

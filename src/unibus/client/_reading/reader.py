@@ -108,7 +108,7 @@ class RoomReader:
         self._inbox = Inbox(IDLE_TIMEOUT)
         self._token: str | None = None  # identifies the latest delivery
         self._received_at = 0.0  # arrival time of the current frame
-        self._last_jump = 0
+        self._last_discontinuity = 0
         self._denials = 0  # since a delivery last opened or the room's log grew
         self._reported_links: set[object] = set()  # epochs; one broken link can affect millions of frames
         self._denied_at: Head | None = None
@@ -163,7 +163,7 @@ class RoomReader:
                 async with AsyncExitStack() as stack:
                     state = await self._open_delivery(connection, after, self._inbox, stack)
                     after, lagging_nodes, self._denials = state.last_sequence, 0, 0
-                    self._report_jumps(state)
+                    self._report_discontinuities(state)
                     backoff = backoff_delays(cap=MAX_REOPEN_DELAY)
                     connection.record_reply()
                     if self.started_after is None:
@@ -188,17 +188,17 @@ class RoomReader:
                 self._connections.report_timeout(connection)
                 await asyncio.sleep(next(backoff))
 
-    def _report_jumps(self, state: DeliveryState) -> None:
+    def _report_discontinuities(self, state: DeliveryState) -> None:
         """Tell a reader that continues from a position, once, about each data loss that it will read past."""
         resumed = self.started_after is not None or (isinstance(self._since, Position) and self._since != START)
-        for _, number in state.numbering.jumps:
-            if resumed and number > max(state.last_sequence, self._last_jump):
+        for _, number in state.numbering.discontinuities:
+            if resumed and number > max(state.last_sequence, self._last_discontinuity):
                 error = FrameMissingError(
                     "the bus was restored from a backup or lost data, so some messages may be gone; "
                     "all messages sent since then are delivered"
                 )
                 self._on_rejected(RejectedFrame(self._room, number + 1, None, error))
-            self._last_jump = max(self._last_jump, number)
+            self._last_discontinuity = max(self._last_discontinuity, number)
 
     async def _handle_denial(self, connection: BrokerConnection) -> None:
         """Check a denied delivery against the room's log, and return if it is worth a retry.
@@ -385,5 +385,9 @@ def parse_delivery_reply(data: bytes) -> tuple[int, Numbering, int | None]:
         case {"after": int(start), **rest} if type(start) is int and 0 <= start < 2**64:  # excludes bool
             last = rest.get("last")
             with contextlib.suppress(ValueError):
-                return start, Numbering.from_json(rest.get("jumps", [])), last if isinstance(last, int) else None
+                return (
+                    start,
+                    Numbering.from_json(rest.get("discontinuities", [])),
+                    last if isinstance(last, int) else None,
+                )
     raise from_error_reply(reply) or VerificationError("the server sent an invalid reply to a delivery request")

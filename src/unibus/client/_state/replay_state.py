@@ -205,7 +205,7 @@ class ReplayState:
             sessions.setdefault(sender, []).append(fields)
         return {
             "last": [self.last_sequence, *self.heads()],
-            "whole": self._contiguous,
+            "contiguous": self._contiguous,
             "heads": self._heads,
             "floors": self._floors,
             "sessions": sessions,
@@ -237,7 +237,7 @@ def load_replay_state(data: object) -> ReplayState:
     match data:
         case {
             "last": last,
-            "whole": contiguous,
+            "contiguous": contiguous,
             "heads": heads,
             "floors": dict(floors),
             "sessions": dict(sessions),

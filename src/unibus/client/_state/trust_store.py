@@ -228,12 +228,12 @@ def _locked(path: Path, lock_timeout: float) -> Iterator[None]:
     lock = FileLock(path.with_name(f"{path.name}.lock"), mode=0o600)
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        held = lock.acquire(timeout=lock_timeout, poll_interval=0.005)
+        acquired = lock.acquire(timeout=lock_timeout, poll_interval=0.005)
     except Timeout as error:
         raise KeyStoreError(f"another process holds the lock on {path}; stop it or use another state file") from error
     except OSError as error:
         raise _write_error(path, error) from error
-    with held:
+    with acquired:
         yield
 
 
@@ -259,20 +259,26 @@ def _parse(path: Path, content: bytes | None) -> _State:
             f"{path} is damaged or not a state file; check the path, or move it away to reset the client state"
         ) from error
     match data:
-        case {"version": 2, "bus": str(bus), "heads": dict(heads), **more}:
+        case {"version": 3, "bus": str(bus), "heads": dict(heads), **more}:
             try:
                 return _State(
                     bus,
                     {log: Head(int(seq), unb64u(digest, size=32)) for log, (seq, digest) in heads.items()},
-                    {room: load_replay_state(entry) for room, entry in _parse_object(more.get("seen", {})).items()},
+                    {
+                        room: load_replay_state(entry)
+                        for room, entry in _parse_object(more.get("replay_states", {})).items()
+                    },
                     {name: check_room_id(str(room)) for name, room in _parse_object(more.get("names", {})).items()},
                     _parse_revocation(more.get("revocation", NO_REVOCATION)),
-                    {log: int(str(sequence)) for log, sequence in _parse_object(more.get("settled", {})).items()},
+                    {
+                        log: int(str(sequence))
+                        for log, sequence in _parse_object(more.get("settled_revocations", {})).items()
+                    },
                     {
                         check_room_id(room): _parse_room(data)
                         for room, data in _parse_object(more.get("rooms", {})).items()
                     },
-                    load_fork_evidence(more.get("contradictions", [])),
+                    load_fork_evidence(more.get("fork_evidence", [])),
                     fallback=_parse_fallback(more.get("fallback", (0, False))),
                 )
             except (InvalidInputError, ValueError, TypeError, AttributeError) as error:
@@ -313,16 +319,16 @@ def _parse_room(data: object) -> tuple[int, str | None]:
 
 def _write(path: Path, state: _State) -> bytes:
     document = {
-        "version": 2,
+        "version": 3,
         "bus": state.bus,
         "heads": {log: [head.sequence, head.hash] for log, head in state.heads.items()},
-        "seen": {room: replay_state.dump() for room, replay_state in state.replay_states.items()},
+        "replay_states": {room: replay_state.dump() for room, replay_state in state.replay_states.items()},
         "names": state.names,
         "revocation": state.revocation,
-        "settled": state.settled_revocations,
+        "settled_revocations": state.settled_revocations,
         "rooms": state.rooms,
         "fallback": state.fallback,
-        "contradictions": state.fork_evidence.dump(),
+        "fork_evidence": state.fork_evidence.dump(),
     }
     content = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
     try:

@@ -95,8 +95,8 @@ class RoomsPage(StrictModel):
 class AuditEntry(StrictModel):
     """One entry of a node's audit log.
 
-    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `facts` holds details,
-    including `code` and `reason` for a rejection. `left_out` counts the actor's earlier rejections that were suppressed
+    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `details` has further fields,
+    including `code` and `reason` for a rejection. `suppressed` counts the actor's earlier rejections that were suppressed
     by rate limiting.
     """
 
@@ -106,9 +106,9 @@ class AuditEntry(StrictModel):
     action: str
     target: str | None
     origin: str
-    outcome: Literal["ok", "refused"]
-    facts: dict[str, str | int]
-    left_out: int = 0
+    outcome: Literal["ok", "rejected"]
+    details: dict[str, str | int]
+    suppressed: int = 0
 
 
 class AuditPage(StrictModel):

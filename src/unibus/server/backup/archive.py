@@ -41,7 +41,7 @@ READ_SIZE = 2**20
 
 def stream_state(part: MessagesPart) -> StreamState:
     """Return the stream state that a manifest line describes."""
-    return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.jumps))
+    return StreamState(part.messages, part.bytes, part.first, part.last, Numbering.from_json(part.discontinuities))
 
 
 def damaged_part(part: BackupPart, detail: str) -> Damage:

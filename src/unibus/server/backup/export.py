@@ -322,7 +322,7 @@ async def _snapshot_parts(
         bytes=state.bytes,
         first=state.first,
         last=state.last,
-        jumps=state.numbering.to_json(),
+        discontinuities=state.numbering.to_json(),
     )
     async for blob in blobs:
         key, blob_manifest = blob.key, b64u(blob.metadata)
@@ -332,7 +332,7 @@ async def _snapshot_parts(
                 id=key.blob,
                 size=blob.size,
                 owner=key.owner,
-                note=blob_manifest,
+                manifest=blob_manifest,
                 stored_at=blob.stored_at,
             )
         except (ValueError, InvalidInputError):

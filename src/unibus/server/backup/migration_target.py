@@ -81,7 +81,7 @@ class MigrationService:
             StorageUnavailableError: The store is not ready.
         """
         self._cache.check_loaded()
-        check_bootstrap(token, self._bootstrap(), self._audit, "bus.move")
+        check_bootstrap(token, self._bootstrap(), self._audit, "bus.migrate")
         if not self._shared:
             raise ConstraintError(
                 "the target node uses the sqlite store: start it with --store kv and its own --data-dir"
@@ -95,7 +95,7 @@ class MigrationService:
         status = MigrationStatus(
             stage="none", messages=has_messages, activity=self._activity, done=self._done, total=self._total
         )
-        if entry is None or entry.stage == "dropped":
+        if entry is None or entry.stage == "aborted":
             return status
         return status.model_copy(update={"stage": entry.stage, "bus": entry.bus, "source": entry.source})
 
@@ -154,7 +154,7 @@ class MigrationService:
         upload = await self._blobs.write_part(blob_key(part), offset, blocks)
         if upload.received < part.size:
             return upload
-        return await self._blobs.finish_upload(blob_key(part), unb64u(part.note), part.stored_at)
+        return await self._blobs.finish_upload(blob_key(part), unb64u(part.manifest), part.stored_at)
 
     async def receive_messages(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
         """Receive and import the stream snapshot.
@@ -185,7 +185,7 @@ class MigrationService:
                 raise ConstraintError("the messages have not been migrated yet: upload them first")
             await self._copy_records(plan)
             bus, source = plan.header.bus, plan.source
-            await self._audit.record("bus.move", actor=ANONYMOUS, target=bus, source=source)
+            await self._audit.record("bus.migrate", actor=ANONYMOUS, target=bus, source=source)
             log_length, _ = await last_migration(self._store)
             await record_migration(
                 self._store, log_length, MigrationEntry(stage="finished", bus=bus, source=source, at=plan.header.at)
@@ -230,7 +230,7 @@ class MigrationService:
     async def _check_conflict(self, plan: MigrationPlan) -> tuple[int, bool]:
         """Return the migration log's length and whether this migration has started. Reject a conflicting one."""
         log_length, entry = await last_migration(self._store)
-        started = entry is not None and entry.stage == "begun"
+        started = entry is not None and entry.stage == "started"
         if entry is not None and started and entry.bus != plan.header.bus:
             raise ConstraintError(f"the bus {entry.bus} is being migrated to this cluster: {_CONFLICT_HINT}")
         if entry is not None and started and entry.source != plan.source:
@@ -263,7 +263,7 @@ class MigrationService:
 
     async def _start(self, plan: MigrationPlan, genesis: bytes) -> None:
         log_length, started = await self._check_conflict(plan)
-        entry = MigrationEntry(stage="begun", bus=plan.header.bus, source=plan.source, at=plan.header.at)
+        entry = MigrationEntry(stage="started", bus=plan.header.bus, source=plan.source, at=plan.header.at)
         if not started:
             await record_migration(self._store, log_length, entry)
             log_length += 1
@@ -272,7 +272,7 @@ class MigrationService:
         except PositionConflictError as error:
             (first,) = await self._store.entries(DIRECTORY, 0, 1)
             if first.value != genesis:
-                await record_migration(self._store, log_length, entry.model_copy(update={"stage": "dropped"}))
+                await record_migration(self._store, log_length, entry.model_copy(update={"stage": "aborted"}))
                 raise ConstraintError("this cluster already has a bus, which was left unchanged") from error
 
     async def _check_blobs(self, plan: MigrationPlan) -> None:
@@ -280,7 +280,7 @@ class MigrationService:
         for room, blob in plan.blobs:
             part = plan.blob(room, blob)
             if await self._blobs.find(room, blob) != BlobInfo(
-                blob_key(part), part.size, unb64u(part.note), part.stored_at
+                blob_key(part), part.size, unb64u(part.manifest), part.stored_at
             ):
                 raise ConstraintError(f"the blob {blob} has not been migrated yet: upload the blobs first")
             self._advance()

@@ -164,14 +164,14 @@ class _RestoreJob:
                         key = BlobKey(part.room, part.id, part.owner)
                         await blobs.begin_upload(key, part.size)
                         await blobs.write_part(key, 0, _as_async(archive.read_member(part)))
-                        await blobs.finish_upload(key, unb64u(part.note), part.stored_at)
+                        await blobs.finish_upload(key, unb64u(part.manifest), part.stored_at)
             return archive.signature()
 
     async def _restore_messages(self, part: MessagesPart, node: str, nats_server: Path | None) -> int:
         self._progress("restoring messages", 0, None)
         options = BrokerOptions(self._work_dir, port=0, binary=nats_server, node=node)
         state = stream_state(part)
-        state = replace(state, numbering=state.numbering.with_jump(state.last, self._clock()))
+        state = replace(state, numbering=state.numbering.with_discontinuity(state.last, self._clock()))
         try:
             restored_state = await restore_stream(options, self._work_dir / part.name, state)
         except BrokerUnavailableError as error:

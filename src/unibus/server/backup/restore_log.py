@@ -15,7 +15,7 @@ RESTORE_LOG = "restores"
 async def record_restore(store: Store, at: int, backup: str) -> None:
     """Record that the backup with digest `backup` was restored at Unix time `at`."""
     last = await store.last(RESTORE_LOG)
-    entry = {"at": at, "backup": backup, "floor": at + MAX_CLOCK_SKEW}
+    entry = {"at": at, "backup": backup, "replay_cutoff": at + MAX_CLOCK_SKEW}
     await store.append(Append(RESTORE_LOG, last.position + 1 if last else 1, dump_json(entry)))
 
 
@@ -25,7 +25,7 @@ async def read_replay_cutoff(store: Store) -> int:
     if last is None:
         return 0
     match load_json(last.value):
-        case {"floor": int(seconds)}:
+        case {"replay_cutoff": int(seconds)}:
             return seconds
         case _:
             raise StorageUnavailableError("the restore log is damaged: restore from a backup")

@@ -117,7 +117,7 @@ def verify_records(
 def _verify_blob(part: BlobPart, verified: VerifiedState) -> None:
     """Check that a blob's owner signed its manifest, for a room of this backup."""
     with _wrap_errors(f"the blob {part.id}"):
-        manifest = unb64u(part.note)
+        manifest = unb64u(part.manifest)
         envelope = read_envelope(manifest)
         if not 1 <= envelope.epoch <= verified.epochs.get(part.room, 0) or envelope.sender != part.owner:
             raise BackupInvalidError(f"the blob {part.id} has an invalid room, epoch or owner")

@@ -73,7 +73,7 @@ class PeerTracker:
         heartbeat = Heartbeat(
             instance=self._instance,
             version=__version__,
-            rules=self._settings,
+            settings=self._settings,
             url=self._url,
             draining=self.draining,
             now=time.time(),

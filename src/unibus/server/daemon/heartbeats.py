@@ -39,7 +39,7 @@ class Heartbeat(BaseModel):
 
     instance: str
     version: str
-    rules: SharedSettings
+    settings: SharedSettings
     url: str | None = None
     draining: bool = False
     now: float = 0.0
@@ -105,7 +105,7 @@ def find_settings_conflict(states: Sequence[PeerState], own_name: str, settings:
     for node in states:
         if node.name == own_name or not node.alive or node.heartbeat is None:
             continue
-        theirs, ours = node.heartbeat.rules.model_dump(), settings.model_dump()
+        theirs, ours = node.heartbeat.settings.model_dump(), settings.model_dump()
         for name, value in ours.items():
             if theirs[name] != value:
                 setting = name.replace("_", " ")

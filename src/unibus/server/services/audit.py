@@ -32,7 +32,7 @@ ANONYMOUS = "-"
 
 MAX_PENDING_REJECTIONS = 10_000
 
-Outcome = Literal["ok", "refused"]
+Outcome = Literal["ok", "rejected"]
 
 
 class _PendingEntry(NamedTuple):
@@ -62,20 +62,20 @@ class AuditLog:
         """Wait for pending entries to be written."""
         await asyncio.gather(*self._write_tasks, return_exceptions=True)
 
-    async def record(self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None) -> None:
+    async def record(self, action: str, *, actor: str, target: str | None = None, **details: str | int | None) -> None:
         """Record a successful action durably.
 
         Raises:
             StorageUnavailableError: The entry cannot be written.
         """
-        with self.prepare_entry(action, actor=actor, target=target, **facts) as entry:
+        with self.prepare_entry(action, actor=actor, target=target, **details) as entry:
             await self._store.append(entry)
 
     def prepare_entry(
-        self, action: str, *, actor: str, target: str | None = None, **facts: str | int | None
+        self, action: str, *, actor: str, target: str | None = None, **details: str | int | None
     ) -> contextlib.AbstractContextManager[Append]:
         """Prepare an entry for the caller to store, inside the `with` block, atomically with the change itself."""
-        return self._track_write(self._build_entry("ok", action, actor, target, facts, _throttle_key(actor)))
+        return self._track_write(self._build_entry("ok", action, actor, target, details, _throttle_key(actor)))
 
     def record_rejection(
         self,
@@ -85,7 +85,7 @@ class AuditLog:
         actor: str,
         target: str | None = None,
         unknown_client: bool = False,
-        **facts: str | int | None,
+        **details: str | int | None,
     ) -> None:
         """Record a rejection in the background, at most once per error and subject to rate limiting.
 
@@ -95,7 +95,7 @@ class AuditLog:
             actor: A public nkey, or `ANONYMOUS`.
             target: The object of the action.
             unknown_client: The actor has a valid signature but is not a user, so it gets no limit of its own.
-            **facts: Further fields. None values are omitted.
+            **details: Further fields. None values are omitted.
         """
         if error.audited:
             return
@@ -106,7 +106,7 @@ class AuditLog:
         ):
             return
         reason = {"code": error.code, "reason": error.message[:200]}
-        pending = self._build_entry("refused", action, actor, target, facts | reason, throttle_key)
+        pending = self._build_entry("rejected", action, actor, target, details | reason, throttle_key)
         task = asyncio.create_task(self._try_write(pending), name="audit")
         self._write_tasks.add(task)
         task.add_done_callback(self._write_tasks.discard)
@@ -138,7 +138,7 @@ class AuditLog:
         last = await self._store.last(self._log)
         ahead = read_entry(last.position, last.value).at - self._clock() if last is not None else 0.0
         if ahead > MAX_CLOCK_SKEW:
-            await self.record("clock.back", actor=ANONYMOUS, ahead=round(ahead))
+            await self.record("clock.correct", actor=ANONYMOUS, ahead=round(ahead))
 
     def _build_entry(
         self,
@@ -146,7 +146,7 @@ class AuditLog:
         action: str,
         actor: str,
         target: str | None,
-        facts: Mapping[str, str | int | None],
+        details: Mapping[str, str | int | None],
         throttle_key: str | None,
     ) -> _PendingEntry:
         suppressed = self._throttle.pop_suppressed(throttle_key)
@@ -157,11 +157,11 @@ class AuditLog:
             "target": target,
             "origin": ORIGIN.get(),
             "outcome": outcome,
-            "facts": {name: value for name, value in facts.items() if value is not None},
+            "details": {name: value for name, value in details.items() if value is not None},
         }
         if suppressed:
-            entry["left_out"] = suppressed
-        # Facts keep their order for display. Text from a request may contain lone surrogates.
+            entry["suppressed"] = suppressed
+        # Details keep their order for display. Text from a request may contain lone surrogates.
         encoded = json.dumps(entry, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         return _PendingEntry(Append(self._log, None, encoded), throttle_key, suppressed)
 

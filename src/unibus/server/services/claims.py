@@ -53,7 +53,7 @@ class ClaimService:
         # The store rejects claims that expire before its pruning horizon, which is in the future if the clock was set
         # back.
         expires_at = max(int((period + 2) * interval), await self._store.pruned_until() + 1)
-        return await self.claim(f"upkeep/{job}/{period}", expires_at)
+        return await self.claim(f"maintenance/{job}/{period}", expires_at)
 
     async def catch_up(self) -> None:
         """Update the directory to include everything that any node has acknowledged.

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 from unibus.errors import UnibusError
 from unibus.model.api.replicas import ReplicaStatus
-from unibus.model.numbering import NO_JUMPS, Numbering
+from unibus.model.numbering import CONTINUOUS, Numbering
 from unibus.model.records import Record
 
 
@@ -139,7 +139,7 @@ class StreamState:
     bytes: int
     first: int
     last: int
-    numbering: Numbering = NO_JUMPS
+    numbering: Numbering = CONTINUOUS
 
 
 class MessagePurger(Protocol):

@@ -15,19 +15,19 @@ from unibus.errors import StorageUnavailableError
 from unibus.model.bodies import Digest, StrictModel
 from unibus.server.store.interface import Append, Store
 
-MIGRATION_LOG = "moves"
+MIGRATION_LOG = "migrations"
 
 
 class MigrationEntry(StrictModel):
     """One entry of the migration log.
 
     Attributes:
-        stage: `dropped` means that the cluster turned out to have another bus.
+        stage: `aborted` means that the cluster turned out to have another bus.
         source: The digest of the migrated data; see `manifest_digest`.
         at: A Unix time by which the source had stopped.
     """
 
-    stage: Literal["begun", "dropped", "finished"]
+    stage: Literal["started", "aborted", "finished"]
     bus: Digest
     source: Digest
     at: int

@@ -82,7 +82,7 @@ class StateCache:
     @property
     def migrating(self) -> bool:
         """Whether a migration into this store is in progress."""
-        started = self._migration is not None and self._migration.stage == "begun"
+        started = self._migration is not None and self._migration.stage == "started"
         return started or self._migrations_reported > self._migrations_read
 
     @property

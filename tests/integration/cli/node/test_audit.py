@@ -22,7 +22,7 @@ def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactor
         rf" *[0-9]+  {stamp}  ok       ada           user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
     )
     (entry, _) = ada.run_json("audit", "--since", since)
-    assert (entry["outcome"], entry["facts"]["code"]) == ("refused", "forbidden")
+    assert (entry["outcome"], entry["details"]["code"]) == ("rejected", "forbidden")
 
 
 @pytest.mark.system

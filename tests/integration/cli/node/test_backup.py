@@ -71,7 +71,7 @@ def test_verify_lists_damage_in_a_node_and_in_a_file(daemon: CliDaemon, ada: Cli
     ada.run_ok("blob", "put", room, "small")
     ada.run_ok("backup", "checked.backup")
     assert ada.run_ok("verify", "checked.backup") == "no damage found\n"
-    path = next(daemon.data_dir.glob("blobs/held/*/*/data"))
+    path = next(daemon.data_dir.glob("blobs/committed/*/*/data"))
     intact = path.read_bytes()
     ada.write("checked.backup", (ada.home / "checked.backup").read_bytes().replace(intact, with_flipped_bit(intact, 0)))
     result = ada.run("--json", "verify", "checked.backup")

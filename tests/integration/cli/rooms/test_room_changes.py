@@ -94,11 +94,11 @@ def test_admin_purges_abandoned_room(ada: CliUser, add_user: UserFactory, room: 
     assert fay.run_error("room", "purge", info["room"]) == "only an admin may do this"
     ada.run_ok("user", "revoke", "fay")
     entries = ada.run_json("audit")
-    assert any(entry["action"] == "room.create" and info["room"] in str(entry["facts"]) for entry in entries)
+    assert any(entry["action"] == "room.create" and info["room"] in str(entry["details"]) for entry in entries)
     assert ada.run_ok("room", "purge", info["room"]) == "deleted the room's messages and blobs; its records are kept\n"
     last = ada.run_json("audit", "--since", str(entries[-1]["number"]))[0]
-    assert (last["action"], last["target"], last["facts"]["messages"]) == ("room.purge", info["room"], 1)
-    assert last["facts"]["blob_bytes"] >= 5000
+    assert (last["action"], last["target"], last["details"]["messages"]) == ("room.purge", info["room"], 1)
+    assert last["details"]["blob_bytes"] >= 5000
     active_room_id = ada.run_json("room", "show", room)[0]["room"]
     assert ada.run_error("room", "purge", active_room_id) == expected_error
     assert re.match("a room id must be", ada.run_error("room", "purge", room))

@@ -80,7 +80,7 @@ async def dump_store(node: Node) -> dict[str, Any]:
             for log in logs
             for user in node.state.cache.directory.users
         },
-        "marks": await node.state.store.index_entries("", "", 1000),
+        "index_entries": await node.state.store.index_entries("", "", 1000),
     }
 
 
@@ -251,9 +251,9 @@ async def test_backup_is_admin_only_and_exclusive(node: tuple[Node, BusEndpoint]
             await fetch_backup(context_of(ada), tmp_path / "first", ignore_progress)
         audit_log = await server.state.audit.read(0, 100)
     assert [(entry.outcome, entry.actor) for entry in audit_log if "backup" in entry.action] == [
-        ("refused", identity("bob").user),
+        ("rejected", identity("bob").user),
         ("ok", identity("ada").user),
-        ("refused", identity("ada").user),
+        ("rejected", identity("ada").user),
     ]
     assert list_names(tmp_path) == ["data", "first"]
 
@@ -279,7 +279,7 @@ async def test_damaged_blob_fails_the_backup(endpoint: BusEndpoint, tmp_path: Pa
     async with endpoint.connect_as("ada") as ada:
         (tmp_path / "source").write_bytes(os.urandom(100_000))
         blob = await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
-        (data,) = endpoint.data_dir.glob(f"blobs/held/*/{blob}/data")
+        (data,) = endpoint.data_dir.glob(f"blobs/committed/*/{blob}/data")
         data.write_bytes(with_flipped_bit(data.read_bytes(), 0))
         with pytest.raises(DataDamagedError):
             await fetch_backup(context_of(ada), tmp_path / "backup", ignore_progress)

@@ -149,7 +149,7 @@ async def test_interrupted_conversion_then_move_to_another_node(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
 ) -> None:
     assert (await convert(operator, "--dry-run"))["dry_run"]
-    await kill_conversion(operator, options.data_dir / "converting/moving/store.sqlite3")
+    await kill_conversion(operator, options.data_dir / "converting/migrating/store.sqlite3")
     async with healthy_node(options) as url:
         await assert_migrated(source_bus, url, tmp_path / "on sqlite")
     assert (await convert(operator))["messages"] == 7
@@ -174,7 +174,7 @@ async def test_interrupted_conversion_to_external_server(
     async with nats_server(home, f"{jetstream_config(home)}\n{tls}\n{config}") as server:
         nats_url = f"tls://127.0.0.1:{server.port}"
         flags = ("--nats-url", nats_url, "--ca", str(authority.ca))
-        await kill_conversion(operator, options.data_dir / "converting/moving/copy.sqlite3", *flags)
+        await kill_conversion(operator, options.data_dir / "converting/migrating/copy.sqlite3", *flags)
         await assert_refuses_to_start(options, "run `unibus migrate-to-kv` again")
         assert (await convert(operator, *flags))["bus"] == source_bus.bus
         error = await asyncio.to_thread(operator.run_error, "migrate-to-kv", "--from", str(outdated), *flags)

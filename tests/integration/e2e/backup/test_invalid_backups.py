@@ -148,7 +148,8 @@ def append_member(extra: bytes) -> Callable[[bytes], bytes]:
         (symbolic_link, "expected the tar header of store.sqlite3"),
         (lambda data: member_header(MANIFEST, 2**40) + data[TAR_BLOCK_BYTES:], "truncated"),
         (lambda data: data.replace(b'"kind":"backup"', b'"kind":"backuq"'), "malformed or unsupported line"),
-        (lambda data: data.replace(b'"version":1', b'"version":2'), "malformed or unsupported line"),
+        (lambda data: data.replace(b'"version":2', b'"version":1'), "format version 1, but this unibus reads only"),
+        (lambda data: data.replace(b'"version":2', b'"version":3'), "format version 3, but this unibus reads only"),
         (lambda data: data.replace(b'"node":"here"', b'"node":"hers"'), "do not match the signature"),
         (
             lambda data: data[: data.index(SIGNATURE.encode() + b"\0")] + TAR_TRAILER,
@@ -256,12 +257,12 @@ OTHER_ID = b64u(bytes(32))
         ),
         (
             alter_store(
-                "INSERT INTO marks VALUES (CAST('member/UEVE' || substr(:name, 5) AS BLOB), CAST('owner' AS BLOB))"
+                "INSERT INTO index_entries VALUES (CAST('member/UEVE' || substr(:name, 5) AS BLOB), CAST('owner' AS BLOB))"
             ),
             "membership index",
         ),
-        (alter_store("UPDATE marks SET value = CAST('reader' AS BLOB)"), "membership index"),
-        (alter_store("DELETE FROM marks"), "membership index"),
+        (alter_store("UPDATE index_entries SET value = CAST('reader' AS BLOB)"), "membership index"),
+        (alter_store("DELETE FROM index_entries"), "membership index"),
         (
             alter_store(
                 "INSERT INTO logs (name) VALUES (CAST('zoo' AS BLOB))",
@@ -283,7 +284,7 @@ OTHER_ID = b64u(bytes(32))
         (alter_store("INSERT INTO claims VALUES (CAST('nonce/x' AS BLOB), 1)", heads=False), "unexpected schema"),
         (alter_store("CREATE TABLE more (x)", heads=False), "unexpected schema"),
         (
-            alter_store("CREATE TRIGGER more AFTER INSERT ON marks BEGIN DELETE FROM claims; END", heads=False),
+            alter_store("CREATE TRIGGER more AFTER INSERT ON index_entries BEGIN DELETE FROM claims; END", heads=False),
             "unexpected schema",
         ),
         (alter_store("PRAGMA user_version = 99", heads=False), "written by a newer unibus"),
@@ -298,7 +299,7 @@ OTHER_ID = b64u(bytes(32))
         (alter_blob(owner=identity("bob").user), "invalid room, epoch or owner"),
         (alter_blob(room="a" * 26), "invalid room, epoch or owner"),
         (alter_blob(id=OTHER_ID), "was altered"),
-        (alter_blob(note=b64u(bytes(300))), "is invalid"),
+        (alter_blob(manifest=b64u(bytes(300))), "is invalid"),
         (alter_blob(room="../../../../../../tmp/escape"), "malformed or unsupported line"),
         (alter_blob(id="../" + "A" * 40), "malformed or unsupported line"),
         (add_mismatched_blob, "was altered"),

@@ -96,14 +96,14 @@ async def test_members_resume_after_migration(source_bus: SourceBus, node: Daemo
     dry_run = await migrate(source, node.url, token_path(node), "--dry-run")
     (summary,) = dry_run.json
     assert (dry_run.status, summary["bus"], summary["blobs"], summary["messages"]) == (0, source_bus.bus, 1, 6)
-    assert not (source / "moved").exists()
+    assert not (source / "migrated").exists()
     assert await migration_stage(node) == "none"
     result = await migrate(source, node.url, token_path(node))
     assert (result.status, result.err) == (0, "")
     assert result.json == [{**summary, "dry_run": False}]
     assert not token_path(node).exists()
     assert (contents(source / "blobs"), (source / "unibus.sqlite3").read_bytes()) == before
-    assert not (source / "moving").exists()
+    assert not (source / "migrating").exists()
     await assert_migrated(source_bus, node.url, tmp_path / "members")
     rerun = await migrate(source, node.url, tmp_path / "no-token")
     assert (rerun.status, rerun.json) == (0, [{"bus": source_bus.bus, "to": node.url, "already_migrated": True}])
@@ -202,7 +202,7 @@ async def test_invalid_migration_fails_with_one_line(source_bus: SourceBus, node
     with without_triggers(source / "unibus.sqlite3") as db:
         db.execute("UPDATE entries SET value = CAST(replace(value, 'A', 'B') AS BLOB) WHERE position = 2")
     assert "is invalid" in await migration_error(source, token_path(node))
-    assert not (source / "moved").exists()
+    assert not (source / "migrated").exists()
     assert await migration_stage(node) == "none"
 
 
@@ -230,6 +230,6 @@ async def test_target_with_another_bus_is_rejected(source_bus: SourceBus, node: 
     await create_bus(node.url, identity("eve"), token_file.read_text().strip(), "eve")
     result = await migrate(source, node.url, token_file)
     assert (result.status, "already serves another bus" in error_line(result.err)) == (1, True)
-    assert not (source / "moved").exists()
+    assert not (source / "migrated").exists()
     async with connect(node.url, identity("eve")) as eve:
         assert eve.id != source_bus.bus

@@ -63,7 +63,7 @@ def flip_row(data_dir: Path, table: str, room: str) -> None:
 
 def damage_blobs(data_dir: Path) -> list[Path]:
     """Damage each of the five blobs in a different way, and return their directories."""
-    blobs = list(data_dir.glob("blobs/held/*/*"))
+    blobs = list(data_dir.glob("blobs/committed/*/*"))
     flip_file(blobs[0] / "data")
     os.truncate(blobs[1] / "data", 5)
     (blobs[2] / "data").unlink()

@@ -26,7 +26,7 @@ class BlobScenario:
         return self.rooms["ada"].id
 
     def blob_dir(self, blob: str) -> Path:
-        return self.endpoint.data_dir / "blobs" / "held" / self.room / blob
+        return self.endpoint.data_dir / "blobs" / "committed" / self.room / blob
 
     def stored_files(self) -> list[str]:
         """List the files in the node's blob store."""

@@ -91,12 +91,12 @@ async def test_sighup_and_sigpipe_do_not_stop_the_daemon(
 
 def write_slow_server(directory: Path, command: str) -> Path:
     """Write a fake nats-server that records its PID and then blocks in a shell command."""
-    return write_fake_server(directory / "slow-nats-server", f'echo $$ >"{directory}/begun"\n{command}')
+    return write_fake_server(directory / "slow-nats-server", f'echo $$ >"{directory}/started"\n{command}')
 
 
 async def wait_for_pid(directory: Path) -> int:
     """Wait for the slow server to start and return its PID."""
-    pid_file = directory / "begun"
+    pid_file = directory / "started"
     async with asyncio.timeout(TIMEOUT):
         while not (pid_file.exists() and pid_file.read_text().endswith("\n")):  # noqa: ASYNC110 - polling
             await asyncio.sleep(0.01)

@@ -84,7 +84,7 @@ async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
         after = 0
         while True:
             for entry in await ada.audit_log(after, wait=1):
-                if entry.facts.get("claimed") == claimed:
+                if entry.details.get("claimed") == claimed:
                     return entry
                 after = entry.number
 

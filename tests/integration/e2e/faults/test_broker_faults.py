@@ -205,7 +205,7 @@ async def test_message_loss_is_reported_until_acknowledged(
         async with asyncio.timeout(TIMEOUT), BusEndpoint(daemon.url, daemon.data_dir).connect_as("ada") as ada:
             await (await ada.room("ops")).send("after the loss")
         assert await daemon.stop() == 0
-    (first.data_dir / "messages-mark").unlink()
+    (first.data_dir / "messages-checkpoint").unlink()
     assert is_healthy(await get_health(await start_daemon()))
 
 

@@ -224,14 +224,14 @@ async def test_audit_log_records_actor_action_origin_and_outcome(node: tuple[Nod
         await room.rename("operations")
         assert [entry.action for entry in (await long_poll).entries] == ["room.rename"]
         audit_log = (await context_of(ada).api.get_audit_log(0, 0)).entries
-    entries = [(entry.actor, entry.action, entry.outcome, entry.facts.get("code")) for entry in audit_log]
+    entries = [(entry.actor, entry.action, entry.outcome, entry.details.get("code")) for entry in audit_log]
     assert entries == [
         (user("ada"), "bus.create", "ok", None),
         (user("ada"), "user.admit", "ok", None),
         (user("ada"), "room.create", "ok", None),
-        (user("bob"), "user.rename", "refused", "forbidden"),
-        (user("bob"), "GET /v1/rooms/{room}/records", "refused", "not-found"),
-        (user("bob"), "GET /v1/audit", "refused", "forbidden"),
+        (user("bob"), "user.rename", "rejected", "forbidden"),
+        (user("bob"), "GET /v1/rooms/{room}/records", "rejected", "not-found"),
+        (user("bob"), "GET /v1/audit", "rejected", "forbidden"),
         (user("ada"), "room.rename", "ok", None),
     ]
     assert [entry.number for entry in audit_log] == list(range(1, 8))
@@ -288,8 +288,8 @@ async def test_rejected_nats_connection_is_audited_and_counted(node: tuple[Node,
         await asyncio.wait_for(unknown_client.close(), 5)  # a failed connect leaves its socket open
         await _flush_audit_log(server)
         last = (await context_of(ada).api.get_audit_log(0, 0)).entries[-1]
-        assert (last.action, last.outcome, last.actor) == ("bus.connect", "refused", user("eve"))
-        assert last.facts["code"] == "unknown-user"
+        assert (last.action, last.outcome, last.actor) == ("bus.connect", "rejected", user("eve"))
+        assert last.details["code"] == "unknown-user"
         with pytest.raises(ForbiddenError):
             await context_of(bob).api.get_audit_log(0, 0)
         async with aiohttp.ClientSession() as session, session.get(f"{endpoint.url}/metrics") as response:

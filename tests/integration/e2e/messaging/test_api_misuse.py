@@ -103,7 +103,7 @@ async def test_concurrent_changes_do_not_conflict(node: tuple[Node, BusEndpoint]
         # No append was rejected, which would have counted against ada's rate limit.
         assert ada.directory.head.sequence == 1 + len(names)
         audit_log = await server.state.audit.read(0, 500)
-        assert [entry for entry in audit_log if entry.outcome == "refused"] == []
+        assert [entry for entry in audit_log if entry.outcome == "rejected"] == []
 
 
 async def test_invalid_arguments_fail_only_their_own_call(endpoint: BusEndpoint) -> None:

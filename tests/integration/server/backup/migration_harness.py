@@ -120,7 +120,7 @@ async def open_target(path: Path, *, token: str | None = TOKEN, shared: bool = T
             audit=node.audit,
             bootstrap=lambda: token,
             clock=lambda: NOW,
-            work_dir=path / "moving",
+            work_dir=path / "migrating",
             shared=shared,
         )
         yield Target(node, service, messages)

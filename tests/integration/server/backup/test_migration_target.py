@@ -67,7 +67,7 @@ async def rejection_message(target: Target, export: Export) -> str:
 async def test_imports_everything(target: Target, export: Export, node: ServiceHarness, room: RoomBuilder) -> None:
     await target.migrate(export)
     logs = await target.node.stored_logs()
-    assert json.loads(logs.pop("moves")[-1])["stage"] == "finished"
+    assert json.loads(logs.pop("migrations")[-1])["stage"] == "finished"
     assert logs == await node.stored_logs()
     log = room_log(room.id)
     for name in map(user, ("ada", "bob", "rex")):
@@ -75,7 +75,7 @@ async def test_imports_everything(target: Target, export: Export, node: ServiceH
         assert await target.node.authorizer.list_rooms(name, "", 9) == [room.id]
     assert await target.node.store.index_entries("", "", 99) == await node.store.index_entries("", "", 99)
     assert target.messages.state == STREAM_STATE
-    assert not (target.node.store._path.parent / "moving").exists()  # noqa: SLF001 - the interface does not expose the path
+    assert not (target.node.store._path.parent / "migrating").exists()  # noqa: SLF001 - the interface does not expose the path
 
 
 async def test_audit_logs_stay_separate(target: Target, export: Export, node: ServiceHarness) -> None:
@@ -86,7 +86,7 @@ async def test_audit_logs_stay_separate(target: Target, export: Export, node: Se
     imported = await target.node.store.entries(f"audit/test@{export.header.bus[:8]}", 0, 999)
     assert imported == await node.store.entries("audit/test", 0, 999)
     local = await target.node.audit.read(0, 9)
-    assert [(entry.action, entry.outcome) for entry in local] == [("bus.move", "refused"), ("bus.move", "ok")]
+    assert [(entry.action, entry.outcome) for entry in local] == [("bus.migrate", "rejected"), ("bus.migrate", "ok")]
 
 
 async def test_sets_replay_cutoff_but_keeps_invites(target: Target, export: Export) -> None:
@@ -101,7 +101,7 @@ async def test_bus_can_be_migrated_twice(target: Target, export: Export, node: S
     async with open_target(tmp_path / "there") as second_target:
         await second_target.migrate(second_export)
         logs = await second_target.node.stored_logs()
-        assert len(logs.pop("moves")) == 2
+        assert len(logs.pop("migrations")) == 2
         assert logs == await node.stored_logs()
         assert f"audit/test@{export.header.bus[:8]}@{export.header.bus[:8]}" in await second_target.node.store.logs(
             "audit/", "", 9
@@ -124,11 +124,11 @@ async def test_does_not_serve_during_migration(target: Target, export: Export) -
 
 
 async def test_notified_peer_does_not_serve_until_reloaded(target: Target, export: Export) -> None:
-    target.node.cache.on_record("moves", 1)
+    target.node.cache.on_record("migrations", 1)
     with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         target.node.cache.check_current()
     await target.migrate(export)
-    target.node.cache.on_record("moves", 2)
+    target.node.cache.on_record("migrations", 2)
     target.node.cache.check_current()
 
 
@@ -143,7 +143,9 @@ TAMPERED: dict[str, tuple[str, Callable[[Export], object]]] = {
     ),
     "membership index": (
         "membership index",
-        lambda export: export.alter("INSERT INTO marks VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"),
+        lambda export: export.alter(
+            "INSERT INTO index_entries VALUES (?, ?)", f"member/{user('eve')}/x".encode(), b"owner"
+        ),
     ),
     "an unknown log": (
         "unexpected log",
@@ -202,9 +204,9 @@ async def test_concurrent_bus_creation_wins(target: Target, export: Export) -> N
     await target.node.store.append(Append("directory", 1, other_bus))  # by a node that has not seen the migration
     with pytest.raises(ConstraintError, match="already has a bus"):
         await target.service.receive_records(TOKEN, blocks(export.records.read_bytes()))
-    assert await stage(target) == "dropped"
+    assert await stage(target) == "aborted"
     logs = await target.node.stored_logs()
-    assert logs.keys() == {"directory", "moves"}
+    assert logs.keys() == {"directory", "migrations"}
     assert logs["directory"] == [other_bus]
     await target.node.cache.load()
     assert target.node.authorizer.require_admin(user("eve"))
@@ -252,14 +254,16 @@ async def test_mismatched_import_is_never_served(
     await target.node.store.append(Append(room_log(room.id), 1, first.value))
     with pytest.raises(StorageUnavailableError, match="differs from the source"):
         await target.migrate(export)
-    assert await stage(target) == "begun"
+    assert await stage(target) == "started"
     await target.node.cache.load()
     with pytest.raises(StorageUnavailableError, match="migration to this cluster is in progress"):
         target.node.authorizer.require_user(user("ada"))
 
 
-def blob_part(room: RoomBuilder, note: bytes) -> BlobPart:
-    return BlobPart(room=room.id, id=ID, size=len(DATA), owner=user("bob"), note=b64u(note), stored_at=SIGNED_AT)
+def blob_part(room: RoomBuilder, manifest: bytes) -> BlobPart:
+    return BlobPart(
+        room=room.id, id=ID, size=len(DATA), owner=user("bob"), manifest=b64u(manifest), stored_at=SIGNED_AT
+    )
 
 
 async def test_blob_upload_is_verified_and_resumable(target: Target, export: Export, room: RoomBuilder) -> None:
@@ -320,7 +324,7 @@ async def test_concurrent_finish_is_safe(target: Target, export: Export, node: S
     results = await asyncio.gather(*(target.service.finish(TOKEN) for _ in range(3)), return_exceptions=True)
     assert [error for error in results if not isinstance(error, UnibusError)]
     logs = await target.node.stored_logs()
-    assert len(logs.pop("moves")) == 2
+    assert len(logs.pop("migrations")) == 2
     assert logs == await node.stored_logs()
 
 

@@ -39,7 +39,7 @@ def member_of(node: Node, name: str) -> Member:
 async def rejections(node: Node, action: str) -> list[AuditEntry]:
     await node.state.audit.close()
     return [
-        entry for entry in await node.state.audit.read(0, 1000) if (entry.action, entry.outcome) == (action, "refused")
+        entry for entry in await node.state.audit.read(0, 1000) if (entry.action, entry.outcome) == (action, "rejected")
     ]
 
 
@@ -58,12 +58,12 @@ async def test_rejected_delivery_records_user_and_room(node: Node) -> None:
     assert "error" in await eve.request_delivery(b"no request")
     await eve.client.close()
     entries = await rejections(node, "bus.deliver")
-    assert {(entry.actor, entry.target, entry.facts["code"]) for entry in entries} == {
+    assert {(entry.actor, entry.target, entry.details["code"]) for entry in entries} == {
         (identity("eve").user, ROOM, "not-found")
     }
     assert len(entries) == ACTOR_BURST
     await node.state.audit.record("x", actor=identity("eve").user)
-    assert (await node.state.audit.read(0, 1000))[-1].left_out == 6
+    assert (await node.state.audit.read(0, 1000))[-1].suppressed == 6
 
 
 async def test_malformed_request_is_recorded_without_room(node: Node) -> None:
@@ -72,7 +72,7 @@ async def test_malformed_request_is_recorded_without_room(node: Node) -> None:
     await eve.request_delivery(b"no request")
     await eve.client.close()
     (entry,) = await rejections(node, "bus.deliver")
-    assert (entry.actor, entry.target, entry.facts["code"]) == (identity("eve").user, None, "invalid-input")
+    assert (entry.actor, entry.target, entry.details["code"]) == (identity("eve").user, None, "invalid-input")
 
 
 @pytest.mark.parametrize("node", ["warn"], indirect=True)
@@ -82,15 +82,15 @@ async def test_warn_mode_records_no_actor(node: Node) -> None:
     await eve.client.request(f"ctl.{identity('ada').user}.deliver", b"no request", timeout=5)
     await eve.client.close()
     (entry,) = await rejections(node, "bus.deliver")
-    assert (entry.actor, entry.facts["claimed"]) == ("-", identity("ada").user)
+    assert (entry.actor, entry.details["claimed"]) == ("-", identity("ada").user)
 
 
 async def test_authenticated_identity_is_the_actor(node: Node) -> None:
     outsider = member_of(node, "stranger")
     await assert_login_fails(node, outsider)
     (entry,) = await rejections(node, "bus.connect")
-    assert (entry.actor, entry.facts["code"], entry.origin) == (outsider.user, "unknown-user", "127.0.0.1")
-    assert "claimed" not in entry.facts
+    assert (entry.actor, entry.details["code"], entry.origin) == (outsider.user, "unknown-user", "127.0.0.1")
+    assert "claimed" not in entry.details
 
 
 async def test_forged_identity_is_not_the_actor(node: Node) -> None:
@@ -98,7 +98,7 @@ async def test_forged_identity_is_not_the_actor(node: Node) -> None:
     forged = login_of(mallory, auth_token=member_of(node, "eve").token())
     assert (await try_login(node.broker.client_port, forged)).startswith("-ERR")
     (entry,) = await rejections(node, "bus.connect")
-    assert (entry.actor, entry.facts["claimed"]) == ("-", identity("eve").user)
+    assert (entry.actor, entry.details["claimed"]) == ("-", identity("eve").user)
 
 
 async def test_flooding_is_recorded_and_counted(node: Node) -> None:
@@ -111,5 +111,5 @@ async def test_flooding_is_recorded_and_counted(node: Node) -> None:
         await eve.closed.wait()
     await assert_login_fails(node, eve.member)
     (entry,) = await rejections(node, "bus.send")
-    assert (entry.actor, entry.facts["code"]) == (identity("eve").user, "rate-limited")
+    assert (entry.actor, entry.details["code"]) == (identity("eve").user, "rate-limited")
     assert node.metrics.registry.get_sample_value("unibus_broker_forced_disconnects_total") == 1

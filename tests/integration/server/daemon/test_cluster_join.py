@@ -20,7 +20,7 @@ SETTINGS = SharedSettings(cluster="c", bus_auth="enforce", tls=False, route_tls=
 
 async def publish_heartbeats(server: JetStreamServer, kv: KvStore, ahead: float) -> None:
     """Publish heartbeats of two peers whose clocks are `ahead`, and wait until `kv` has them."""
-    payload = Heartbeat(instance="i", version="1", rules=SETTINGS, now=time.time() + ahead).encode()
+    payload = Heartbeat(instance="i", version="1", settings=SETTINGS, now=time.time() + ahead).encode()
     for name in ("b", "c"):
         await put_raw(server, "unibus", f"node.{name}", payload)
     async with asyncio.timeout(TIMEOUT):

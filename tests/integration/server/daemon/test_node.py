@@ -92,7 +92,7 @@ async def test_missing_blob_disk_prevents_startup(tmp_path: Path) -> None:
             async with open_source(settings.data_dir, nats_server=None, clock=time.time):
                 pytest.fail("the migration would omit the blobs")
     assert list(disk.iterdir()) == []
-    (disk / "held").mkdir()
+    (disk / "committed").mkdir()
     async with open_node(settings):
         pass
 

@@ -122,5 +122,5 @@ _QUERIES = (
     f"SELECT * FROM logs WHERE id IN ({_NON_AUDIT_LOGS}) ORDER BY id",  # noqa: S608 - our own names
     f"SELECT * FROM entries WHERE log IN ({_NON_AUDIT_LOGS}) ORDER BY log, position",  # noqa: S608 - our own names
     f"SELECT * FROM attachments WHERE log IN ({_NON_AUDIT_LOGS}) ORDER BY log, name, position",  # noqa: S608 - our own names
-    "SELECT * FROM marks ORDER BY name",
+    "SELECT * FROM index_entries ORDER BY name",
 )

@@ -89,7 +89,7 @@ class AuthHarness:
 @pytest.fixture
 async def harness() -> AsyncIterator[AuthHarness]:
     claims, nonces, charged = FakeClaims(), create_nonces(max_claims=4), list[str]()
-    times: dict[str, float] = {"now": NOW, "floor": 0, "migrated": 0}
+    times: dict[str, float] = {"now": NOW, "cutoff": 0, "migrated": 0}
     authenticator = Authenticator(
         claims,
         nonces,
@@ -99,7 +99,7 @@ async def harness() -> AsyncIterator[AuthHarness]:
         body_timeout=1,
         charge=charged.append,
         refund=charged.remove,
-        signature_cutoff=lambda: int(times["floor"]),
+        signature_cutoff=lambda: int(times["cutoff"]),
         migration_cutoff=lambda: int(times["migrated"]),
     )
 

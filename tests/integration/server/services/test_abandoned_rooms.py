@@ -101,7 +101,7 @@ async def test_purged_after_grace_period(scenario: Scenario) -> None:
     assert scenario.blobs.stored_bytes == before // 2
     entry = (await scenario.node.audit.read(0, 1000))[-1]
     assert (entry.actor, entry.action, entry.target) == ("-", "room.purge", scenario.solo.id)
-    assert entry.facts == {"messages": 5, "blob_bytes": 100}
+    assert entry.details == {"messages": 5, "blob_bytes": 100}
     assert await purger.sweep() == 0
 
 

@@ -59,7 +59,7 @@ async def test_clock_correction_is_recorded_once(node: ServiceHarness) -> None:
     log.now -= 3600
     await log.audit.record_clock_correction()
     await log.audit.record_clock_correction()
-    assert [(entry.at, entry.action) for entry in await log.entries()][1:] == [(1000.0, "clock.back")]
+    assert [(entry.at, entry.action) for entry in await log.entries()][1:] == [(1000.0, "clock.correct")]
 
 
 def test_budget_refills_within_an_hour() -> None:
@@ -93,10 +93,10 @@ async def test_unknown_clients_do_not_drain_user_budgets(node: ServiceHarness) -
     log.reject(user("bob"))
     entries = await log.entries()
     assert [entry.actor for entry in entries] == [ANONYMOUS] * UNKNOWN_CLIENTS_BURST + [user("bob")]
-    assert entries[-1].left_out == 0
+    assert entries[-1].suppressed == 0
     log.now += 60
     log.reject(ANONYMOUS)
-    assert (await log.entries())[-1].left_out == 600
+    assert (await log.entries())[-1].suppressed == 600
 
 
 async def test_user_cannot_suppress_rejections_of_others(node: ServiceHarness) -> None:
@@ -105,12 +105,12 @@ async def test_user_cannot_suppress_rejections_of_others(node: ServiceHarness) -
     log.reject(user("bob"), ACTOR_BURST)
     entries = await log.entries()
     assert [entry.actor for entry in entries] == [user("eve")] * ACTOR_BURST + [user("bob")] * ACTOR_BURST
-    assert {entry.left_out for entry in entries} == {0}
+    assert {entry.suppressed for entry in entries} == {0}
     await log.audit.record("room.rename", actor=user("bob"))
     await log.audit.record("room.rename", actor=user("eve"))
     bob, eve = (await log.entries())[-2:]
-    assert (bob.actor, bob.left_out) == (user("bob"), 0)
-    assert (eve.actor, eve.left_out) == (user("eve"), 2 * ALL_USERS_BURST - ACTOR_BURST)
+    assert (bob.actor, bob.suppressed) == (user("bob"), 0)
+    assert (eve.actor, eve.suppressed) == (user("eve"), 2 * ALL_USERS_BURST - ACTOR_BURST)
 
 
 async def test_unknown_keys_share_one_budget(node: ServiceHarness) -> None:
@@ -132,7 +132,7 @@ async def test_suppressed_count_survives_failed_write(node: ServiceHarness) -> N
         raise StorageUnavailableError("the disk is full")
     await log.audit.record("room.rename", actor=user("bob"))
     entries = await log.entries()
-    assert [entry.left_out for entry in entries] == [0] * ACTOR_BURST + [5]
+    assert [entry.suppressed for entry in entries] == [0] * ACTOR_BURST + [5]
 
 
 async def test_wait_wakes_on_entry_written_with_record(node: ServiceHarness) -> None:
@@ -143,13 +143,13 @@ async def test_wait_wakes_on_entry_written_with_record(node: ServiceHarness) -> 
         await node.store.append(record, entry)
     await waiter
     (stored_entry,) = await log.audit.read(0, 9)
-    assert (stored_entry.number, stored_entry.action, stored_entry.facts) == (1, "room.create", {"log": "room/x"})
+    assert (stored_entry.number, stored_entry.action, stored_entry.details) == (1, "room.create", {"log": "room/x"})
     await log.audit.wait(1, 0.01)  # a timeout is not an error
 
 
 async def test_entry_with_stored_number_is_readable(node: ServiceHarness) -> None:
     old = {"number": 1, "at": 1.0, "actor": ANONYMOUS, "action": "a", "target": None, "origin": "-", "outcome": "ok"}
-    await node.store.append(Append("audit/timed", 1, dump_json(old | {"facts": {}})))
+    await node.store.append(Append("audit/timed", 1, dump_json(old | {"details": {}})))
     log = TimedAuditLog(node)
     await log.audit.record("b", actor=ANONYMOUS)
     assert [(entry.number, entry.action) for entry in await log.entries()] == [(1, "a"), (2, "b")]

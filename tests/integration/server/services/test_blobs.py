@@ -200,10 +200,10 @@ async def test_store_and_delete_are_audited(node: ServiceHarness, blobs: BlobSer
     await store(blobs, room)
     await blobs.delete(user("ada"), room.id, ID)
     entries = (await node.audit.read(0, 1000))[before:]
-    facts = {"room": room.id, "size": len(DATA)}
-    assert [(entry.actor, entry.action, entry.target, entry.facts) for entry in entries] == [
-        (user("bob"), "blob.store", ID, facts),
-        (user("ada"), "blob.delete", ID, facts),
+    details = {"room": room.id, "size": len(DATA)}
+    assert [(entry.actor, entry.action, entry.target, entry.details) for entry in entries] == [
+        (user("bob"), "blob.store", ID, details),
+        (user("ada"), "blob.delete", ID, details),
     ]
 
 
@@ -354,11 +354,11 @@ async def test_sweep_deletes_blobs_of_unknown_rooms(
 ) -> None:
     await store(blobs, room)
     lost = RoomBuilder(dir_builder, name="lost").id
-    os.rename(tmp_path / "blobs" / "held" / room.id, tmp_path / "blobs" / "held" / lost)  # noqa: PTH104 - one call in a test
+    os.rename(tmp_path / "blobs" / "committed" / room.id, tmp_path / "blobs" / "committed" / lost)  # noqa: PTH104 - one call in a test
     assert await blobs.sweep() == 0
     clock.now += GRACE_PERIOD + 60
     assert await blobs.sweep() == 1
-    assert not any((tmp_path / "blobs" / "held" / lost).iterdir())
+    assert not any((tmp_path / "blobs" / "committed" / lost).iterdir())
 
 
 async def test_sweep_does_not_load_rooms(blobs: BlobService, room: RoomBuilder, clock: Clock, tmp_path: Path) -> None:

@@ -244,8 +244,8 @@ async def test_rejection_is_audited(node: ServiceHarness, dir_builder: Directory
         await node.membership.append_directory(user("bob"), dir_builder.sign_admit("zoe", by="bob"))
     await node.audit.close()
     last = (await node.audit.read(0, 100))[-1]
-    assert (last.outcome, last.action, last.actor, last.target) == ("refused", "user.admit", user("bob"), user("zoe"))
-    assert last.facts == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
+    assert (last.outcome, last.action, last.actor, last.target) == ("rejected", "user.admit", user("bob"), user("zoe"))
+    assert last.details == {"code": "forbidden", "reason": "only an admin can add users", "log": DIRECTORY}
 
 
 async def test_rename_flood_cannot_block_revocation(node: ServiceHarness, dir_builder: DirectoryBuilder) -> None:

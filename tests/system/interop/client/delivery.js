@@ -15,19 +15,19 @@ const ACK_SUBJECT = /^\$JS\.ACK\.[^.]+\.[^.]+\.\d+\.(\d+)\.(\d+)\.\d+\.\d+$/;
  * restore or data loss that may have removed unread frames.
  */
 export async function* deliver(connection, identity, room, after, onLoss) {
-  let lastJump = 0;
+  let lastDiscontinuity = 0;
   for (;;) {
     const token = randomBytes(18).toString("base64url");
     const subscription = connection.subscribe(`dlv.${identity.user}.${token}`);
     try {
-      const { after: start, jumps = [] } = await open(connection, identity, { after, room, token });
-      for (const [, number] of jumps) {
-        if (after > 0 && number > Math.max(after, lastJump)) onLoss();
-        lastJump = Math.max(lastJump, number);
+      const { after: start, discontinuities = [] } = await open(connection, identity, { after, room, token });
+      for (const [, number] of discontinuities) {
+        if (after > 0 && number > Math.max(after, lastDiscontinuity)) onLoss();
+        lastDiscontinuity = Math.max(lastDiscontinuity, number);
       }
       after = start;
       for await (const { seq, subject, data } of readDelivery(connection, subscription)) {
-        const number = frameNumber(seq, jumps);
+        const number = frameNumber(seq, discontinuities);
         if (number <= after) continue;
         yield { number, subject, data };
         after = number; // the caller has finished with this frame
@@ -39,8 +39,8 @@ export async function* deliver(connection, identity, room, after, onLoss) {
 }
 
 /** Convert a JetStream sequence to a frame number. They differ after a restore or data loss. */
-function frameNumber(seq, jumps) {
-  const [baseSequence, baseNumber] = jumps.findLast(([sequence]) => sequence < seq) ?? [0, 0];
+function frameNumber(seq, discontinuities) {
+  const [baseSequence, baseNumber] = discontinuities.findLast(([sequence]) => sequence < seq) ?? [0, 0];
   return baseNumber + (seq - baseSequence);
 }
 
@@ -48,9 +48,9 @@ async function open(connection, identity, request) {
   const response = await connection.request(`ctl.${identity.user}.deliver`, JSON.stringify(request), {
     timeout: 10_000,
   });
-  const { after, jumps, error } = response.json();
+  const { after, discontinuities, error } = response.json();
   if (error) throw new ProtocolError(error.code, error.message);
-  return { after, jumps };
+  return { after, discontinuities };
 }
 
 /** Yield frames until the delivery has to be reopened. */

@@ -255,7 +255,7 @@ def test_merge_combines_processes() -> None:
     read(round_trip(first), stream)
 
 
-VALID_STATE = {"last": [1, 2, 3], "whole": [0, 1], "heads": [], "floors": {}, "sessions": {}}
+VALID_STATE = {"last": [1, 2, 3], "contiguous": [0, 1], "heads": [], "floors": {}, "sessions": {}}
 
 
 @pytest.mark.parametrize(
@@ -278,7 +278,7 @@ VALID_STATE = {"last": [1, 2, 3], "whole": [0, 1], "heads": [], "floors": {}, "s
         {**VALID_STATE, "sessions": {"U": [["AAAAAAAAAAAAAAAAAAAAAA", 1, 1, 1, 1, "0"]]}},
         {**VALID_STATE, "floors": {"U": [1]}},
         {**VALID_STATE, "heads": [[1, 2]]},
-        {**VALID_STATE, "whole": 1},
+        {**VALID_STATE, "contiguous": 1},
     ],
     ids=str,
 )

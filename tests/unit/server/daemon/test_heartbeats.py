@@ -19,7 +19,7 @@ SETTINGS = SharedSettings(cluster="c", bus_auth="enforce", tls=True, route_tls=T
 
 
 def heartbeat(**changes: object) -> Heartbeat:
-    return Heartbeat.model_validate({"instance": "i", "version": "1", "rules": SETTINGS, "now": 1000.0} | changes)
+    return Heartbeat.model_validate({"instance": "i", "version": "1", "settings": SETTINGS, "now": 1000.0} | changes)
 
 
 def peer_states(*nodes: tuple[str, Heartbeat, float]) -> list[PeerState]:
@@ -60,7 +60,7 @@ def test_name_conflict_is_detected() -> None:
     ],
 )
 def test_settings_conflict_names_the_setting(changes: dict[str, object], expected: str) -> None:
-    other = heartbeat(rules=SETTINGS.model_copy(update=changes))
+    other = heartbeat(settings=SETTINGS.model_copy(update=changes))
     assert (
         find_settings_conflict(peer_states(("a", heartbeat(), 1000.0), ("b", other, 999.0)), "a", SETTINGS) == expected
     )

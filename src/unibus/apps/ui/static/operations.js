@@ -37,7 +37,7 @@ export function Audit() {
       <div class="tiles" onChange=${({ target }) => setFilters({ ...filters, [target.name]: target.value })}>
         <${Field} label="Actor" name="actor" placeholder="Anyone" />
         <${Field} label="Contains" name="text" placeholder="Action, room or address" />
-        <${Select} label="Outcome" name="outcome" options=${{ "": "Any", ok: "Succeeded", refused: "Refused" }} />
+        <${Select} label="Outcome" name="outcome" options=${{ "": "Any", ok: "Succeeded", rejected: "Rejected" }} />
       </div>
       <${Loaded} resource=${resource}>${AuditEntries}<//>
     </div>`;

@@ -191,7 +191,7 @@ class ConsumerManager:
         last = numbering.end(state.last)
         # Starting beyond the end would skip the next frames to arrive.
         after = last if request.after is None else min(request.after, last)
-        response: dict[str, object] = {"jumps": numbering.to_json()} if numbering.jumps else {}
+        response: dict[str, object] = {"discontinuities": numbering.to_json()} if numbering.discontinuities else {}
         if request.wants_last or request.rewind or request.time is not None:
             async with self._seek_locks.setdefault(delivery.user, asyncio.Lock()), self._seek_slots:
                 self._check_open(delivery)

@@ -2,7 +2,7 @@
 
 nats-server treats a damaged store as a shorter one: it skips what it cannot read, reuses the lost sequence numbers and
 reports no problem. A loss never stops the bus. It is reported until an operator restores a backup or removes the file.
-On a single node it also adds a jump to the frame numbering, so that saved positions stay valid.
+On a single node it also adds a discontinuity to the frame numbering, so that saved positions stay valid.
 """
 
 import asyncio
@@ -16,12 +16,12 @@ from structlog.typing import FilteringBoundLogger
 
 from unibus.errors import BrokerUnavailableError
 from unibus.files import replace
-from unibus.model.numbering import NO_JUMPS
+from unibus.model.numbering import CONTINUOUS
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.system_connections import SystemConnections
 from unibus.server.services.interfaces import StreamState
 
-CHECKPOINT_FILE = "messages-mark"
+CHECKPOINT_FILE = "messages-checkpoint"
 """The file's name in the data directory."""
 _LOST = "acknowledged messages are lost"
 _TRUNCATED = "the message store was truncated while in use"
@@ -85,7 +85,7 @@ class LossDetector:
         self._log = log
         self._checkpoint = StreamCheckpoint()
         self._lock = asyncio.Lock()
-        self._numbering = NO_JUMPS
+        self._numbering = CONTINUOUS
         self._uncounted_until = 0.0
         self._outdated = asyncio.Event()
         self._truncated_at: int | None = None
@@ -139,7 +139,7 @@ class LossDetector:
     async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
         """Compare the stream with the checkpoint. Call this once after each server start.
 
-        A loss makes the frame numbers jump, unless the stream is `replicated`: another replica may have the frames.
+        A loss makes the frame numbers skip ahead, unless the stream is `replicated`: another replica may have the frames.
 
         Raises:
             BrokerUnavailableError: The stream or the file cannot be read.
@@ -155,7 +155,7 @@ class LossDetector:
                 checkpoint = checkpoint.model_copy(update={"lost": new_loss})
             starts_over = self._superseded and state.numbering.end(state.last) == 0
             if (new_loss or starts_over) and not replicated:
-                self._numbering = state.numbering.with_jump(last_intact, time.time(), before.last)
+                self._numbering = state.numbering.with_discontinuity(last_intact, time.time(), before.last)
                 await rooms_stream.set_numbering(conns, self._numbering)
             self._truncated_at = None
             await self._save(checkpoint)

@@ -14,7 +14,7 @@ from unibus.server.services.interfaces import StreamState
 
 DUPLICATE_WINDOW = 600
 """Seconds for which JetStream deduplicates messages by id."""
-_JUMPS_KEY = "unibus-jumps"
+_DISCONTINUITIES_KEY = "unibus-discontinuities"
 _NANOSECONDS_PER_SECOND = 1_000_000_000
 _MAX_CONSUMERS = 1_000_000
 """Must be set: by default nats-server 2.15 allows 1,000, which one member's deliveries could use up."""
@@ -84,8 +84,8 @@ async def ensure(conns: SystemConnections, max_payload: int, replicas: int = 1, 
 
 def with_numbering(config: Mapping[str, Any], numbering: Numbering) -> dict[str, object]:
     """Add `numbering` to a stream configuration, as metadata, so that it stays with the frames that it describes."""
-    jumps = {_JUMPS_KEY: json.dumps(numbering.to_json())} if numbering.jumps else {}
-    return {**config, "metadata": {**config.get("metadata", {}), **jumps}}
+    discontinuities = {_DISCONTINUITIES_KEY: json.dumps(numbering.to_json())} if numbering.discontinuities else {}
+    return {**config, "metadata": {**config.get("metadata", {}), **discontinuities}}
 
 
 async def set_numbering(conns: SystemConnections, numbering: Numbering) -> None:
@@ -100,10 +100,10 @@ async def set_numbering(conns: SystemConnections, numbering: Numbering) -> None:
 
 def _read_numbering(metadata: Mapping[str, str] | None) -> Numbering:
     try:
-        return Numbering.from_json(json.loads((metadata or {}).get(_JUMPS_KEY, "[]")))
+        return Numbering.from_json(json.loads((metadata or {}).get(_DISCONTINUITIES_KEY, "[]")))
     except ValueError as error:
         raise BrokerUnavailableError(
-            f"the metadata {_JUMPS_KEY} of stream {STREAM} is invalid: restore a backup"
+            f"the metadata {_DISCONTINUITIES_KEY} of stream {STREAM} is invalid: restore a backup"
         ) from error
 
 

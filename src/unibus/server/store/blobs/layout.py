@@ -1,7 +1,7 @@
 """The on-disk layout of uploads and blobs.
 
     uploads/<scope>.<owner>.<id>/   data, progress (size and received, 8 bytes each, big endian)
-    held/<scope>/<id>/              data, meta (JSON)
+    committed/<scope>/<id>/         data, meta (JSON)
     index/<scope>.<id>              a hard link to meta, to tell a lost directory from a deleted one
     trash/<random>/                 directories being created or removed; emptied at startup
 
@@ -43,7 +43,7 @@ class BlobLayout:
     def __init__(self, path: Path, damage: DamageTracker | None = None) -> None:
         self._damage = damage or DamageTracker()
         self._root = path
-        self._blobs, self._uploads, self._trash = (path / name for name in ("held", "uploads", "trash"))
+        self._blobs, self._uploads, self._trash = (path / name for name in ("committed", "uploads", "trash"))
         self._index = path / "index"
         # Entries are added after their blob and removed before it, so a crash never looks like a loss.
         self._index_lock = threading.Lock()
@@ -92,7 +92,12 @@ class BlobLayout:
         """Turn an upload into a blob, syncing its data and metadata before the rename."""
         upload = self._upload_path(key)
         (upload / "meta").unlink(missing_ok=True)
-        fields = {"note": b64u(info.metadata), "owner": info.key.owner, "size": info.size, "stored_at": info.stored_at}
+        fields = {
+            "metadata": b64u(info.metadata),
+            "owner": info.key.owner,
+            "size": info.size,
+            "stored_at": info.stored_at,
+        }
         write_new(upload / "meta", dump_json(fields))
         os.truncate(upload / "data", info.size)  # an interrupted part may have left extra bytes
         for name in ("data", "meta"):
@@ -120,7 +125,7 @@ class BlobLayout:
             return None
         with contextlib.suppress(InvalidInputError):
             match load_json(metadata):
-                case {"note": str(encoded), "owner": str(owner), "size": int(size), "stored_at": int(stored_at)}:
+                case {"metadata": str(encoded), "owner": str(owner), "size": int(size), "stored_at": int(stored_at)}:
                     return BlobInfo(BlobKey(scope, blob, owner), size, unb64u(encoded), stored_at)
         raise self.report_damage(scope, blob, "its meta file cannot be parsed")
 

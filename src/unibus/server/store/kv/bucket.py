@@ -25,6 +25,7 @@ _GATE_TIMEOUT = 1.5  # below the callers' timeout, so that they learn that nothi
 _MAX_FETCH_MESSAGES = 512
 _MAX_FETCH_BYTES = 8 * 1024 * 1024
 _CONFLICT_CODES = jetstream.CONFLICT | {10176}  # 10176: incomplete atomic batch
+_FORMAT_KEY, _FORMAT_VERSION = "unibus-format", "2"  # also covers the blob bucket and the message stream
 NO_QUORUM = "the cluster has no quorum now: try again in a moment"
 
 
@@ -79,7 +80,12 @@ class RecordBucket:
         with _storage_errors():
             config = await self._js.stream_config(self._stream)
             if config is None:
-                await self._js.add_stream(desired_config)
+                await self._js.add_stream({**desired_config, "metadata": {_FORMAT_KEY: _FORMAT_VERSION}})
+            elif (version := config.get("metadata", {}).get(_FORMAT_KEY, "1")) != _FORMAT_VERSION:
+                raise StorageUnavailableError(
+                    f"the stream {self._stream} has format version {version}, but this unibus reads only version "
+                    f"{_FORMAT_VERSION}: run the unibus version that created it, or use an empty nats-server"
+                )
             elif (merged_config := {**config, **desired_config, "num_replicas": config["num_replicas"]}) != config:
                 await self._js.update_stream(merged_config)
             # The creation time identifies the stream, and nats.js would truncate it.

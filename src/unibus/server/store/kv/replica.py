@@ -23,7 +23,7 @@ from unibus.server.store.sqlite.files import SIDECAR_SUFFIXES
 from unibus.server.store.sqlite.plan import Checkpoint, ReplicaUpdate
 from unibus.server.store.sqlite.schema import MIGRATIONS
 
-_CHECKPOINT_TABLE = """CREATE TABLE following (
+_CHECKPOINT_TABLE = """CREATE TABLE checkpoint (
     id INTEGER PRIMARY KEY CHECK (id = 1),
     stream TEXT NOT NULL,
     sequence INTEGER NOT NULL,
@@ -53,7 +53,7 @@ class SqliteReplica(SqliteStore):
 
     async def checkpoint(self) -> Checkpoint:
         """Return the saved checkpoint. Its stream is empty for a new replica."""
-        for stream, sequence, digest in await self._read("SELECT stream, sequence, digest FROM following"):
+        for stream, sequence, digest in await self._read("SELECT stream, sequence, digest FROM checkpoint"):
             if stream.startswith(_SCHEMA_HASH):
                 return Checkpoint(stream.removeprefix(_SCHEMA_HASH), sequence, digest)
             raise _SchemaMismatchError("the replica has a different schema version")

@@ -40,18 +40,18 @@ _INSERT_ATTACHMENT = (
     "",
 )
 _UPSERT_INDEX = (
-    "INSERT INTO marks (name, value) VALUES",
+    "INSERT INTO index_entries (name, value) VALUES",
     "(?, ?)",
     "ON CONFLICT (name) DO UPDATE SET value = excluded.value",
 )
-_DELETE_INDEX = "DELETE FROM marks WHERE name = ?"
+_DELETE_INDEX = "DELETE FROM index_entries WHERE name = ?"
 _PRUNE_CLAIMS = "DELETE FROM claims WHERE expires_at < ? AND name != ?"
 WATERMARK_NAME = b"\xff"
 """Name of the row that stores the pruning watermark. It is invalid UTF-8, so no claim can collide with it."""
 _RAISE_WATERMARK = """INSERT INTO claims (name, expires_at) VALUES (?, ?)
     ON CONFLICT (name) DO UPDATE SET expires_at = max(expires_at, excluded.expires_at)"""
 _WATERMARK = "coalesce((SELECT expires_at FROM claims WHERE name = ?), -9223372036854775808)"
-_SAVE_CHECKPOINT = "REPLACE INTO following (id, stream, sequence, digest) VALUES (1, ?, ?, ?)"
+_SAVE_CHECKPOINT = "REPLACE INTO checkpoint (id, stream, sequence, digest) VALUES (1, ?, ?, ?)"
 SELECT_LENGTHS = "SELECT name, (SELECT max(position) FROM entries WHERE log = logs.id) FROM logs WHERE name IN"
 """Selects log lengths. Append a parenthesized list of names."""
 

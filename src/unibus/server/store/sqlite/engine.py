@@ -57,7 +57,7 @@ _COUNTS_BY_SUBTRACTION = """SELECT (SELECT coalesce(max(id), 0) FROM logs) - cou
     - coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs WHERE name < ? OR name >= ?"""
 _LOGS = "SELECT name FROM logs WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
 _PRUNED_UNTIL = "SELECT max(expires_at) FROM claims WHERE name = ?"
-_INDEX_ENTRIES = "SELECT name, value FROM marks WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
+_INDEX_ENTRIES = "SELECT name, value FROM index_entries WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
 
 
 class SqliteStore:

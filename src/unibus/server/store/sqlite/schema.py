@@ -1,6 +1,7 @@
 """The SQLite schema and its migrations.
 
-Never edit a released migration; add a new one. Files from another program or a newer unibus are never modified.
+Never edit a released migration; add a new one. Files from another program or with an unsupported version are never
+modified.
 """
 
 import sqlite3
@@ -18,11 +19,13 @@ from unibus.server.store.sqlite.files import create_private
 # Stored in the file header to distinguish a store from other programs' databases.
 APPLICATION_ID = int.from_bytes(b"unib", "big")
 MIN_SQLITE_VERSION = (3, 37, 0)  # STRICT tables
+FIRST_VERSION = 2
+"""The schema version that the first migration creates. Older files are not supported."""
 
 SchemaMigration = tuple[str, ...]
 
-# Names are UTF-8 BLOBs, so they compare bytewise, unaffected by collations or patterns. `marks` is the index. The
-# triggers protect appended data from bugs in our own SQL.
+# Names are UTF-8 BLOBs, so they compare bytewise, unaffected by collations or patterns. The triggers
+# protect appended data from bugs in our own SQL.
 MIGRATIONS: Sequence[SchemaMigration] = (
     (
         "CREATE TABLE logs (id INTEGER PRIMARY KEY, name BLOB NOT NULL UNIQUE) STRICT",
@@ -40,7 +43,7 @@ MIGRATIONS: Sequence[SchemaMigration] = (
             PRIMARY KEY (log, name, position),
             FOREIGN KEY (log, position) REFERENCES entries (log, position)
         ) STRICT""",
-        "CREATE TABLE marks (name BLOB PRIMARY KEY, value BLOB NOT NULL) STRICT, WITHOUT ROWID",
+        "CREATE TABLE index_entries (name BLOB PRIMARY KEY, value BLOB NOT NULL) STRICT, WITHOUT ROWID",
         "CREATE TABLE claims (name BLOB PRIMARY KEY, expires_at INTEGER NOT NULL) STRICT, WITHOUT ROWID",
         "CREATE INDEX claims_by_expiry ON claims (expires_at)",
         "CREATE TABLE probe (id INTEGER PRIMARY KEY CHECK (id = 1), value BLOB NOT NULL) STRICT",
@@ -63,22 +66,32 @@ class SchemaInfo:
     objects: int
 
 
+def latest_version(migrations: Sequence[SchemaMigration]) -> int:
+    """Return the schema version after all of `migrations`."""
+    return FIRST_VERSION + len(migrations) - 1
+
+
 def first_pending_migration(info: SchemaInfo, latest: int, path: Path) -> int:
-    """Return the index of the first migration to run: 0 for an empty file, `latest` for a current one.
+    """Return the index of the first migration to run: 0 for an empty file, past the end for one at version `latest`.
 
     Raises:
-        StartupError: The file is not a store, or was written by a newer unibus.
+        StartupError: The file is not a store, or its version is not supported.
     """
     if info == SchemaInfo(0, 0, 0):
         return 0
     if info.application != APPLICATION_ID or info.version < 1:
         raise StartupError(f"{path} is not a unibus store: move it or use another data directory")
+    if info.version < FIRST_VERSION:
+        raise StartupError(
+            f"{path} was written by an older unibus (schema {info.version}, this version needs {FIRST_VERSION}): "
+            "run that version, or use another data directory"
+        )
     if info.version > latest:
         raise StartupError(
             f"{path} was written by a newer unibus (schema {info.version}, this version supports {latest}): "
             f"upgrade unibus, or restore the pre-migration copy {path.name}.before-v…"
         )
-    return info.version
+    return info.version - FIRST_VERSION + 1
 
 
 def backup_path(path: Path, version: int) -> Path:
@@ -106,11 +119,12 @@ async def migrate(db: aiosqlite.Connection, path: Path, migrations: Sequence[Sch
     try:
         await db.execute_fetchall("BEGIN IMMEDIATE")
         # Read the version under the lock, so that no other process migrates concurrently.
-        first = first_pending_migration(await _read_schema_info(db), len(migrations), path)
+        latest = latest_version(migrations)
+        first = first_pending_migration(await _read_schema_info(db), latest, path)
         if first < len(migrations):
             if first > 0:
-                await _back_up(path, backup_path(path, len(migrations)))
-            await _apply(db, migrations[first:], len(migrations), path)
+                await _back_up(path, backup_path(path, latest))
+            await _apply(db, migrations[first:], latest, path)
         await db.execute_fetchall("COMMIT")
     except sqlite3.DatabaseError as error:
         if primary_code(error) == sqlite3.SQLITE_NOTADB:

@@ -15,9 +15,16 @@ import aiosqlite
 
 from unibus.errors import BackupInvalidError
 from unibus.server.store.sqlite.files import create_private, sqlite_path
-from unibus.server.store.sqlite.schema import APPLICATION_ID, MIGRATIONS, SchemaMigration, migrate
+from unibus.server.store.sqlite.schema import (
+    APPLICATION_ID,
+    FIRST_VERSION,
+    MIGRATIONS,
+    SchemaMigration,
+    latest_version,
+    migrate,
+)
 
-SNAPSHOT_TABLES = ("logs", "entries", "attachments", "marks")
+SNAPSHOT_TABLES = ("logs", "entries", "attachments", "index_entries")
 _SCHEMA = "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY name"
 _CHECKS = {"PRAGMA integrity_check": [("ok",)], "PRAGMA foreign_key_check": [], "SELECT count(*) FROM claims": [(0,)]}
 
@@ -67,7 +74,7 @@ class SnapshotReader:
 
     def index_entries(self) -> Iterator[tuple[str, bytes]]:
         """Yield all index entries, sorted by name."""
-        for name, value in self._rows("SELECT name, value FROM marks ORDER BY name"):
+        for name, value in self._rows("SELECT name, value FROM index_entries ORDER BY name"):
             yield _decode_name(name), value
 
     def _rows(self, statement: str, *values: object) -> Iterator[tuple[Any, ...]]:
@@ -96,10 +103,10 @@ def read_snapshot(path: Path, *, checked: bool = False) -> Iterator[SnapshotRead
             db.execute("PRAGMA trusted_schema = OFF")
             ((application,),) = db.execute("PRAGMA application_id")
             ((version,),) = db.execute("PRAGMA user_version")
-            is_store = application == APPLICATION_ID and version >= 1
-            if is_store and version > len(MIGRATIONS):
+            is_store = application == APPLICATION_ID and version >= FIRST_VERSION
+            if is_store and version > latest_version(MIGRATIONS):
                 raise BackupInvalidError("its store was written by a newer unibus: upgrade unibus")
-            valid = is_store and db.execute(_SCHEMA).fetchall() == _schema(MIGRATIONS[:version])
+            valid = is_store and db.execute(_SCHEMA).fetchall() == _schema(MIGRATIONS[: version - FIRST_VERSION + 1])
             valid = valid and all(db.execute(query).fetchall() == expected for query, expected in _CHECKS.items())
         except sqlite3.Error as error:
             raise BackupInvalidError("its store is damaged") from error

@@ -24,6 +24,7 @@ from tests.support.store.kv_servers import (
 from unibus.crypto.encoding import b64u
 from unibus.errors import StartupError, StorageUnavailableError
 from unibus.server.store.interface import Append, Entry
+from unibus.server.store.kv.bucket import stream_config
 from unibus.server.store.kv.engine import boottime
 from unibus.server.store.kv.entry import pack
 
@@ -68,6 +69,20 @@ async def test_requests_fail_until_current(server: JetStreamServer, bucket: str,
             await store.append(Append("log", 2, b"v"))
         with pytest.raises(StorageUnavailableError, match="not caught up"):
             await store.claim("nonce", 2**40)
+
+
+async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+    old_config = {**stream_config(bucket, 1), "deny_delete": False}  # a setting that a node would reset
+    created = await jetstream(server, f"STREAM.CREATE.KV_{bucket}", old_config)
+    log = LogRecorder()
+    async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger, wait_current=False) as store:
+        async with asyncio.timeout(TIMEOUT):
+            while not log.entries:  # noqa: ASYNC110 - no event to wait for
+                await asyncio.sleep(0.02)
+        with pytest.raises(StorageUnavailableError, match="format version 1, but this unibus reads only version 2"):
+            await store.append(Append("log", 1, b"v"))
+    info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
+    assert (info["config"], info["state"]["last_seq"]) == (created["config"], 0)
 
 
 async def test_lease_expiry_during_read(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:

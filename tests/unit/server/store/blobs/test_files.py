@@ -47,7 +47,9 @@ async def store(path: Path) -> FileBlobStore:
 
 def names(path: Path) -> list[str]:
     """List everything below `path` except the top-level and scope directories."""
-    return sorted(str(p.relative_to(path)) for p in path.rglob("*") if p.parent != path and p.parent.name != "held")
+    return sorted(
+        str(p.relative_to(path)) for p in path.rglob("*") if p.parent != path and p.parent.name != "committed"
+    )
 
 
 def modes(path: Path) -> set[int]:
@@ -81,7 +83,12 @@ class TestFiles(BlobConformance):
 
 async def test_layout_and_permissions(store: FileBlobStore, path: Path) -> None:
     await put_blob(store)
-    assert names(path) == [f"held/room/{ID}", f"held/room/{ID}/data", f"held/room/{ID}/meta", f"index/room.{ID}"]
+    assert names(path) == [
+        f"committed/room/{ID}",
+        f"committed/room/{ID}/data",
+        f"committed/room/{ID}/meta",
+        f"index/room.{ID}",
+    ]
     assert modes(path) == {0o600, 0o700}
 
 
@@ -121,7 +128,7 @@ async def test_truncated_upload_is_detected(store: FileBlobStore, path: Path) ->
 
 def crash_while_removing(path: Path) -> None:
     (path / "index" / f"room.{ID}").unlink()
-    (path / "held" / "room" / ID).rename(path / "trash" / "x")
+    (path / "committed" / "room" / ID).rename(path / "trash" / "x")
 
 
 def crash_while_beginning(path: Path) -> None:
@@ -166,7 +173,7 @@ async def test_symlink_is_not_followed(store: FileBlobStore, path: Path, tmp_pat
     secret = tmp_path / "secret"
     secret.write_bytes(DATA)
     await put_blob(store)
-    data = path / "held" / "room" / ID / "data"
+    data = path / "committed" / "room" / ID / "data"
     data.unlink()
     data.symlink_to(secret)
     with pytest.raises(StorageUnavailableError):
@@ -193,7 +200,7 @@ async def test_stalled_disk_does_not_starve_default_executor(store: FileBlobStor
 
 async def test_truncated_blob_is_reported(store: FileBlobStore, path: Path) -> None:
     await put_blob(store)
-    os.truncate(path / "held" / "room" / ID / "data", 10)
+    os.truncate(path / "committed" / "room" / ID / "data", 10)
     with pytest.raises(StorageUnavailableError, match="shorter"):
         await read(store)
 

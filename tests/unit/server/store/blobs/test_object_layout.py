@@ -120,7 +120,7 @@ def test_only_contiguous_data_is_yielded() -> None:
 def test_metadata_round_trip() -> None:
     state = UploadState(Upload(KEY, 9, 4, 1.5), "nuid", UploadPhase.RECEIVING, 2, 77, ((0, 70), (2, 76)))
     assert parse_upload_state(SUBJECTS.upload(KEY), state.encode()) == state
-    blob_object = BlobObject(BlobInfo(KEY, 9, b"note", 1_700_000_000), "nuid", 2, ((0, 70),))
+    blob_object = BlobObject(BlobInfo(KEY, 9, b"metadata", 1_700_000_000), "nuid", 2, ((0, 70),))
     assert parse_object("room", KEY.blob, blob_object.encode("blobs")) == blob_object
     assert parse_meta_subject(SUBJECTS.meta("room", KEY.blob)) == ("room", KEY.blob)
 

@@ -42,7 +42,7 @@ async def test_batches_respect_limits() -> None:
 async def test_expired_item_is_never_written() -> None:
     server = FakeServer()
     queue = BatchQueue(server.serve, max_items=1, max_bytes=10, timeout=0.3)
-    in_flight = asyncio.create_task(queue.put("begun"))
+    in_flight = asyncio.create_task(queue.put("in flight"))
     await asyncio.sleep(0)
     with pytest.raises(StorageUnavailableError, match="timed out"):
         await queue.put("late")
@@ -52,7 +52,7 @@ async def test_expired_item_is_never_written() -> None:
     await asyncio.wait([cancelled])
     server.open.set()
     assert await in_flight == "BEGUN"  # an in-flight item never times out
-    assert server.batches == [["begun"]]
+    assert server.batches == [["in flight"]]
 
 
 async def test_error_reaches_whole_batch() -> None:

@@ -49,13 +49,13 @@ def content(path: Path) -> bytes:
 
 @pytest.fixture
 async def path(tmp_path: Path) -> Path:
-    """A populated store at schema version 1."""
+    """A populated store at the first schema version."""
     path = tmp_path / "store.db"
     store = await SqliteStore.open(path, migrations=MIGRATIONS[:1])
     await store.append(Append("log", 1, b"v", {"a": b"x"}, {"m": b"y"}))
     await store.claim("name", 100)
     await store.close()
-    assert version(path) == 1
+    assert version(path) == 2
     return path
 
 
@@ -71,12 +71,12 @@ async def test_migration_keeps_data_and_backup(path: Path) -> None:
     await assert_unchanged(store)
     await store.append(Append("log", 2, b"after"))
     await store.close()
-    assert version(path) == 3
+    assert version(path) == 4
 
-    copy = backup_path(path, 3)
-    assert copy.name == "store.db.before-v3"
+    copy = backup_path(path, 4)
+    assert copy.name == "store.db.before-v4"
     assert stat.S_IMODE(copy.stat().st_mode) == 0o600
-    assert version(copy) == 1
+    assert version(copy) == 2
     store = await SqliteStore.open(copy, migrations=MIGRATIONS[:1])
     await assert_unchanged(store)
     await store.append(Append("log", 2, b"another"))
@@ -119,38 +119,48 @@ async def test_migration_breaking_foreign_keys_is_rejected(path: Path) -> None:
 
 
 async def test_interrupted_migration_restarts(path: Path) -> None:
-    partial = path.with_name("store.db.before-v3.part")
+    partial = path.with_name("store.db.before-v4.part")
     partial.write_bytes(b"half a copy")
     partial.chmod(0o644)
     store = await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)
     await assert_unchanged(store)
     await store.close()
-    assert version(backup_path(path, 3)) == 1
-    assert stat.S_IMODE(backup_path(path, 3).stat().st_mode) == 0o600
+    assert version(backup_path(path, 4)) == 2
+    assert stat.S_IMODE(backup_path(path, 4).stat().st_mode) == 0o600
     assert not partial.exists()
 
 
 async def test_failed_backup_aborts_migration(path: Path) -> None:
-    backup_path(path, 3).mkdir()
+    backup_path(path, 4).mkdir()
     with pytest.raises(StartupError, match="cannot use"):
         await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)
-    assert version(path) == 1
+    assert version(path) == 2
+
+
+async def test_older_file_is_rejected_untouched(path: Path) -> None:
+    with closing(sqlite3.connect(path)) as db:
+        db.execute("ALTER TABLE index_entries RENAME TO marks")
+        db.execute("PRAGMA user_version = 1")
+    before = content(path)
+    with pytest.raises(StartupError, match=r"older unibus \(schema 1, this version needs 2\)"):
+        await SqliteStore.open(path)
+    assert content(path) == before
 
 
 async def test_newer_file_is_rejected_untouched(path: Path) -> None:
     await (await SqliteStore.open(path, migrations=FUTURE_MIGRATIONS)).close()
     before = content(path)
-    with pytest.raises(StartupError, match=r"newer unibus \(schema 3, this version supports 1\)"):
+    with pytest.raises(StartupError, match=r"newer unibus \(schema 4, this version supports 2\)"):
         await SqliteStore.open(path, migrations=MIGRATIONS[:1])
     assert content(path) == before
 
 
 @pytest.mark.parametrize(
     ("info", "migration"),
-    [(SchemaInfo(0, 0, 0), 0), (SchemaInfo(APPLICATION_ID, 1, 9), 1), (SchemaInfo(APPLICATION_ID, 2, 9), 2)],
+    [(SchemaInfo(0, 0, 0), 0), (SchemaInfo(APPLICATION_ID, 2, 9), 1), (SchemaInfo(APPLICATION_ID, 3, 9), 2)],
 )
 def test_first_pending_migration(info: SchemaInfo, migration: int) -> None:
-    assert first_pending_migration(info, 2, Path("store.db")) == migration
+    assert first_pending_migration(info, 3, Path("store.db")) == migration
 
 
 @pytest.mark.parametrize(
@@ -161,12 +171,12 @@ def test_first_pending_migration(info: SchemaInfo, migration: int) -> None:
         SchemaInfo(0x42D43379, 1, 9),
         SchemaInfo(APPLICATION_ID, 0, 0),
         SchemaInfo(APPLICATION_ID, -1, 9),
-        SchemaInfo(APPLICATION_ID, 3, 9),
+        SchemaInfo(APPLICATION_ID, 4, 9),
     ],
 )
 def test_unknown_schema_is_rejected(info: SchemaInfo) -> None:
     with pytest.raises(StartupError):
-        first_pending_migration(info, 2, Path("store.db"))
+        first_pending_migration(info, 3, Path("store.db"))
 
 
 @pytest.mark.parametrize("table", ["logs", "entries", "attachments"])

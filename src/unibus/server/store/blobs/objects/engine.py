@@ -100,7 +100,7 @@ class ObjectBlobStore:
                         f"an upload of {current.upload.size} bytes already exists: abort it first", offset=0
                     )
                 return current.upload
-            if current is not None and current.phase is UploadPhase.DROPPED:
+            if current is not None and current.phase is UploadPhase.ABORTED:
                 await self._bucket.purge(self._subjects.chunks(current.nuid))
             initial = UploadState(Upload(key, size, 0, self._clock()), secrets.token_hex(11))
             with contextlib.suppress(WriteConflictError):
@@ -280,7 +280,7 @@ class ObjectBlobStore:
                 return False
             try:
                 tombstone = BucketWrite(
-                    self._subjects.upload(key), replace(current, phase=UploadPhase.DROPPED).encode(), sequence
+                    self._subjects.upload(key), replace(current, phase=UploadPhase.ABORTED).encode(), sequence
                 )
                 tombstone_sequence = await self._bucket.write(replace(tombstone, rollup=True))
             except WriteConflictError:
@@ -291,7 +291,7 @@ class ObjectBlobStore:
                 continue
             self._hashes.discard(key)
             await clean_up_upload(
-                self._bucket, self._subjects, replace(current, phase=UploadPhase.DROPPED), tombstone_sequence
+                self._bucket, self._subjects, replace(current, phase=UploadPhase.ABORTED), tombstone_sequence
             )
             return True
 

@@ -51,7 +51,7 @@ async def scan_bucket(bucket: BlobBucket, subjects: BlobSubjects) -> tuple[Colle
 
 async def clean_up_upload(bucket: BlobBucket, subjects: BlobSubjects, upload_state: UploadState, sequence: int) -> None:
     """Delete the remains of a finished or aborted upload whose state message is at `sequence`."""
-    if upload_state.phase is UploadPhase.DROPPED:
+    if upload_state.phase is UploadPhase.ABORTED:
         await bucket.purge(subjects.chunks(upload_state.nuid))
     await bucket.purge(subjects.upload(upload_state.upload.key), sequence)
 

@@ -115,13 +115,13 @@ class BucketWrite:
 
 
 class UploadPhase(StrEnum):
-    """An upload's phase. DONE and DROPPED are final, so their remains can be deleted."""
+    """An upload's phase. DONE and ABORTED are final, so their remains can be deleted."""
 
     OPEN = "open"
-    RECEIVING = "taking"
+    RECEIVING = "receiving"
     """A part is in flight or was interrupted, so there may be uncommitted chunks."""
     DONE = "done"
-    DROPPED = "dropped"
+    ABORTED = "aborted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,13 +144,13 @@ class UploadState:
         """Serialize the state as JSON."""
         fields = {
             "nuid": self.nuid,
-            "state": self.phase,
+            "phase": self.phase,
             "size": self.upload.size,
             "received": self.upload.received,
-            "touched": self.upload.updated_at,
+            "updated_at": self.upload.updated_at,
             "chunks": self.chunks,
-            "last": self.last_sequence,
-            "marks": self.seek_index,
+            "last_sequence": self.last_sequence,
+            "seek_index": self.seek_index,
         }
         return dump_json(fields)
 
@@ -165,13 +165,13 @@ def parse_upload_state(subject: str, data: bytes) -> UploadState:
     match _json(data):
         case {
             "nuid": str(nuid),
-            "state": str(phase),
+            "phase": str(phase),
             "size": int(size),
             "received": int(received),
-            "touched": int(updated_at) | float(updated_at),
+            "updated_at": int(updated_at) | float(updated_at),
             "chunks": int(chunks),
-            "last": int(last_sequence),
-            "marks": list(seek_index),
+            "last_sequence": int(last_sequence),
+            "seek_index": list(seek_index),
         } if phase in list(UploadPhase) and is_safe_component(nuid):
             upload = Upload(BlobKey(scope, blob, owner), size, received, updated_at)
             return UploadState(upload, nuid, UploadPhase(phase), chunks, last_sequence, _parse_seek_index(seek_index))
@@ -203,9 +203,9 @@ class BlobObject:
             "options": {"max_chunk_size": CHUNK_BYTES},
             "metadata": {
                 "unibus-owner": key.owner,
-                "unibus-note": b64u(self.info.metadata),
+                "unibus-metadata": b64u(self.info.metadata),
                 "unibus-stored-at": str(self.info.stored_at),
-                "unibus-marks": json.dumps(self.seek_index, separators=(",", ":")),
+                "unibus-seek-index": json.dumps(self.seek_index, separators=(",", ":")),
             },
         }
         return dump_json(fields)
@@ -226,9 +226,9 @@ def parse_object(scope: str, blob: str, data: bytes) -> BlobObject | None:
             "chunks": int(chunks),
             "metadata": {
                 "unibus-owner": str(owner),
-                "unibus-note": str(metadata),
+                "unibus-metadata": str(metadata),
                 "unibus-stored-at": str(stored_at),
-                "unibus-marks": str(seek_index),
+                "unibus-seek-index": str(seek_index),
             },
         } if is_safe_component(nuid) and stored_at.isdecimal():
             info = BlobInfo(BlobKey(scope, blob, owner), size, unb64u(metadata), int(stored_at))

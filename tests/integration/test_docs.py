@@ -255,8 +255,8 @@ def numbers(text: str) -> list[int]:
         ("request target", [LIMITS.target]),
         ("each header", [LIMITS.header]),
         ("headers", [LIMITS.headers]),
-        ("body timeout", [LIMITS.body_seconds]),
-        ("request timeout", [LIMITS.request_seconds]),
+        ("body timeout", [LIMITS.body_timeout]),
+        ("request timeout", [LIMITS.request_timeout]),
         ("HTTP connections", [LIMITS.connections, LIMITS.connections // 2]),
         (
             "record appends, blob uploads and blob deletions per user",

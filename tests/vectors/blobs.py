@@ -14,7 +14,7 @@ from unibus.model.blobs import BlobManifest, manifest_purpose
 
 Json = dict[str, object]
 BLOB_KEY = bytes(range(32))
-SIZES = {"an empty blob": 0, "five bytes": 5, "one full chunk": 65_536, "one byte more": 65_537}
+SIZES = {"an empty blob": 0, "five bytes": 5, "one full chunk": 65_536, "one extra byte": 65_537}
 
 
 def plaintext(size: int) -> bytes:
@@ -30,25 +30,25 @@ def blob_vectors() -> Json:
     invalid = {
         "a bit flipped": key_commitment + bytes([chunk[0] ^ 1]) + chunk[1:],
         "truncated inside the tag": small_blob[:-1],
-        "nothing at all": b"",
+        "empty input": b"",
         "the commitment alone": key_commitment,
         "without the commitment": chunk,
-        "behind the commitment to another key": commitment(bytes(32)) + chunk,
-        "sixteen bytes more": small_blob + bytes(16),
+        "with the commitment of another key": commitment(bytes(32)) + chunk,
+        "sixteen extra bytes": small_blob + bytes(16),
         "sealed under another key": seal_chunks(bytes(32), plaintext(5), 0, final=True),
-        "numbered from one": key_commitment + seal_chunks(BLOB_KEY, plaintext(5), 1, final=True),
+        "chunks numbered from one": key_commitment + seal_chunks(BLOB_KEY, plaintext(5), 1, final=True),
     }
     return {
         "comment": "key_hex seals; byte i of the plaintext is i modulo 251; id is the SHA-256 of all sealed bytes, of "
         "which the first 32 are the commitment to the key",
         "key_hex": BLOB_KEY.hex(),
         "blobs": [_blob(comment, size) for comment, size in SIZES.items()],
-        "refused": [
+        "invalid": [
             {"comment": comment, "sealed_hex": sealed.hex(), "error": "blob-invalid"}
             for comment, sealed in invalid.items()
         ],
-        "cut_at_a_chunk": {
-            "comment": "a first chunk of 65,536 bytes that is not marked as the last, and nothing after it: refused",
+        "truncated_at_chunk": {
+            "comment": "a first chunk of 65,536 bytes that is not marked as the last, and nothing after it: invalid",
             "sealed_sha256": b64u(sha256(unterminated).digest()),
             "error": "blob-invalid",
         },
@@ -64,8 +64,8 @@ def _blob(comment: str, size: int) -> Json:
         "size": size,
         "sealed_size": len(sealed),
         "id": b64u(sha256(sealed).digest()),
-        "begins_hex": sealed[:64].hex(),
-        "ends_hex": sealed[-32:].hex(),
+        "prefix_hex": sealed[:64].hex(),
+        "suffix_hex": sealed[-32:].hex(),
     }
 
 
@@ -76,7 +76,7 @@ def _manifest() -> Json:
     content = FrameContent(1_800_000_000_123, *HEADS, (manifest.model_dump_json(exclude_none=True).encode(),))
     frame = seal_frame(identity("ada").signing, KEY, EPOCH, SESSION, 0, content, manifest_purpose(blob))
     return {
-        "comment": "a frame of purpose 'blob manifest' about the blob's id; as a message, or for another id, refused",
+        "comment": "a frame of purpose 'blob manifest' about the blob's id; invalid as a message or for another id",
         "bus": EPOCH.bus,
         "room": EPOCH.room,
         "number": EPOCH.number,
@@ -85,7 +85,7 @@ def _manifest() -> Json:
         "sender": identity("ada").user,
         "manifest": manifest.model_dump(exclude_none=True),
         "frame_hex": frame.hex(),
-        "another_blob": b64u(bytes(32)),
+        "other_blob": b64u(bytes(32)),
         "error": "frame-invalid",
     }
 
@@ -93,7 +93,7 @@ def _manifest() -> Json:
 def _invite() -> Json:
     token = InviteToken(EPOCH.bus, SigningKey.from_seed(bytes([7] * 32)), "http://192.0.2.1:8470")
     return {
-        "comment": "what a token carries, and the proof that its holder lets this identity join",
+        "comment": "an invite token's contents, and the invite proof for this identity",
         "token": token.text,
         "bus": token.bus,
         "invite": token.key.public,

@@ -71,7 +71,7 @@ def change_vectors() -> Json:
         "directory": {
             "bus": dir_builder.bus,
             "records": valid_cases(dir_builder.records),
-            "refused": invalid_cases(_directory_rejections(dir_builder)),
+            "invalid": invalid_cases(_directory_rejections(dir_builder)),
         },
         "rooms": [
             room_case(live, _live_rejections(live)),
@@ -143,22 +143,20 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         join("an unknown invite", InviteUnknownError, "unheard of"),
         join("an invite that was used", InviteUsedError, "used"),
         join("an invite that was withdrawn", InviteRevokedError, "withdrawn"),
-        join("an invite of somebody who was no admin for a while", InviteRevokedError, "lost"),
+        join("an invite of an admin who was demoted and promoted again", InviteRevokedError, "lost"),
         join("an invite of an admin who was revoked", InviteRevokedError, "of who goes"),
         join("an invite of an admin who is a member now", InviteRevokedError, "of who steps down"),
         join("an expired invite", InviteExpiredError, "open", at=SIGNED_AT + 3601),
         join("an invite expired by an admin's later record", InviteExpiredError, "short"),
-        join("a proof for somebody else", ForbiddenError, "open", proof=eves_proof),
+        join("a proof for another user", ForbiddenError, "open", proof=eves_proof),
         join("an all-zero proof", ForbiddenError, "open", proof=b64u(bytes(64))),
         join("a card that belongs to another signer", ForbiddenError, "open", by="eve"),
         join("another handle than the invite's", ConstraintError, "named", handle="yanna"),
-        join("the invite's handle, which somebody took since", ConstraintError, "too late", handle="robert"),
+        join("the invite's handle, which another user has taken since", ConstraintError, "too late", handle="robert"),
         join("a handle that is taken", ConstraintError, "open", handle="zoe"),
-        join(
-            "a handle that was somebody else's, which the invite does not give", ConstraintError, "open", handle="bob"
-        ),
+        join("a handle that was another user's, which the invite does not give", ConstraintError, "open", handle="bob"),
         (
-            "somebody who is on the bus already",
+            "a user who is already on the bus",
             _join_record(dir_builder, "open", "bob", handle="bobby"),
             ConstraintError,
         ),
@@ -166,22 +164,24 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         by("ada", "an invite with a key that was used before", _invitation("withdrawn"), ConstraintError),
         by("ada", "an invite with a user's key", with_user_key, ConstraintError),
         by("ada", "an invite whose key has another checksum", mistyped, MalformedRecordError),
-        by("ada", "an invite that ends as it begins", expired, ConstraintError),
+        by("ada", "an invite that expires at its creation time", expired, ConstraintError),
         by("ada", "an invite for a handle that is taken", _invitation("another", "zoe"), ConstraintError),
         by("cyd", "a member withdraws an invite", InviteWithdraw(invite=_key("open").public), ForbiddenError),
-        by("ada", "an invite is withdrawn that was used", InviteWithdraw(invite=_key("used").public), InviteUsedError),
-        by("cyd", "a member renames somebody else", UserRename(user=user("zoe"), handle="zora"), ForbiddenError),
-        by("bob", "a handle that is taken by another", UserRename(user=user("bob"), handle="ada"), ConstraintError),
+        by("ada", "a used invite is withdrawn", InviteWithdraw(invite=_key("used").public), InviteUsedError),
+        by("cyd", "a member renames another user", UserRename(user=user("zoe"), handle="zora"), ForbiddenError),
+        by(
+            "bob", "a handle that is taken by another user", UserRename(user=user("bob"), handle="ada"), ConstraintError
+        ),
         by(
             "cyd",
-            "a member takes a handle that was another's",
+            "a member takes a handle that was another user's",
             UserRename(user=user("cyd"), handle="bob"),
             ConstraintError,
         ),
         by("ada", "an unknown user is renamed", UserRename(user=user("eve"), handle="eva"), ConstraintError),
         by("ada", "an unknown user is made an admin", UserRole(user=user("eve"), role="admin"), ConstraintError),
         by("cyd", "a member makes an admin", UserRole(user=user("cyd"), role="admin"), ForbiddenError),
-        by("ada", "a role that is held already", UserRole(user=user("cyd"), role="member"), ConstraintError),
+        by("ada", "the role that the user already has", UserRole(user=user("cyd"), role="member"), ConstraintError),
     ]
 
 
@@ -211,7 +211,7 @@ def _live_rejections(room: RoomBuilder) -> list[Rejection]:
         ("the last owner becomes a member", "bob", RoomSetRole(user=user("bob"), role="member"), ConstraintError),
         ("a reader renames", "zoe", RoomRename(name="mine"), ForbiddenError),
         ("a name with a line break", "bob", RoomRename(name="a\nb"), ConstraintError),
-        ("a name that ends with a blank", "bob", RoomRename(name="a "), ConstraintError),
+        ("a name that ends with a space", "bob", RoomRename(name="a "), ConstraintError),
         ("a reader sets retention", "zoe", RoomRetention(), ForbiddenError),
         ("a reader archives", "zoe", RoomArchive(), ForbiddenError),
     ]
@@ -222,5 +222,5 @@ def _archived_rejections(room: RoomBuilder) -> list[Rejection]:
     return [
         ("a rotation in an archived room", room.sign_rotate().raw, ConstraintError),
         ("an addition to an archived room", room.sign_add("bob").raw, ConstraintError),
-        ("a directory's record", room.builder.sign_revoke("bob"), MalformedRecordError),
+        ("a directory record", room.builder.sign_revoke("bob"), MalformedRecordError),
     ]

@@ -50,13 +50,13 @@ def frame_vectors() -> Json:
         _invalid_case("read as of another epoch", frame, replace(EPOCH, number=3)),
         _invalid_case("another room key", frame, key=bytes(32)),
         _invalid_case(
-            "another sender's name on it", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]
+            "another sender's key in the header", frame[:5] + nkeys.decode_public(identity("bob").user) + frame[37:]
         ),
         _invalid_case("another sender's signature on it", frame[:-64] + bob[-64:]),
         _invalid_case("truncated", frame[:-1]),
         _invalid_case("truncated to its header", frame[:61]),
-        _invalid_case("one byte more", frame + b"\0"),
-        _invalid_case("nothing", b""),
+        _invalid_case("one extra byte", frame + b"\0"),
+        _invalid_case("empty input", b""),
     ]
     for comment, count, lengths, data in (
         ("no messages", 0, [], b""),
@@ -78,9 +78,9 @@ def frame_vectors() -> Json:
     ):
         invalid.append(_invalid_case(f"validly signed and encrypted: {comment}", forged))
     return {
-        "comment": "Frames are deterministic for the same inputs. Clients must reject those in `refused`.",
+        "comment": "Frames are deterministic for the same inputs. Clients must reject those in `invalid`.",
         "frames": valid,
-        "refused": invalid,
+        "invalid": invalid,
     }
 
 

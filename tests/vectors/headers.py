@@ -37,12 +37,12 @@ def header_vectors() -> dict[str, object]:
         "a path as blob id": _message(dump_json({"attachment": ATTACHMENT | {"id": "../x"}})),
     }
     return {
-        "comment": "Messages whose length has the top bit set. One in `refused` makes its whole frame invalid.",
+        "comment": "Messages whose length has the top bit set. One in `invalid` makes its whole frame invalid.",
         "messages": [
             {"comment": comment, "message_hex": message.hex(), "fields": fields, "payload_hex": payload.hex()}
             for comment, message, fields, payload in valid
         ],
-        "refused": [
+        "invalid": [
             {"comment": comment, "message_hex": message.hex(), "error": FrameInvalidError.code}
             for comment, message in invalid.items()
         ],

@@ -38,15 +38,15 @@ def nkey_vectors() -> Json:
     last = ada.user[-1]
     invalid = [
         ("one character mistyped", ada.user[:9] + ("A" if ada.user[9] != "A" else "B") + ada.user[10:]),
-        ("the last character exchanged", ada.user[:-1] + ("A" if last != "A" else "B")),
+        ("the last character replaced", ada.user[:-1] + ("A" if last != "A" else "B")),
         ("lower case", ada.user.lower()),
         ("padded", ada.user + "="),
         ("truncated", ada.user[:-1]),
-        ("with a character that makes no byte", ada.user + "A"),
-        ("a newline after it", ada.user + "\n"),
+        ("with a trailing character that encodes no full byte", ada.user + "A"),
+        ("a trailing newline", ada.user + "\n"),
         ("an account's key", nkeys.encode_public("A", raw)),
         ("a seed", nkeys.encode_seed("U", ada.signing.seed)),
-        ("nothing", ""),
+        ("empty input", ""),
     ]
     key = nkeys.SigningKey.from_seed(raw)
     signature = key.sign(b"unibus")
@@ -81,11 +81,11 @@ def nkey_vectors() -> Json:
         ),
     ]
     return {
-        "comment": "NATS nkeys, as unibus reads and writes them. `refused` are not user keys.",
+        "comment": "NATS nkeys, as unibus reads and writes them. `invalid` are not user keys.",
         "keys": keys,
-        "refused": [{"comment": comment, "public": text, "error": InvalidInputError.code} for comment, text in invalid],
+        "invalid": [{"comment": comment, "public": text, "error": InvalidInputError.code} for comment, text in invalid],
         "signatures": [
-            {"comment": comment, "public": public, "text": "unibus", "signature_hex": value.hex(), "holds": is_valid}
+            {"comment": comment, "public": public, "text": "unibus", "signature_hex": value.hex(), "valid": is_valid}
             for comment, public, value, is_valid in signatures
         ],
     }
@@ -107,8 +107,8 @@ def card_vectors() -> Json:
     duplicate_key = dump_json(header(CARD_TYP))[:-1] + b',"typ":"unibus-card+jws"}'
     payload = {"sealing": sealing_field(ada.sealing.public), "user": ada.user, "v": 1}
     invalid = [
-        ("signed by somebody else", card("bob")),
-        ("somebody else's name over one's own key", card(user=bob.user)),
+        ("signed by another user", card("bob")),
+        ("another user's id with the signer's sealing key", card(user=bob.user)),
         ("of another typ", card(typ="unibus-record+jws")),
         ("of another version", card(v=2)),
         ("a version that only equals 1 in some languages: true", card(v=True)),
@@ -129,14 +129,14 @@ def card_vectors() -> Json:
         ("crit", token(header(CARD_TYP, crit=["exp"]), payload).decode()),
         ("a duplicate key in the header", token(duplicate_key, payload).decode()),
         ("a payload in UTF-16", token(header(CARD_TYP), dump_json(payload).decode().encode("utf-16")).decode()),
-        ("the signature's last character exchanged for one that decodes alike", _flip_unused_bit(ada.card())),
+        ("the signature's last character replaced by a non-canonical equivalent", _flip_unused_bit(ada.card())),
         ("padded", ada.card() + "=="),
         ("truncated", ada.card()[:-1]),
     ]
     return {
-        "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. Cards in `refused` are invalid.",
+        "comment": f"Identities from their seeds, and cards. Suite: {sealing.SUITE}. Cards in `invalid` are invalid.",
         "identities": valid,
-        "refused": [{"comment": comment, "card": text, "error": InvalidInputError.code} for comment, text in invalid],
+        "invalid": [{"comment": comment, "card": text, "error": InvalidInputError.code} for comment, text in invalid],
     }
 
 
@@ -171,7 +171,7 @@ def login_vectors() -> Json:
             }
             for comment, id_, credentials in valid
         ],
-        "refused": [
+        "invalid": [
             {"comment": comment, "bus": bus, "nkey": nkey, "certificate": certificate, "error": "signature-invalid"}
             for comment, nkey, certificate in invalid
         ],

@@ -44,9 +44,9 @@ def key_vectors(sealed: bytes) -> Json:
     invalid = [
         *(_case(comment, other) for comment, other in flipped),
         _case("truncated", sealed[:-1]),
-        _case("one byte more", sealed + b"\0"),
-        _case("nothing", b""),
-        _case("handed to another member", sealed, seed=identity("bob").seed),
+        _case("one extra byte", sealed + b"\0"),
+        _case("empty input", b""),
+        _case("opened by another member", sealed, seed=identity("bob").seed),
         _case("moved to another bus", sealed, epoch=replace(EPOCH, bus=b64u(bytes(32)))),
         _case("moved to another room", sealed, epoch=replace(EPOCH, room="a" * 26)),
         _case("moved to another epoch", sealed, epoch=replace(EPOCH, number=3)),
@@ -59,24 +59,24 @@ def key_vectors(sealed: bytes) -> Json:
             "HPKE is randomized, so these only test decryption."
         ),
         "sealed": [{**valid, "room_key_hex": KEY.hex()}],
-        "sealed_refused": [{**case, "error": SealedKeyInvalidError.code} for case in invalid],
+        "sealed_invalid": [{**case, "error": SealedKeyInvalidError.code} for case in invalid],
         "links": [
             {
                 "comment": "from the key of epoch 2 to that of epoch 1",
                 **asdict(EPOCH),
                 "room_key_hex": KEY.hex(),
-                "linked_hex": linked.hex(),
-                "committed_before_hex": commitment(PREVIOUS_KEY, first).hex(),
+                "link_hex": linked.hex(),
+                "previous_commitment_hex": commitment(PREVIOUS_KEY, first).hex(),
                 "previous_key_hex": PREVIOUS_KEY.hex(),
             }
         ],
-        "links_refused": [
+        "links_invalid": [
             {
                 "comment": comment,
                 **asdict(EPOCH),
                 "room_key_hex": key.hex(),
-                "linked_hex": data.hex(),
-                "committed_before_hex": commitment(PREVIOUS_KEY, first).hex(),
+                "link_hex": data.hex(),
+                "previous_commitment_hex": commitment(PREVIOUS_KEY, first).hex(),
                 "error": SealedKeyInvalidError.code,
             }
             for comment, key, data in (
@@ -118,6 +118,6 @@ def _case(
         "comment": comment,
         **asdict(epoch),
         "seed": seed or identity("ada").seed,
-        "committed_hex": commitment(committed, epoch).hex(),
+        "commitment_hex": commitment(committed, epoch).hex(),
         "sealed_hex": sealed.hex(),
     }

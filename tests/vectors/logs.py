@@ -54,7 +54,7 @@ def log_vectors() -> Json:
         "directory": {
             "bus": dir_builder.bus,
             "records": valid_cases(dir_builder.records),
-            "refused": invalid_cases(_directory_rejections(dir_builder)),
+            "invalid": invalid_cases(_directory_rejections(dir_builder)),
         },
         "rooms": [room_case(shared, shared_rejections), room_case(since_join, _since_join_rejections(since_join))],
     }
@@ -81,7 +81,7 @@ def room_case(room: RoomBuilder, rejections: Sequence[Rejection]) -> Json:
         "roles": dict(sorted(room.state.roles.items())),
         "epoch": room.state.epoch.number,
         "holders": sorted(room.state.holders()),
-        "refused": invalid_cases(rejections),
+        "invalid": invalid_cases(rejections),
     }
 
 
@@ -99,7 +99,7 @@ def _malformed_variants(raw: bytes) -> list[Rejection]:
         ("crit", token(header(crit=["b64"]), payload)),
         ("an extra header member", token(header(jwk={}), payload)),
         ("no kid", token({"alg": "EdDSA", "typ": "unibus-record+jws"}, payload)),
-        ("another's kid", token(header(kid=user("bob")), payload)),
+        ("another user's kid", token(header(kid=user("bob")), payload)),
         ("a duplicate key in the header", token(dump_json(header())[:-1] + b',"alg":"EdDSA"}', payload)),
         ("a duplicate key in the payload", token(header(), json[:-1] + b',"v":1}')),
         ("a payload in UTF-16", token(header(), json.decode().encode("utf-16"))),
@@ -140,20 +140,20 @@ def _directory_rejections(dir_builder: DirectoryBuilder) -> list[Rejection]:
         ("no bus", sign(None, head), WrongBusError),
         ("another predecessor", sign(dir_builder.bus, Head(head.sequence, bytes(32))), HeadConflictError),
         ("a gap", sign(dir_builder.bus, Head(head.sequence + 1, head.digest)), HeadConflictError),
-        ("a second first record", sign(dir_builder.bus, EMPTY_HEAD), HeadConflictError),
+        ("a second genesis record", sign(dir_builder.bus, EMPTY_HEAD), HeadConflictError),
         ("a member admits", dir_builder.sign_admit("zoe", by="bob"), ForbiddenError),
         ("an unknown user admits", dir_builder.sign_admit("zoe", by="zoe"), UnknownUserError),
         ("a revoked user revokes", dir_builder.sign_revoke("ada", by="eve"), UnknownUserError),
-        ("a revoked identity comes back", dir_builder.sign_admit("eve", handle="eva"), ConstraintError),
+        ("a revoked identity is added again", dir_builder.sign_admit("eve", handle="eva"), ConstraintError),
         ("an identity under a second handle", dir_builder.sign_admit("bob", handle="bobby"), ConstraintError),
         ("a handle that is taken", dir_builder.sign_admit("zoe", handle="bob"), ConstraintError),
         ("the last admin leaves", dir_builder.sign_revoke("ada"), ConstraintError),
         (
-            "the last admin steps down",
+            "the last admin is demoted",
             dir_builder.sign("ada", UserRole(user=user("ada"), role="member")),
             ConstraintError,
         ),
-        ("a room's record", RoomBuilder(dir_builder, name="x").records[0], MalformedRecordError),
+        ("a room record", RoomBuilder(dir_builder, name="x").records[0], MalformedRecordError),
     ]
 
 
@@ -193,7 +193,7 @@ def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
         ("an older directory head than the room's last record", sign(rotate(), directory=before), ConstraintError),
         ("another bus", sign(rotate(), bus=ANY_DIGEST), WrongBusError),
         ("a skipped epoch", sign(rotate(number=room.state.epoch.number + 2)), ConstraintError),
-        ("an epoch again", sign(rotate(number=room.state.epoch.number)), ConstraintError),
+        ("a repeated epoch", sign(rotate(number=room.state.epoch.number)), ConstraintError),
         ("no link to the previous key, where history is shared", sign(rotate(previous=None)), ConstraintError),
         rejection(room.sign_rotate(by="rex"), ForbiddenError, "a reader starts an epoch"),
         rejection(room.sign_rotate(by="cyd"), ForbiddenError, "a non-member starts an epoch"),
@@ -204,12 +204,12 @@ def _shared_rejections(room: RoomBuilder, before: Head) -> list[Rejection]:
             "a revoked user signs as if before the revocation",
         ),
         rejection(room.sign_add("cyd", by="bob"), ForbiddenError, "a member adds"),
-        rejection(room.sign_add("bob"), ConstraintError, "a member twice"),
+        rejection(room.sign_add("bob"), ConstraintError, "a member is added twice"),
         rejection(room.sign_add("zoe"), ConstraintError, "an unknown user is added"),
         rejection(room.sign_remove("rex", by="bob"), ForbiddenError, "a member removes"),
         rejection(room.sign_remove("cyd"), ConstraintError, "a non-member is removed"),
         rejection(room.sign_remove("ada"), ConstraintError, "an owner removes themselves"),
-        rejection(room.created, HeadConflictError, "the creation again"),
+        rejection(room.created, HeadConflictError, "a second room.create"),
     ]
 
 

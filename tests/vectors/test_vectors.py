@@ -72,7 +72,7 @@ def test_nkeys(case: Case) -> None:
     assert nkeys.decode_seed(case["seed"], case["kind"]) == raw
 
 
-@cases("nkeys.json", "refused")
+@cases("nkeys.json", "invalid")
 def test_invalid_nkeys(case: Case) -> None:
     with raises_code(case["error"]):
         nkeys.decode_public(case["public"])
@@ -81,7 +81,7 @@ def test_invalid_nkeys(case: Case) -> None:
 @cases("nkeys.json", "signatures")
 def test_signatures(case: Case) -> None:
     signature = bytes.fromhex(case["signature_hex"])
-    assert nkeys.verify(case["public"], case["text"].encode(), signature) == case["holds"]
+    assert nkeys.verify(case["public"], case["text"].encode(), signature) == case["valid"]
 
 
 @cases("identities.json", "identities")
@@ -102,13 +102,13 @@ def test_nats_logins(case: Case) -> None:
     assert verify_certificate(case["certificate"], case["nkey"], case["bus"]) == login.user
 
 
-@cases("nats-logins.json", "refused")
+@cases("nats-logins.json", "invalid")
 def test_invalid_login_certificates(case: Case) -> None:
     with raises_code(case["error"]):
         verify_certificate(case["certificate"], case["nkey"], case["bus"])
 
 
-@cases("identities.json", "refused")
+@cases("identities.json", "invalid")
 def test_invalid_cards(case: Case) -> None:
     with raises_code(case["error"]):
         read_card(case["card"])
@@ -132,7 +132,7 @@ def test_directory(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("name", "case"),
-    [(name, case) for name in LOGS for case in load(name, "directory", "refused")],
+    [(name, case) for name in LOGS for case in load(name, "directory", "invalid")],
     ids=lambda value: value["comment"] if isinstance(value, dict) else value,
 )
 def test_invalid_directory_records(name: str, case: Case) -> None:
@@ -153,7 +153,7 @@ def test_rooms(name: str, room: Case) -> None:
     assert (state.history, state.roles) == (room["history"], room["roles"])
     assert (state.epoch.number, sorted(state.holders())) == (room["epoch"], room["holders"])
     assert [record.head.hash for record in records] == [case["head"]["hash"] for case in room["records"]]
-    for case in room["refused"]:
+    for case in room["invalid"]:
         with pytest.raises(UnibusError) as caught:
             state.check(read_record(case["record"].encode()), users)
         assert caught.value.code == case["error"], case["comment"]
@@ -166,7 +166,7 @@ def test_every_record_type_is_covered() -> None:
 
 def open_key(case: Case) -> bytes:
     identity, sealed = Identity.from_seed(case["seed"]), bytes.fromhex(case["sealed_hex"])
-    return open_sealed(identity, sealed, epoch(case), bytes.fromhex(case["committed_hex"]))
+    return open_sealed(identity, sealed, epoch(case), bytes.fromhex(case["commitment_hex"]))
 
 
 @cases("room-keys.json", "sealed")
@@ -174,15 +174,15 @@ def test_sealed_keys(case: Case) -> None:
     assert open_key(case).hex() == case["room_key_hex"]
 
 
-@cases("room-keys.json", "sealed_refused")
+@cases("room-keys.json", "sealed_invalid")
 def test_invalid_sealed_keys(case: Case) -> None:
     with raises_code(case["error"]):
         open_key(case)
 
 
 def previous_key(case: Case) -> bytes:
-    key, linked = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["linked_hex"])
-    return follow_link(key, epoch(case), linked, bytes.fromhex(case["committed_before_hex"]))
+    key, linked = bytes.fromhex(case["room_key_hex"]), bytes.fromhex(case["link_hex"])
+    return follow_link(key, epoch(case), linked, bytes.fromhex(case["previous_commitment_hex"]))
 
 
 @cases("room-keys.json", "links")
@@ -199,7 +199,7 @@ def test_pairs(case: Case) -> None:
     )
 
 
-@cases("room-keys.json", "links_refused")
+@cases("room-keys.json", "links_invalid")
 def test_invalid_links(case: Case) -> None:
     with raises_code(case["error"]):
         previous_key(case)
@@ -225,7 +225,7 @@ def test_frames(case: Case) -> None:
     assert open_frame(frame, read_envelope(frame), key, epoch(case)) == content
 
 
-@cases("frames.json", "refused")
+@cases("frames.json", "invalid")
 def test_invalid_frames(case: Case) -> None:
     frame, key = bytes.fromhex(case["frame_hex"]), bytes.fromhex(case["room_key_hex"])
     with raises_code(case["error"]):
@@ -239,7 +239,7 @@ def test_headers(case: Case) -> None:
     assert (block.model_dump(exclude_none=True), payload.hex()) == (case["fields"], case["payload_hex"])
 
 
-@cases("headers.json", "refused")
+@cases("headers.json", "invalid")
 def test_invalid_headers(case: Case) -> None:
     with raises_code(case["error"]):
         split_headers(MessageWithHeaders.fromhex(case["message_hex"]))
@@ -257,18 +257,18 @@ def test_blobs(case: Case) -> None:
     sealed = seal_chunks(key, data, 0, final=True)
     assert len(sealed) == case["sealed_size"] == sealed_size(case["size"])
     assert b64u(sha256(sealed).digest()) == case["id"]
-    assert (sealed[:64].hex(), sealed[-32:].hex()) == (case["begins_hex"], case["ends_hex"])
+    assert (sealed[:64].hex(), sealed[-32:].hex()) == (case["prefix_hex"], case["suffix_hex"])
     assert decrypt_blob(key, sealed) == data
 
 
-@cases("blobs.json", "refused")
+@cases("blobs.json", "invalid")
 def test_invalid_blobs(case: Case) -> None:
     with raises_code(case["error"]):
         decrypt_blob(bytes.fromhex(load("blobs.json", "key_hex")), bytes.fromhex(case["sealed_hex"]))
 
 
 def test_blob_truncated_at_chunk_boundary() -> None:
-    case, key = load("blobs.json", "cut_at_a_chunk"), bytes.fromhex(load("blobs.json", "key_hex"))
+    case, key = load("blobs.json", "truncated_at_chunk"), bytes.fromhex(load("blobs.json", "key_hex"))
     sealed = seal_chunks(key, plaintext(65_536), 0, final=False)
     assert b64u(sha256(sealed).digest()) == case["sealed_sha256"]
     with raises_code(case["error"]):
@@ -282,7 +282,7 @@ def test_manifest_is_bound_to_blob() -> None:
     assert envelope.sender == case["sender"]
     content = open_frame(frame, envelope, key, epoch(case), manifest_purpose(case["blob"]))
     assert json.loads(content.messages[0]) == case["manifest"]
-    for purpose in (MESSAGE_PURPOSE, manifest_purpose(case["another_blob"])):
+    for purpose in (MESSAGE_PURPOSE, manifest_purpose(case["other_blob"])):
         with raises_code(case["error"]):
             open_frame(frame, envelope, key, epoch(case), purpose)
 

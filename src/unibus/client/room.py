@@ -16,7 +16,7 @@ from unibus.client._context import ClientContext
 from unibus.client._logs.history import RoomChange, fetch_changes
 from unibus.client._logs.naming import find_user, pin_user
 from unibus.client._reading.history import read_page
-from unibus.client._reading.reader import Rewind, RoomReader
+from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client._room_session import RoomSession
 from unibus.client._sending.batching import PublishFuture
 from unibus.client._signals.requests import Request
@@ -37,7 +37,7 @@ from unibus.client.messages import (
 from unibus.errors import InvalidInputError, NotFoundError
 from unibus.model.bodies import RoomArchive, RoomLeave, RoomRename, RoomRetention, RoomRole, RoomSetRole
 from unibus.model.names import check_room_name
-from unibus.model.room import VerifiedRoom as RoomState
+from unibus.model.room import VerifiedRoom
 
 StartPosition = Position | datetime | str
 """Where reading begins: "start", "now", a position or a time."""
@@ -66,7 +66,7 @@ class Room:
         return f"<Room {self.name!r}, {self.id}>"
 
     @property
-    def state(self) -> RoomState:
+    def state(self) -> VerifiedRoom:
         """The verified state of the room's log, as of the last sync or announcement."""
         return self._log.state
 
@@ -215,7 +215,7 @@ class Room:
     def _open_reader(
         self,
         on_rejected: Callable[[RejectedFrame], None],
-        start: Position | datetime | Rewind | None,
+        start: Position | datetime | RewindRange | None,
         *,
         follow: bool = False,
     ) -> AbstractContextManager[RoomReader]:

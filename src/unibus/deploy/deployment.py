@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from unibus.deploy.bundle import PYTHON_VERSIONS
-from unibus.deploy.health import NodeHealth, can_lose, describe_damage
+from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
 from unibus.deploy.host_facts import HostFacts
 from unibus.deploy.nodes import ClusterSpec, NodeSpec
 from unibus.errors import ForbiddenError
@@ -43,7 +43,7 @@ def plan(
     cluster: ClusterSpec,
     desired: DesiredState,
     remote: Mapping[str, HostFacts],
-    health: Mapping[str, NodeHealth],
+    health: Mapping[str, HealthCheckResult],
     *,
     only: Collection[str] = (),
     stopped: bool = False,
@@ -110,9 +110,9 @@ def _check_requirements(node: NodeSpec, facts: HostFacts) -> list[str]:
     return problems
 
 
-def _explain_missing_quorum(cluster: ClusterSpec, health: Mapping[str, NodeHealth]) -> list[str]:
+def _explain_missing_quorum(cluster: ClusterSpec, health: Mapping[str, HealthCheckResult]) -> list[str]:
     """Explain each node's lack of quorum. The cause may be a bad certificate rather than an outage."""
-    states = {node.name: health.get(node.name, NodeHealth()) for node in cluster.nodes}
+    states = {node.name: health.get(node.name, HealthCheckResult()) for node in cluster.nodes}
     return [f"{name}: {', '.join(peer.reasons)}" for name, peer in states.items() if peer.reasons and not peer.quorum]
 
 
@@ -120,7 +120,7 @@ def _check_safe_to_change(
     cluster: ClusterSpec,
     node: NodeSpec,
     remote: Mapping[str, HostFacts],
-    health: Mapping[str, NodeHealth],
+    health: Mapping[str, HealthCheckResult],
     *,
     stopped: bool,
 ) -> str:

@@ -25,7 +25,7 @@ _X509_V_FLAG_NO_CHECK_TIME = 0x200000  # OpenSSL flag that the ssl module does n
 
 
 @dataclass(frozen=True, slots=True)
-class NodeHealth:
+class HealthCheckResult:
     """The result of a health check.
 
     Attributes:
@@ -43,13 +43,13 @@ class NodeHealth:
     damaged: tuple[ReplicaStatus, ...] = ()
 
 
-def parse_health(status: int, body: bytes) -> NodeHealth:
+def parse_health(status: int, body: bytes) -> HealthCheckResult:
     """Interpret a response to `GET /healthz`."""
     try:
         health = Health.model_validate_json(body)
     except ValidationError:
-        return NodeHealth(reachable=True, reasons=("invalid /healthz response",))
-    return NodeHealth(
+        return HealthCheckResult(reachable=True, reasons=("invalid /healthz response",))
+    return HealthCheckResult(
         reachable=True,
         ok=status == 200 and health.status == "ok",
         quorum=health.store.engine == "kv" and bool(health.store.quorum),
@@ -60,7 +60,7 @@ def parse_health(status: int, body: bytes) -> NodeHealth:
 
 def fetch_node_health(
     cluster: ClusterSpec, node: NodeSpec, ca_file: Path, timeout: float = HEALTH_TIMEOUT
-) -> NodeHealth:
+) -> HealthCheckResult:
     """Fetch a node's health from its public address. Connection failures are reported in the result.
 
     Raises:
@@ -81,12 +81,12 @@ def fetch_node_health(
         return parse_health(response.status, response.read(_MAX_RESPONSE_BYTES))
     except (OSError, http.client.HTTPException) as error:
         address = f"{format_host(node.public)}:{cluster.http_port}"
-        return NodeHealth(reasons=(f"{address} is unreachable: {str(error) or type(error).__name__}",))
+        return HealthCheckResult(reasons=(f"{address} is unreachable: {str(error) or type(error).__name__}",))
     finally:
         connection.close()
 
 
-def describe_damage(health: Mapping[str, NodeHealth], *, ignore: str = "") -> str:
+def describe_damage(health: Mapping[str, HealthCheckResult], *, ignore: str = "") -> str:
     """Explain why no node may be stopped, or return "" if no replica is damaged except on the node `ignore`."""
     for node in health.values():
         for replica in node.damaged:
@@ -95,10 +95,10 @@ def describe_damage(health: Mapping[str, NodeHealth], *, ignore: str = "") -> st
     return ""
 
 
-def can_lose(cluster: ClusterSpec, names: Iterable[str], health: Mapping[str, NodeHealth]) -> bool:
+def can_lose(cluster: ClusterSpec, names: Iterable[str], health: Mapping[str, HealthCheckResult]) -> bool:
     """Return whether the cluster keeps its quorum without the nodes in `names`, according to the other nodes."""
     excluded = set(names)
     others = [node.name for node in cluster.nodes if node.name not in excluded]
-    with_quorum = [name for name in others if health.get(name, NodeHealth()).quorum]
+    with_quorum = [name for name in others if health.get(name, HealthCheckResult()).quorum]
     # A two-node cluster cannot lose either node, so only require that the other one has quorum.
     return len(with_quorum) >= min(cluster.majority, len(others))

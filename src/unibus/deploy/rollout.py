@@ -8,7 +8,7 @@ healthy. A node is never stopped while the others lack quorum, except to roll ou
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from unibus.deploy.health import NodeHealth, can_lose, describe_damage
+from unibus.deploy.health import HealthCheckResult, can_lose, describe_damage
 from unibus.deploy.host_facts import HostFacts
 from unibus.deploy.nodes import ClusterSpec
 
@@ -52,7 +52,7 @@ Action = Start | Restart | Wait | Abort | Finished
 def next_action(
     cluster: ClusterSpec,
     facts: Mapping[str, HostFacts],
-    health: Mapping[str, NodeHealth],
+    health: Mapping[str, HealthCheckResult],
     done: Sequence[str],
     *,
     restart_all: bool = False,
@@ -74,7 +74,7 @@ def next_action(
     """
     if missing := [node.name for node in cluster.nodes if not facts[node.name].installed_at]:
         return Abort(f"nothing is installed on {', '.join(missing)}: deploy first")
-    if done and not health.get(done[-1], NodeHealth()).reachable:
+    if done and not health.get(done[-1], HealthCheckResult()).reachable:
         return Wait(f"{done[-1]} is not responding yet")
     if down := [node.name for node in cluster.nodes if not facts[node.name].started_at]:
         # A node that this rollout started and that is down again has crashed.
@@ -92,7 +92,7 @@ def preview(
 ) -> list[Start | Restart]:
     """Return the actions of a whole rollout, assuming that every node becomes healthy."""
     facts = dict(facts)
-    all_healthy = {node.name: NodeHealth(reachable=True, ok=True, quorum=True) for node in cluster.nodes}
+    all_healthy = {node.name: HealthCheckResult(reachable=True, ok=True, quorum=True) for node in cluster.nodes}
     steps: list[Start | Restart] = []
     while True:
         done = [step.node for step in steps]
@@ -107,7 +107,7 @@ def preview(
 def _choose_restart(
     cluster: ClusterSpec,
     remaining: list[str],
-    health: Mapping[str, NodeHealth],
+    health: Mapping[str, HealthCheckResult],
     done: Sequence[str],
     *,
     new_secret: bool,
@@ -130,7 +130,7 @@ def _is_outdated(facts: HostFacts) -> bool:
 
 
 def _reason_to_wait(
-    cluster: ClusterSpec, health: Mapping[str, NodeHealth], done: Collection[str], *, new_secret: bool
+    cluster: ClusterSpec, health: Mapping[str, HealthCheckResult], done: Collection[str], *, new_secret: bool
 ) -> str:
     """Return why no running node may be stopped yet, or "" if it is safe."""
     if new_secret and len(done) < cluster.majority:
@@ -139,15 +139,15 @@ def _reason_to_wait(
         cluster.nodes
     )  # restarted nodes are degraded until all have the secret
     for name in done if partitioned else (node.name for node in cluster.nodes):
-        state = health.get(name, NodeHealth())
+        state = health.get(name, HealthCheckResult())
         if not state.quorum or not (state.ok or partitioned):
             return _describe_unhealthy(name, health)
     return ""
 
 
-def _is_healthy(name: str, health: Mapping[str, NodeHealth]) -> bool:
-    return health.get(name, NodeHealth()).ok
+def _is_healthy(name: str, health: Mapping[str, HealthCheckResult]) -> bool:
+    return health.get(name, HealthCheckResult()).ok
 
 
-def _describe_unhealthy(name: str, health: Mapping[str, NodeHealth]) -> str:
-    return f"{name} is not healthy yet: {'; '.join(health.get(name, NodeHealth()).reasons) or 'no reason given'}"
+def _describe_unhealthy(name: str, health: Mapping[str, HealthCheckResult]) -> str:
+    return f"{name} is not healthy yet: {'; '.join(health.get(name, HealthCheckResult()).reasons) or 'no reason given'}"

@@ -17,7 +17,7 @@ NUMBERS_PER_SECOND = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Numbering:
-    """A stream's discontinuities in ascending order. After the discontinuity `(sequence, number)`, `sequence + n` is `number + n`."""
+    """A stream's discontinuities, ascending. After `(sequence, number)`, `sequence + n` is frame `number + n`."""
 
     discontinuities: tuple[tuple[int, int], ...] = ()
 

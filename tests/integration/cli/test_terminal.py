@@ -133,7 +133,7 @@ def test_ask_prints_reply(ada: CliUser, add_user: UserFactory, room: str) -> Non
     responder = threading.Thread(target=lambda: asyncio.run(respond()))
     responder.start()
     listening.wait(COMMAND_TIMEOUT)
-    assert ada.run_ok("ask", room, "hal", "what", "time?", "--deadline", "20") == "it is \\x1b[2J noon\n"
+    assert ada.run_ok("ask", room, "hal", "what", "time?", "--timeout", "20") == "it is \\x1b[2J noon\n"
     (output,) = ada.run_json("ask", room, "hal", "and raw?")
     assert output == {"handle": "hal", "base64": "//4="}
     responder.join(COMMAND_TIMEOUT)

@@ -8,7 +8,7 @@ from tests.support.example_cluster import GOLDEN, NAMES, NODES, create_deploy_di
 from unibus.deploy.certificate_plan import RenewalMode
 from unibus.deploy.certificates import NODE_VALIDITY
 from unibus.deploy.deployment import DesiredState, StepKind, plan
-from unibus.deploy.health import NodeHealth
+from unibus.deploy.health import HealthCheckResult
 from unibus.deploy.host_facts import UNIT_PATH, HostFacts, parse_facts
 from unibus.deploy.layout import BUNDLE, INSTALLER, UNIT, node_files
 from unibus.deploy.nodes import parse
@@ -23,20 +23,20 @@ DESIRED = DesiredState("0123456789abcdef", dict.fromkeys(NAMES, SUMS))
 EMPTY = HostFacts(machine="x86_64", python="3.11", venv=True)
 CURRENT = HostFacts("x86_64", "3.12", True, DESIRED.bundle, True, 100, 200, SUMS)
 STALE = HostFacts("x86_64", "3.12", True, "fedcba9876543210", True, 100, 200, SUMS)
-HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
-NO_QUORUM = NodeHealth(reachable=True)
-UNREACHABLE = NodeHealth()
+HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)
+NO_QUORUM = HealthCheckResult(reachable=True)
+UNREACHABLE = HealthCheckResult()
 
 
 def everywhere(facts: HostFacts) -> dict[str, HostFacts]:
     return dict.fromkeys(NAMES, facts)
 
 
-def health(*states: NodeHealth) -> dict[str, NodeHealth]:
+def health(*states: HealthCheckResult) -> dict[str, HealthCheckResult]:
     return dict(zip(NAMES, states, strict=True))
 
 
-def plan_error(remote: dict[str, HostFacts], states: dict[str, NodeHealth], **options: object) -> str:
+def plan_error(remote: dict[str, HostFacts], states: dict[str, HealthCheckResult], **options: object) -> str:
     with pytest.raises(ForbiddenError) as error:
         plan(CLUSTER, DESIRED, remote, states, **options)  # type: ignore[arg-type]  # forwarded keyword arguments
     return error.value.message
@@ -73,12 +73,12 @@ def test_only_changed_files_are_listed() -> None:
         (UNREACHABLE, HEALTHY, NO_QUORUM),
     ],
 )
-def test_requires_quorum(states: tuple[NodeHealth, ...]) -> None:
+def test_requires_quorum(states: tuple[HealthCheckResult, ...]) -> None:
     assert "lacks quorum" in plan_error(everywhere(STALE), health(*states))
 
 
 def test_quorum_error_includes_cause() -> None:
-    moved = NodeHealth(reasons=("192.0.2.9:8470 is unreachable: hostname mismatch",))
+    moved = HealthCheckResult(reasons=("192.0.2.9:8470 is unreachable: hostname mismatch",))
     message = plan_error(everywhere(STALE), health(HEALTHY, moved, HEALTHY))
     assert message.endswith("; homer: 192.0.2.9:8470 is unreachable: hostname mismatch")
     assert message.count("mismatch") == 1
@@ -267,5 +267,5 @@ def test_remote_paths_are_unique() -> None:
 
 def test_damaged_replica_blocks_deployment() -> None:
     replica = ReplicaStatus(node="homer", content="blobs", state="rebuilding")
-    rebuilding = NodeHealth(reachable=True, quorum=True, damaged=(replica,))
+    rebuilding = HealthCheckResult(reachable=True, quorum=True, damaged=(replica,))
     assert str(replica) in plan_error(everywhere(STALE), health(HEALTHY, rebuilding, HEALTHY))

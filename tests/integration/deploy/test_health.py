@@ -16,14 +16,14 @@ import pytest
 from tests.support.example_cluster import create_deploy_dir
 from unibus.deploy.certificate_plan import RenewalMode
 from unibus.deploy.certificates import NODE_VALIDITY
-from unibus.deploy.health import NodeHealth, can_lose, fetch_node_health, parse_health
+from unibus.deploy.health import HealthCheckResult, can_lose, fetch_node_health, parse_health
 from unibus.deploy.layout import CLIENT_CA, ROUTE_CA, PairPaths, pair_paths
 from unibus.deploy.nodes import parse
 from unibus.deploy.workspace import generate_certs
 from unibus.errors import InvalidInputError
 
 HEALTHY_BODY = {"status": "ok", "reasons": [], "store": {"engine": "kv", "quorum": True}}
-HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
+HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)
 
 
 def nodes(port: int) -> str:
@@ -70,7 +70,7 @@ def serve_response(base: Path, paths: PairPaths, status: int, body: bytes) -> It
             thread.join()
 
 
-def fetch(base: Path, port: int, timeout: float = 5.0) -> NodeHealth:
+def fetch(base: Path, port: int, timeout: float = 5.0) -> HealthCheckResult:
     cluster = parse(nodes(port))
     return fetch_node_health(cluster, cluster.nodes[0], base / CLIENT_CA.certificate, timeout)
 
@@ -86,7 +86,9 @@ def test_accepts_expired_certificate(tmp_path: Path) -> None:
     generate_certs(base, RenewalMode.KEEP, now=time.time() - NODE_VALIDITY.total_seconds() - 60, random=os.urandom)
     body = {**HEALTHY_BODY, "status": "degraded", "reasons": ["the certificate has expired"]}
     with serve_response(base, pair_paths("ada", "server"), 503, json.dumps(body).encode()) as port:
-        assert fetch(base, port) == NodeHealth(reachable=True, quorum=True, reasons=("the certificate has expired",))
+        assert fetch(base, port) == HealthCheckResult(
+            reachable=True, quorum=True, reasons=("the certificate has expired",)
+        )
 
 
 def test_rejects_untrusted_certificate(base: Path) -> None:
@@ -145,7 +147,7 @@ def test_malformed_response_has_no_quorum(status: int, body: bytes) -> None:
 
 def test_degraded_node_can_have_quorum() -> None:
     payload = {"status": "degraded", "reasons": ["the certificate expires"], "store": {"engine": "kv", "quorum": True}}
-    assert parse_health(503, json.dumps(payload).encode()) == NodeHealth(
+    assert parse_health(503, json.dumps(payload).encode()) == HealthCheckResult(
         reachable=True, quorum=True, reasons=("the certificate expires",)
     )
     assert not parse_health(503, json.dumps(HEALTHY_BODY).encode()).ok

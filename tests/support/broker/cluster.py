@@ -12,7 +12,7 @@ from tests.support.pki import LocalCA
 from tests.support.processes import nats_server_pids
 from unibus.deploy.ports import free_ports
 from unibus.server.broker.broker import Broker
-from unibus.server.broker.settings.cluster import ClusterOptions
+from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.daemon.tls.files import RouteTlsFiles
 from unibus.server.daemon.tls.routes import RouteCertificates
@@ -45,11 +45,11 @@ class BrokerCluster:
         """Issue a longer-lived route certificate for a node."""
         self.authority.route(name, expires_in=timedelta(days=180))
 
-    def options(self, name: str, secret: str = SECRET) -> ClusterOptions:
+    def options(self, name: str, secret: str = SECRET) -> BrokerClusterOptions:
         """Return a node's cluster options."""
         index = NAMES.index(name)
         peers = tuple(("127.0.0.1", port) for number, port in enumerate(self.route_ports) if number != index)
-        return ClusterOptions(
+        return BrokerClusterOptions(
             "trio", "127.0.0.1", self.route_ports[index], peers, secret, self.replicas, self.certificates[name].broker
         )
 
@@ -85,7 +85,7 @@ class BrokerCluster:
             cluster_status = harness.broker.status().cluster
             if cluster_status is not None and cluster_status.leader and harness.broker.status().ready:
                 return str(cluster_status.leader)
-        raise AssertionError("nobody knows a leader")
+        raise AssertionError("no server reports a leader")
 
 
 async def wait_until(condition: Callable[[], bool], timeout: float = SETTLE_TIMEOUT) -> None:

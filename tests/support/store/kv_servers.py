@@ -165,7 +165,7 @@ async def open_kv_store(
         replicas=replicas,
         log=log or null_logger(),
         clock=clock,
-        heartbeat=lambda: b"beat of " + server.name.encode(),
+        heartbeat=lambda: b"heartbeat of " + server.name.encode(),
         durable=server.durable,
         lease=lease,
         bucket=bucket,

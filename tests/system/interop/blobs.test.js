@@ -9,17 +9,17 @@ import { identityOf, identitySeed } from "./client/identity.js";
 import { inviteProof, readToken } from "./client/member.js";
 import { testEach, hex, load, assertRejects } from "./cases.js";
 
-const { key_hex, cut_at_a_chunk: truncated, manifest, invite } = load("blobs");
+const { key_hex, truncated_at_chunk: truncated, manifest, invite } = load("blobs");
 const key = hex(key_hex);
 const plaintext = (size) => Buffer.from(Array.from({ length: size }, (_, index) => index % 251));
 
 testEach("blobs", "blobs", (vector) => {
   const sealed = sealBlob(key, plaintext(vector.size));
   assert.deepEqual([sealed.length, b64u(sha256(sealed))], [vector.sealed_size, vector.id]);
-  assert.ok(sealed.toString("hex").startsWith(vector.begins_hex) && sealed.toString("hex").endsWith(vector.ends_hex));
+  assert.ok(sealed.toString("hex").startsWith(vector.prefix_hex) && sealed.toString("hex").endsWith(vector.suffix_hex));
   assert.deepEqual(openBlob(key, sealed), plaintext(vector.size));
 });
-testEach("blobs", "refused", (vector) => assertRejects(vector.error, () => openBlob(key, hex(vector.sealed_hex))));
+testEach("blobs", "invalid", (vector) => assertRejects(vector.error, () => openBlob(key, hex(vector.sealed_hex))));
 
 test(`blobs: ${truncated.comment}`, async () => {
   const sealed = sealBlob(key, plaintext(65_537)).subarray(0, 65_584);
@@ -32,7 +32,7 @@ test(`blobs: ${manifest.comment}`, async () => {
   const open = (framePurpose) => openFrame(frame, hex(manifest.room_key_hex), manifest, framePurpose);
   const [payload, ...rest] = open(purpose(manifest.blob)).messages;
   assert.deepEqual([strictJson(payload), rest, readEnvelope(frame).sender], [manifest.manifest, [], manifest.sender]);
-  await assertRejects(manifest.error, () => open(purpose(manifest.another_blob)));
+  await assertRejects(manifest.error, () => open(purpose(manifest.other_blob)));
   await assertRejects(manifest.error, () => open(MESSAGE));
 });
 

@@ -19,10 +19,10 @@ testEach("nkeys", "keys", (vector) => {
   assert.deepEqual([userOf(hex(vector.bytes_hex)), seedOf(hex(vector.bytes_hex))], [vector.public, vector.seed]);
   assert.deepEqual([userKey(vector.public), seedKey(vector.seed)], [hex(vector.bytes_hex), hex(vector.bytes_hex)]);
 });
-testEach("nkeys", "refused", (vector) => assertRejects(vector.error, () => userKey(vector.public)));
+testEach("nkeys", "invalid", (vector) => assertRejects(vector.error, () => userKey(vector.public)));
 testEach("nkeys", "signatures", (vector) => {
-  const holds = () => verify(vector.public, Buffer.from(vector.text), hex(vector.signature_hex));
-  if (vector.holds) assert.ok(holds());
+  const verifies = () => verify(vector.public, Buffer.from(vector.text), hex(vector.signature_hex));
+  if (vector.valid) assert.ok(verifies());
   else assert.ok(!verify(vector.public, Buffer.from(vector.text), hex(vector.signature_hex)));
 });
 
@@ -32,7 +32,7 @@ testEach("identities", "identities", async (vector) => {
   assert.deepEqual([result[0], Buffer.from(identity.sealingKey), result[2]], [vector.user, result[1], vector.card]);
   assert.equal((await readCard(vector.card)).user, vector.user);
 });
-testEach("identities", "refused", (vector) => assertRejects(vector.error, () => readCard(vector.card)));
+testEach("identities", "invalid", (vector) => assertRejects(vector.error, () => readCard(vector.card)));
 
 testEach("nats-logins", "logins", async ({ seed, bus, nats_seed, nkey, certificate }) => {
   assert.deepEqual(natsLogin(await identityOf(seed), bus), { seed: nats_seed, nkey, certificate });
@@ -54,7 +54,7 @@ async function directory(file) {
 
 for (const file of ["records", "changes"]) {
   const directoryPromise = directory(file);
-  testEach(file, "directory.refused", async (vector) => {
+  testEach(file, "directory.invalid", async (vector) => {
     const state = await directoryPromise;
     await assertRejects(vector.error, () => state.append(vector.record));
   });
@@ -75,8 +75,8 @@ for (const file of ["records", "changes"]) {
       );
       assert.deepEqual([room.epochs.length, [...room.epochs.at(-1).holders].sort()], [vector.epoch, vector.holders]);
     });
-    for (const { comment, record, error } of vector.refused) {
-      test(`${file} rooms ${vector.room} refused: ${comment}`, async () => {
+    for (const { comment, record, error } of vector.invalid) {
+      test(`${file} rooms ${vector.room} invalid: ${comment}`, async () => {
         const [room, users] = await result;
         await assertRejects(error, () => room.append(record, users));
       });
@@ -86,18 +86,18 @@ for (const file of ["records", "changes"]) {
 
 const epochOf = ({ bus, room, number }) => ({ bus, room, number });
 const openKey = async (vector) =>
-  openSealed(await identityOf(vector.seed), hex(vector.sealed_hex), epochOf(vector), hex(vector.committed_hex));
+  openSealed(await identityOf(vector.seed), hex(vector.sealed_hex), epochOf(vector), hex(vector.commitment_hex));
 const previousKey = (vector) =>
-  followLink(hex(vector.room_key_hex), epochOf(vector), hex(vector.linked_hex), hex(vector.committed_before_hex));
+  followLink(hex(vector.room_key_hex), epochOf(vector), hex(vector.link_hex), hex(vector.previous_commitment_hex));
 testEach("room-keys", "sealed", async (vector) => {
   assert.deepEqual(await openKey(vector), hex(vector.room_key_hex));
-  assert.deepEqual(commitment(hex(vector.room_key_hex), epochOf(vector)), hex(vector.committed_hex));
+  assert.deepEqual(commitment(hex(vector.room_key_hex), epochOf(vector)), hex(vector.commitment_hex));
 });
-testEach("room-keys", "sealed_refused", (vector) => assertRejects(vector.error, () => openKey(vector)));
+testEach("room-keys", "sealed_invalid", (vector) => assertRejects(vector.error, () => openKey(vector)));
 testEach("room-keys", "links", async (vector) =>
   assert.deepEqual(await previousKey(vector), hex(vector.previous_key_hex)),
 );
-testEach("room-keys", "links_refused", (vector) => assertRejects(vector.error, () => previousKey(vector)));
+testEach("room-keys", "links_invalid", (vector) => assertRejects(vector.error, () => previousKey(vector)));
 testEach("room-keys", "pairs", async (vector) => {
   const other = await identityOf(vector.other_seed);
   const result = pairKey(hex(vector.room_key_hex), await identityOf(vector.seed), other.sealingKey);
@@ -123,7 +123,7 @@ testEach("frames", "frames", async (vector) => {
   assert.equal(frame.toString("hex"), vector.frame_hex);
   assert.deepEqual(openFrame(frame, key, epochOf(vector)), content);
 });
-testEach("frames", "refused", (vector) =>
+testEach("frames", "invalid", (vector) =>
   assertRejects(vector.error, () => openFrame(hex(vector.frame_hex), hex(vector.room_key_hex), epochOf(vector))),
 );
 
@@ -131,7 +131,7 @@ const splitVector = (vector) => splitHeaders(Object.assign(hex(vector.message_he
 testEach("headers", "messages", (vector) =>
   assert.deepEqual(splitVector(vector), { fields: vector.fields, payload: hex(vector.payload_hex) }),
 );
-testEach("headers", "refused", (vector) => assertRejects(vector.error, () => splitVector(vector)));
+testEach("headers", "invalid", (vector) => assertRejects(vector.error, () => splitVector(vector)));
 
 // Clients only sign requests, so the cases for rejected signatures do not apply.
 const requests = load("http-signatures");

@@ -103,7 +103,7 @@ async def test_all_nodes_see_entries_and_heartbeats(stores: list[KvStore]) -> No
     assert per_node == [[("log", position) for position in range(1, 7)]] * 3
     nodes = stores[0].nodes()
     assert {name: heartbeat.value for name, heartbeat in nodes.items()} == {
-        f"n{n}": f"beat of n{n}".encode() for n in range(3)
+        f"n{n}": f"heartbeat of n{n}".encode() for n in range(3)
     }
     assert all(abs(heartbeat.timestamp - time.time()) < TIMEOUT for heartbeat in nodes.values())
 

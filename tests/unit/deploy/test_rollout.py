@@ -6,21 +6,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.example_cluster import NAMES, example_cluster
-from unibus.deploy.health import NodeHealth, can_lose
+from unibus.deploy.health import HealthCheckResult, can_lose
 from unibus.deploy.host_facts import HostFacts
 from unibus.deploy.rollout import Abort, Action, Finished, Restart, Start, Wait, next_action, preview
 from unibus.model.api.replicas import ReplicaStatus
 
 CLUSTER = example_cluster()
-HEALTHY = NodeHealth(reachable=True, ok=True, quorum=True)
-DEGRADED = NodeHealth(reachable=True, quorum=True, reasons=("the disk is full",))
-NO_QUORUM = NodeHealth(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
-UNREACHABLE = NodeHealth()
+HEALTHY = HealthCheckResult(reachable=True, ok=True, quorum=True)
+DEGRADED = HealthCheckResult(reachable=True, quorum=True, reasons=("the disk is full",))
+NO_QUORUM = HealthCheckResult(reachable=True, reasons=("waiting for the cluster: 1 of 3 nodes",))
+UNREACHABLE = HealthCheckResult()
 STOPPED = HostFacts(installed_at=100)
 OLD = HostFacts(installed_at=100, started_at=50)
 NEW = HostFacts(installed_at=100, started_at=150)
 
-State = tuple[HostFacts, NodeHealth]
+State = tuple[HostFacts, HealthCheckResult]
 
 
 def decide(*states: State, done: tuple[str, ...] = (), **options: bool) -> Action:
@@ -120,7 +120,7 @@ def test_preview() -> None:
     assert preview(CLUSTER, facts, restart_all=True) == [Start("homer"), Restart("magnus"), Restart("datardos")]
 
 
-healths = st.builds(NodeHealth, reachable=st.booleans(), ok=st.booleans(), quorum=st.booleans())
+healths = st.builds(HealthCheckResult, reachable=st.booleans(), ok=st.booleans(), quorum=st.booleans())
 hosts = st.builds(HostFacts, installed_at=st.sampled_from([0, 100]), started_at=st.sampled_from([0, 50, 150]))
 
 

@@ -11,7 +11,7 @@ from unibus.errors import StartupError
 
 @click.command("mcp", epilog=examples("unibus --profile agent mcp --room ops --room builds"))
 @click.option("--room", "rooms", metavar="ROOM", multiple=True, required=True, help="A room to allow. Repeatable.")
-@click.option("--read-only", is_flag=True, help="Leave out the tools that send messages and requests.")
+@click.option("--read-only", is_flag=True, help="Omit the tools that send messages and requests.")
 @pass_cli
 def command(cli: CliContext, rooms: tuple[str, ...], read_only: bool) -> None:
     """Run a Model Context Protocol server on standard input and output.

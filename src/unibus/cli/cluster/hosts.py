@@ -19,7 +19,7 @@ from unibus.errors import ForbiddenError, UnreachableError
 from unibus.files import shell_quote
 
 if TYPE_CHECKING:
-    from unibus.deploy.health import NodeHealth
+    from unibus.deploy.health import HealthCheckResult
     from unibus.deploy.nodes import ClusterSpec, NodeSpec
     from unibus.deploy.remote import Ssh
     from unibus.deploy.rollout import Restart, Start
@@ -183,7 +183,7 @@ def _print_step(cli: CliContext, node: "NodeSpec", summary: str, command: list[s
     cli.print_result(value, f"HUMAN  {node.name}: {sanitize(summary)}", f"       {' '.join(map(shell_quote, command))}")
 
 
-def _fetch_cluster_health(base: Path, cluster: "ClusterSpec") -> "dict[str, NodeHealth]":
+def _fetch_cluster_health(base: Path, cluster: "ClusterSpec") -> "dict[str, HealthCheckResult]":
     from unibus.deploy.health import fetch_node_health
     from unibus.deploy.layout import CLIENT_CA
 

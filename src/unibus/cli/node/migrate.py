@@ -81,7 +81,7 @@ def command(
     elif nats_url is not None:
         raise click.UsageError("--nats-url cannot be combined with a cluster node's URL or --token-file")
     elif token_file is None:
-        raise click.UsageError("moving into a cluster needs --token-file, the bootstrap token of the node at URL")
+        raise click.UsageError("migrating into a cluster needs --token-file, the bootstrap token of the node at URL")
     else:
         _move_to_cluster(cli, data_dir, node_url or cli.url, token_file, nats_server, dry_run=dry_run)
 

@@ -18,8 +18,7 @@ from unibus.cli.text_arguments import TextCommand
 @click.argument("handle")
 @click.argument("text", nargs=-1, required=True)
 @click.option(
-    "--deadline",
-    "timeout",
+    "--timeout",
     type=click.FloatRange(min=0.1, max=3600),
     default=5.0,
     show_default=True,

@@ -50,7 +50,7 @@ role_option = click.option(
 @click.option("--handle", help="Require the new user to take this handle.")
 @click.option("--expires", default="1h", show_default=True, metavar="DURATION", help="Lifetime, such as 30m, 1h or 7d.")
 @click.option("--at", "url", metavar="URL", help="Daemon address to put in the invite.  [default: --url]")
-@click.option("--no-ca", is_flag=True, help="Leave out your CA, because the --at address has a public certificate.")
+@click.option("--no-ca", is_flag=True, help="Omit your CA, because the --at address has a public certificate.")
 @click.option("--qr", is_flag=True, help="Also show the token as a QR code.")
 @pass_cli
 def invite(

@@ -145,7 +145,7 @@ class BlobUploader:
                 "PATCH", target, bytes(data[:SLICE_SIZE]), _BINARY_HEADERS, timeout=PART_TIMEOUT
             ):
                 offset, data = offset + SLICE_SIZE, data[SLICE_SIZE:]
-        target = self._path % {"offset": str(offset), "through": part.running_hash}
+        target = self._path % {"offset": str(offset), "prefix_digest": part.running_hash}
         body = PrehashedBody(data, lambda: resolve_future(body_sent, None))
         async with self._api.stream("PATCH", target, headers=_BINARY_HEADERS, timeout=PART_TIMEOUT, prehashed=body):
             return offset + len(data)

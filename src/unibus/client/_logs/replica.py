@@ -12,7 +12,7 @@ Trust rules:
    record names. Revocations settle after a grace period, because an honest last record may be in flight.
 6. A log in use only accepts records that lead to the head verified by other processes of this identity. After a
    verification failure, nothing is encrypted until a sync succeeds (`is_suspect`).
-7. Announced records follow the same rules. In any doubt, the log is fetched instead.
+7. Announced records follow the same rules. If one cannot be applied, the log is fetched instead.
 
 A writer can send any number of frames that refer to nonexistent records. Syncs triggered by frames therefore go through
 `sync_until` and `sync_since`, where one request covers all frames that arrived before it started.

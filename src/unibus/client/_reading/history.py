@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, aclosing
 
-from unibus.client._reading.reader import Rewind, RoomReader
+from unibus.client._reading.reader import RewindRange, RoomReader
 from unibus.client.messages import Message, Position, RejectedFrame
 from unibus.errors import InvalidInputError
 from unibus.model.numbering import MAX_NUMBER
@@ -19,7 +19,7 @@ _GROWTH = 4
 
 
 async def read_page(
-    open_reader: Callable[[Callable[[RejectedFrame], None], Rewind], AbstractContextManager[RoomReader]],
+    open_reader: Callable[[Callable[[RejectedFrame], None], RewindRange], AbstractContextManager[RoomReader]],
     limit: int,
     before: Position | None,
     on_rejected: Callable[[RejectedFrame], None],
@@ -33,7 +33,7 @@ async def read_page(
     while True:
         page, rejections = deque[Message](maxlen=limit), deque[RejectedFrame](maxlen=MAX_REJECTIONS)
         size = min(frames * EXPECTED_MESSAGE_BYTES, MAX_NUMBER)
-        with open_reader(rejections.append, Rewind(start, min(frames, MAX_NUMBER), size, through)) as reader:
+        with open_reader(rejections.append, RewindRange(start, min(frames, MAX_NUMBER), size, through)) as reader:
             async with aclosing(reader.messages()) as batches:
                 async for batch in batches:
                     page.extend(message for message in batch if before is None or message.position < before)

@@ -59,7 +59,7 @@ OPEN_TIMEOUT = 60.0  # seconds to wait for the reply to a delivery request while
 MAX_REOPEN_DELAY = 1.0  # seconds
 
 
-class Rewind(NamedTuple):
+class RewindRange(NamedTuple):
     """Start about `frames` frames or `size` bytes before sequence `after`, and stop at `through`. None is the end."""
 
     after: int | None
@@ -86,7 +86,7 @@ class RoomReader:
         context: ClientContext,
         room: str,
         on_rejected: Callable[[RejectedFrame], None],
-        since: Position | datetime | Rewind | None,
+        since: Position | datetime | RewindRange | None,
         *,
         follow: bool,
         send: SendFunction | None = None,
@@ -128,7 +128,7 @@ class RoomReader:
     async def messages(self) -> AsyncGenerator[Iterable[Message], None]:
         """Yield an empty batch once reading has begun, then each frame's messages. `Room.messages` lists the errors."""
         since = self._since if isinstance(self._since, Position) else None
-        through = self._since.through if isinstance(self._since, Rewind) else None
+        through = self._since.through if isinstance(self._since, RewindRange) else None
         remaining: int | None = None
         try:
             async with aclosing(self._frames(None if since is None else max(0, since.sequence - 1))) as frames:
@@ -236,7 +236,7 @@ class RoomReader:
         subscription = await connection.nats.listen(delivery(self._context.user, token), inbox.put)
         stack.push_async_callback(_unsubscribe, subscription)
         inbox.partial_bytes = partial(connection.nats.partial_bytes, subscription)
-        request = dump_json({"room": self._room, "token": token, "instead": previous_token, **self._range(after)})
+        request = dump_json({"room": self._room, "token": token, "replaces": previous_token, **self._range(after)})
         self._token = token
         pending_reply = connection.request(control(self._context.user, "deliver"), request, OPEN_TIMEOUT)
         start, numbering, last = parse_delivery_reply(await inbox.wait_while_active(pending_reply))
@@ -245,8 +245,8 @@ class RoomReader:
                 f"the stream ends at frame {start}, before {after}: "
                 "frames are missing, or the position is from another bus"
             )
-        if isinstance(self._since, Rewind) and after is None and 0 < (self._since.after or 0) <= start:
-            raise VerificationError(f"the server did not go back in the history from frame {self._since.after}")
+        if isinstance(self._since, RewindRange) and after is None and 0 < (self._since.after or 0) <= start:
+            raise VerificationError(f"the server did not rewind the history from frame {self._since.after}")
         if self._end_sequence is None:
             self._end_sequence = last
         return DeliveryState(start, numbering)
@@ -254,7 +254,7 @@ class RoomReader:
     def _range(self, after: int | None) -> dict[str, object]:
         """Return the fields of a delivery request that select its frames."""
         fields: dict[str, object] = {"after": after} if self._follow else {"after": after, "last": True}
-        if after is None and isinstance(self._since, Rewind):
+        if after is None and isinstance(self._since, RewindRange):
             fields |= {"after": self._since.after, "rewind": {"frames": self._since.frames, "bytes": self._since.size}}
         elif after is None and isinstance(self._since, datetime):
             fields["time"] = max(0, int(self._since.timestamp() * 1000))

@@ -91,7 +91,7 @@ class FrameValidator:
         self._last_sequence = 0
         # Remaining idle seconds, and the room and directory heads to enforce after them; see `record_idle`.
         self._pending_heads: tuple[float, tuple[int, int]] | None = None
-        self._revocations: list[tuple[int, int | None]] = []  # see `Room.revocations`
+        self._revocations: list[tuple[int, int | None]] = []  # see `VerifiedRoom.revocations`
         self._revocations_key = (0, 0)  # room head and last revocation for which that list was computed
 
     def start(self, after: int) -> None:

@@ -95,9 +95,9 @@ class RoomsPage(StrictModel):
 class AuditEntry(StrictModel):
     """One entry of a node's audit log.
 
-    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `details` has further fields,
-    including `code` and `reason` for a rejection. `suppressed` counts the actor's earlier rejections that were suppressed
-    by rate limiting.
+    `at` is in Unix seconds, `actor` is a public nkey or `-`, and `origin` is the client address. `details` has further
+    fields, including `code` and `reason` for a rejection. `suppressed` counts the actor's earlier rejections that rate
+    limiting omitted from the log.
     """
 
     number: Annotated[int, Field(ge=1)]

@@ -22,7 +22,7 @@ from unibus.server.backup.archive import Manifest
 from unibus.server.backup.export import write_snapshots
 from unibus.server.backup.migration_marker import MigrationMarker, read_marker, remove_marker, write_marker
 from unibus.server.backup.verify import verify
-from unibus.server.broker.external.key_file import KEY_FILE_NAME as BUS_KEYS
+from unibus.server.broker.external.key_file import KEY_FILE_NAME
 from unibus.server.broker.process.temporary import NULL_LOGGER, TemporaryServer, temporary_server
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.data_dir import (
@@ -195,7 +195,7 @@ def check_has_bus(data_dir: Path) -> None:
 
 def check_embedded_messages(data_dir: Path) -> None:
     """Raise StartupError unless the bus's messages are known to be in the directory."""
-    if (data_dir / BUS_KEYS).exists() or not (data_dir / MESSAGES_DIR).exists():
+    if (data_dir / KEY_FILE_NAME).exists() or not (data_dir / MESSAGES_DIR).exists():
         raise StartupError(
             f"the messages of {data_dir} may be in an external nats-server: keep using it with --nats-url, or make a "
             "backup, restore it into a new directory, and migrate that"
@@ -263,8 +263,8 @@ async def _open_kv(
             await store.leave()
 
     stack.push_async_callback(close)
-    link = BlobConnection(server.connect)
-    task = asyncio.create_task(link.run(), name="blob link")
+    connection = BlobConnection(server.connect)
+    task = asyncio.create_task(connection.run(), name="blob connection")
     stack.push_async_callback(asyncio.wait, [task])
     stack.callback(task.cancel)
     try:
@@ -273,4 +273,4 @@ async def _open_kv(
             await store.sync()
     except TimeoutError as error:
         raise StorageUnavailableError(f"the records in {data_dir} cannot be read: {store.stale_reason()}") from error
-    return store, ObjectBlobStore(link.client, replicas=1, clock=clock)
+    return store, ObjectBlobStore(connection.client, replicas=1, clock=clock)

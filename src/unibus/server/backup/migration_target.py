@@ -145,7 +145,7 @@ class MigrationService:
     async def receive_blob(
         self, token: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]
     ) -> Upload | BlobInfo:
-        """Store part of a blob with `BlobStore.receive`. Return the progress, or the blob once it is complete."""
+        """Store part of a blob with `BlobStore.write_part`. Return the progress, or the blob once it is complete."""
         self.check(token)
         part = self._require_started().blob(room, blob)
         if (existing := await self._blobs.find(room, blob)) is not None:

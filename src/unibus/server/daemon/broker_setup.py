@@ -8,7 +8,7 @@ import os
 from unibus.errors import UnibusError
 from unibus.server.broker.broker import Broker
 from unibus.server.broker.external.key_file import load_or_create_keys
-from unibus.server.broker.settings.cluster import ClusterOptions
+from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions, BusAuth, ExternalOptions
 from unibus.server.broker.settings.tls import BrokerTls
 from unibus.server.daemon.config.options import Options
@@ -44,12 +44,12 @@ def broker_options(options: Options, certificates: NodeCertificates) -> BrokerOp
     )
 
 
-def _cluster(options: Options, routes: BrokerTls | None) -> ClusterOptions | None:
+def _cluster(options: Options, routes: BrokerTls | None) -> BrokerClusterOptions | None:
     cluster = options.cluster
     if cluster is None:
         return None
     host, port = cluster.bind
-    return ClusterOptions(cluster.name, host, port, cluster.peers, cluster.secret, options.replicas, routes)
+    return BrokerClusterOptions(cluster.name, host, port, cluster.peers, cluster.secret, options.replicas, routes)
 
 
 def _external(options: Options) -> ExternalOptions | None:

@@ -13,7 +13,7 @@ from unibus.server.http.auth import check_restore_cooldown
 from unibus.server.http.routes.health import build_health, readiness_errors
 
 
-class NodeHealth:
+class HealthChecker:
     """The health and readiness of one node. `started_at` is on the monotonic clock."""
 
     def __init__(self, state: NodeState, broker: Broker, certificates: NodeCertificates, started_at: float) -> None:

@@ -90,7 +90,7 @@ async def serve(deps: HttpDependencies, stack: AsyncExitStack, rate_clock: Calla
     limiter = RequestRateLimiter(limits, rate_clock)
     nonces = ServerNonces(secrets.token_bytes, time.monotonic)
     operations = with_docs(_operations(deps, limiter, nonces), __version__)
-    routes = [create_route(operation, limits.request_seconds) for operation in operations] + asset_routes()
+    routes = [create_route(operation, limits.request_timeout) for operation in operations] + asset_routes()
     if prefix := base_path(deps.options.public_url):  # for proxies that do not strip it
         routes += [web.route(route.method, prefix + route.path, route.handler, **route.kwargs) for route in routes]
         routes.append(status_redirect(prefix))
@@ -131,8 +131,8 @@ def _operations(deps: HttpDependencies, limiter: RequestRateLimiter, nonces: Ser
             is_user=is_known,
             clock=time.time,
             unknown_signer_error=unknown_signer_error,
-            body_timeout=limits.body_seconds,
-            max_in_flight_bytes=limits.held_bodies,
+            body_timeout=limits.body_timeout,
+            max_in_flight_bytes=limits.in_flight_bytes,
             charge=limiter.charge_user,
             refund=limiter.refund_user,
             signature_cutoff=lambda: deps.cache.restore_cutoff,

@@ -19,7 +19,7 @@ from unibus.server.broker.deferred import DeferredBroker
 from unibus.server.daemon.background import BackgroundTasks, start_maintenance, start_replication
 from unibus.server.daemon.broker_setup import BrokerAuditor, broker_options, nats_endpoint
 from unibus.server.daemon.config.options import Options
-from unibus.server.daemon.health import NodeHealth
+from unibus.server.daemon.health import HealthChecker
 from unibus.server.daemon.http_setup import HttpDependencies, serve
 from unibus.server.daemon.state import NodeState, open_state
 from unibus.server.daemon.tls.certificates import NodeCertificates
@@ -43,7 +43,7 @@ class Node:
     state: NodeState
     broker: Broker
     certificates: NodeCertificates
-    health: NodeHealth
+    health: HealthChecker
     metrics: Metrics
     tasks: BackgroundTasks
     http_port: int
@@ -85,7 +85,7 @@ async def _start(options: Options, stack: AsyncExitStack, rate_clock: Callable[[
     await broker.start()
     stack.push_async_callback(broker.stop)
 
-    health = NodeHealth(state, broker, certificates, started_at)
+    health = HealthChecker(state, broker, certificates, started_at)
     metrics.track(state.cache.directory, state.data_dir, state.damage, health.report)
     services = _create_services(state, broker, certificates, health, metrics)
     stack.push_async_callback(services.membership.close)
@@ -123,7 +123,7 @@ def _create_broker(state: NodeState, certificates: NodeCertificates, metrics: Me
 
 
 def _create_services(
-    state: NodeState, broker: Broker, certificates: NodeCertificates, health: NodeHealth, metrics: Metrics
+    state: NodeState, broker: Broker, certificates: NodeCertificates, health: HealthChecker, metrics: Metrics
 ) -> HttpDependencies:
     options = state.options
     abandoned = AbandonedRoomPurger(

@@ -23,10 +23,10 @@ class HttpLimits:
     headers: int = 64
     record_body: int = 131_072
     sealed_body: int = 32 * 2**20  # enough for the sealed keys of 10,000 members
-    held_bodies: int = MAX_IN_FLIGHT_BYTES
-    body_seconds: float = BODY_TIMEOUT
-    request_seconds: float = 60.0  # from headers to response, except blob transfers
-    idle_seconds: float = 75.0  # to send the next request's headers, or to read any of a response
+    in_flight_bytes: int = MAX_IN_FLIGHT_BYTES
+    body_timeout: float = BODY_TIMEOUT
+    request_timeout: float = 60.0  # from headers to response, except blob transfers
+    idle_timeout: float = 75.0  # to send the next request's headers, or to read any of a response
     linger_seconds: float = 2.0  # time spent draining a rejected body, so that the client sees the response
     connections: int = 500  # fits a limit of 1024 file descriptors
     rate_per_user: int = 200

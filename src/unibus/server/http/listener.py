@@ -128,7 +128,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
-            keepalive_timeout=limits.idle_seconds,
+            keepalive_timeout=limits.idle_timeout,
             lingering_time=limits.linger_seconds,
             read_bufsize=READ_BUFFER_BYTES,
             max_line_size=limits.target,
@@ -164,7 +164,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
         self._registered = True
         admission = self._listener.connections.admit(self, self._options.key(_peer(transport)))
         self.over_limit = admission is not Admission.ACCEPT
-        _set_send_timeout(transport, self._options.limits.idle_seconds)
+        _set_send_timeout(transport, self._options.limits.idle_timeout)
         if admission is Admission.DROP:
             self.release()
         return admission is not Admission.DROP
@@ -279,7 +279,7 @@ class HttpConnection(web.RequestHandler, PendingConnection):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send the response. From here on the connection can be evicted, so that slow readers keep nobody out."""
+        """Send the response. From here on the connection can be evicted, so that slow readers block no new clients."""
         if isinstance(resp, web.HTTPError):
             resp = self.handle_error(request, resp.status, resp)
         if not request.content.is_eof() and request.content_length is None:

@@ -64,8 +64,8 @@ OFFSET = Parameter(
     {"type": "integer", "minimum": 0, "maximum": 2**53},
     required=True,
 )
-THROUGH = Parameter(
-    "through",
+PREFIX_DIGEST = Parameter(
+    "prefix_digest",
     "query",
     "SHA-256 (base64url) of the encrypted blob up to the end of this part; makes Content-Digest optional",
     {"type": "string", "pattern": f"^{_BLOB_ID_PATTERN}$"},

@@ -136,9 +136,15 @@ class BlobService:
         return existing
 
     async def receive(
-        self, actor: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes], through: str | None = None
+        self,
+        actor: str,
+        room: str,
+        blob: str,
+        offset: int,
+        blocks: AsyncIterator[bytes],
+        prefix_digest: str | None = None,
     ) -> Upload:
-        """Store the upload part that starts at `offset`. See `BlobStore.receive` for arguments and errors."""
+        """Store the upload part that starts at `offset`. See `BlobStore.write_part` for arguments and errors."""
         key = await self._authorize_upload(actor, room, blob)
 
         async def while_writable() -> AsyncIterator[bytes]:
@@ -147,7 +153,7 @@ class BlobService:
             await self._authorize_upload(actor, room, blob)  # queueing and receiving the part can take minutes
 
         try:
-            return await self._store.write_part(key, offset, while_writable(), through)
+            return await self._store.write_part(key, offset, while_writable(), prefix_digest)
         except UnibusError:
             await self._lock_and_sync_ledger(key)
             raise
@@ -264,7 +270,7 @@ class BlobService:
                 if info.key.scope == scope and info.stored_at < cutoff and await self._drop_blob(info.key):
                     dropped += 1
         if dropped:
-            log.info("deleted orphaned blobs and uploads", dropped=dropped)
+            log.info("deleted orphaned blobs and uploads", count=dropped)
         return dropped
 
     async def purge_rooms(self, rooms: Collection[str]) -> Counter[str]:

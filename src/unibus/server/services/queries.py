@@ -12,7 +12,7 @@ from unibus.server.services.state_cache import StateCache
 from unibus.server.store.interface import Entry, Store
 
 
-class LogPage(NamedTuple):
+class RawLogPage(NamedTuple):
     """Consecutive raw records, and the log's head at the time of the read."""
 
     records: Sequence[bytes]
@@ -29,20 +29,20 @@ class QueryService:
         self._genesis: tuple[str, bytes] | None = None
         """The cached bus ID and first record, which never change."""
 
-    async def directory(self, actor: str, after: int, limit: int) -> LogPage:
+    async def directory(self, actor: str, after: int, limit: int) -> RawLogPage:
         """Return a page of the directory. Requires an active user."""
         self._authorizer.require_user(actor)
         return await self._page(DIRECTORY, after, limit, self._cache.directory.head)
 
-    async def room(self, actor: str, room: str, after: int, limit: int) -> LogPage:
+    async def room(self, actor: str, room: str, after: int, limit: int) -> RawLogPage:
         """Return a page of a room's log. Former members can read up to their departure."""
         return await self._page(room_log(room), after, limit, await self._authorizer.room_head(actor, room))
 
-    async def _page(self, log: str, after: int, limit: int, head: Head) -> LogPage:
+    async def _page(self, log: str, after: int, limit: int, head: Head) -> RawLogPage:
         if after >= head.sequence:  # the common case: the client is up to date
-            return LogPage([], head)
+            return RawLogPage([], head)
         entries = await self._store.entries(log, after, min(limit, head.sequence - after))
-        return LogPage([entry.value for entry in entries], head)
+        return RawLogPage([entry.value for entry in entries], head)
 
     async def keys(self, actor: str, room: str, after: int, limit: int) -> list[Entry]:
         """Return the keys sealed to `actor` in a room, ordered by record sequence. Requires membership."""

@@ -16,10 +16,11 @@ def test_lists_accepted_and_rejected_requests(ada: CliUser, add_user: UserFactor
     rejected_line, accepted_line = ada.run_ok("audit", "--since", since).splitlines()
     stamp = r"[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:]{8}"
     assert re.fullmatch(
-        rf" *[0-9]+  {stamp}  refused  gus           GET /v1/audit  code forbidden, .* from 127\.0\.0\.1", rejected_line
+        rf" *[0-9]+  {stamp}  rejected  gus           GET /v1/audit  code forbidden, .* from 127\.0\.0\.1",
+        rejected_line,
     )
     assert re.fullmatch(
-        rf" *[0-9]+  {stamp}  ok       ada           user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
+        rf" *[0-9]+  {stamp}  ok        ada           user\.revoke gus  .* from 127\.0\.0\.1", accepted_line
     )
     (entry, _) = ada.run_json("audit", "--since", since)
     assert (entry["outcome"], entry["details"]["code"]) == ("rejected", "forbidden")

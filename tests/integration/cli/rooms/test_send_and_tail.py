@@ -35,12 +35,12 @@ def test_text_may_start_with_dash(ada: CliUser, room: str) -> None:
         ada.run_ok("send", room, text)
     ada.run_ok("send", room, "--", "--force")
     ada.run_ok("signal", room, "-5.2")
-    assert ada.run_error("ask", room, "zoe", "-5.2", "--deadline", "9").startswith("'zoe' is not in this room")
+    assert ada.run_error("ask", room, "zoe", "-5.2", "--timeout", "9").startswith("'zoe' is not in this room")
     messages = ada.run_json("tail", room, "--since", "start", "--no-follow")
     assert [message["text"] for message in messages] == [*texts, "--force"]
     assert ada.run_error("send", room, "--force", status=2).startswith("no such option '--force'")
     assert ada.run_error("send", room, "-m", "a text", status=2).startswith("no such option '-m'")
-    assert "-1.0 is not in the range" in ada.run_error("ask", room, "zoe", "hi", "--deadline", "-1", status=2)
+    assert "-1.0 is not in the range" in ada.run_error("ask", room, "zoe", "hi", "--timeout", "-1", status=2)
     assert ada.run_ok("send", room, "-h").startswith("Usage: ")
 
 

@@ -257,7 +257,8 @@ OTHER_ID = b64u(bytes(32))
         ),
         (
             alter_store(
-                "INSERT INTO index_entries VALUES (CAST('member/UEVE' || substr(:name, 5) AS BLOB), CAST('owner' AS BLOB))"
+                "INSERT INTO index_entries "
+                "VALUES (CAST('member/UEVE' || substr(:name, 5) AS BLOB), CAST('owner' AS BLOB))"
             ),
             "membership index",
         ),

@@ -209,8 +209,9 @@ async def test_running_digest_in_the_url_authenticates_a_part(scenario: BlobScen
     await scenario.request("bob", "PUT", UPLOAD, begin_body())
     client, half = scenario.clients["bob"], len(CIPHERTEXT) // 2
 
-    async def patch(offset: int, through: str, body: bytes, *, sent_to: str | None = None) -> tuple[int, str]:
-        url = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs{UPLOAD}?offset={offset}&through={through}"
+    async def patch(offset: int, prefix_digest: str, body: bytes, *, sent_to: str | None = None) -> tuple[int, str]:
+        query = f"offset={offset}&prefix_digest={prefix_digest}"
+        url = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs{UPLOAD}?{query}"
         signed_headers = sign(
             identity("bob").signing,
             "PATCH",
@@ -230,7 +231,7 @@ async def test_running_digest_in_the_url_authenticates_a_part(scenario: BlobScen
     half_digest, full_digest = (b64u(sha256(data).digest()) for data in (CIPHERTEXT[:half], CIPHERTEXT))
     for body in (CIPHERTEXT[:half][::-1], CIPHERTEXT[: half - 1], b"", CIPHERTEXT):
         assert await patch(0, half_digest, body) == (422, "digest-mismatch")
-    other = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs{UPLOAD}?offset=0&through={full_digest}"
+    other = f"{scenario.endpoint.url}/v1/rooms/{scenario.room}/blobs{UPLOAD}?offset=0&prefix_digest={full_digest}"
     assert await patch(0, half_digest, CIPHERTEXT, sent_to=other) == (401, "signature-invalid")
     assert await patch(0, half_digest, CIPHERTEXT, sent_to=other.partition("&")[0]) == (401, "signature-invalid")
     assert await patch(0, "A", CIPHERTEXT[:half]) == (422, "digest-mismatch")

@@ -345,7 +345,7 @@ async def test_every_step_requires_token(target: Target, export: Export, token: 
 
 
 async def test_existing_bus_rejects_migration(tmp_path: Path) -> None:
-    async with open_target(tmp_path / "founded", token=None) as target:
+    async with open_target(tmp_path / "initialized", token=None) as target:
         with pytest.raises(BootstrapTokenError):
             await target.service.status(TOKEN)
 

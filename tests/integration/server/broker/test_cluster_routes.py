@@ -15,7 +15,7 @@ from tests.support.broker.cluster import SECRET, BrokerCluster, wait_until
 from tests.support.broker.harness import TIMEOUT
 from tests.support.directories import read_tree
 from tests.support.pki import LocalCA
-from unibus.server.broker.settings.cluster import ROUTE_USER, ClusterOptions
+from unibus.server.broker.settings.cluster import ROUTE_USER, BrokerClusterOptions
 
 CLOSED = "closed"
 SPECIAL_CHARACTERS = 'a"b:c@d/e?f#g%h&i\\j $k{l}'
@@ -110,7 +110,7 @@ async def test_password_with_special_characters(tmp_path: Path) -> None:
 
 
 def test_password_is_percent_encoded_in_route_urls() -> None:
-    block = ClusterOptions("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), SPECIAL_CHARACTERS).settings()
+    block = BrokerClusterOptions("trio", "::1", 6250, (("::1", 6251), ("host", 6252)), SPECIAL_CHARACTERS).settings()
     assert block["no_advertise"] is True
     assert block["routes"] == [
         f"nats-route://unibus:a%22b%3Ac%40d%2Fe%3Ff%23g%25h%26i%5Cj%20%24k%7Bl%7D@{address}"

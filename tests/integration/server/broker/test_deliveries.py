@@ -140,7 +140,7 @@ async def test_delivery_replaces_previous_one(harness: BrokerHarness) -> None:
     alice, bob = harness.member(ROOM), harness.member(ROOM)
     async with harness.connect(alice) as alice_conn, harness.connect(bob) as bob_conn:
         first = await alice_conn.read()
-        second = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": first.token}
+        second = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "replaces": first.token}
         assert await bob_conn.request_delivery({**second, "token": secrets.token_urlsafe(16)}) == {"after": 0}
         assert harness.broker.status().consumers == 2  # users cannot replace each other's deliveries
         assert await alice_conn.request_delivery(second) == {"after": 0}

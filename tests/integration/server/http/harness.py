@@ -17,7 +17,7 @@ from unibus.model.bodies import RoomRole
 from unibus.server.daemon.node import Node
 from unibus.server.http.limits import HttpLimits
 
-LIMITS = HttpLimits(body_seconds=1)
+LIMITS = HttpLimits(body_timeout=1)
 DIRECTORY_PATH = "/v1/directory/records"
 _nonces = count(time.time_ns())
 

@@ -59,8 +59,8 @@ async def hello(request: web.Request) -> web.StreamResponse:
 async def serve_limited(limits: HttpLimits, now: list[float], *, exempt: bool = False) -> AsyncIterator[RunningServer]:
     """Serve with rate limits that also apply to loopback, unless it is `exempt`."""
     limiter = RequestRateLimiter(limits, lambda: now[0], key=address_key if exempt else lambda peer: peer)
-    hello_route = create_route(Operation("GET", "/", hello, Auth.NONE, []), limits.request_seconds)
-    metrics = create_route(Metrics().operation(), limits.request_seconds)
+    hello_route = create_route(Operation("GET", "/", hello, Auth.NONE, []), limits.request_timeout)
+    metrics = create_route(Metrics().operation(), limits.request_timeout)
     async with serve(
         [hello_route, metrics], limits=limits, observers=[limiter], charge=limiter.charge_address
     ) as server:
@@ -136,7 +136,7 @@ async def test_forwarded_headers_are_ignored() -> None:
 
 
 async def test_slow_handler_times_out() -> None:
-    async with serve_limited(HttpLimits(request_seconds=0.5), [0.0]) as server:
+    async with serve_limited(HttpLimits(request_timeout=0.5), [0.0]) as server:
         response = await get(server, "slowly")
         assert (response.status, response.problem) == (504, "server-timeout")
         assert (await get(server)).status == 200
@@ -370,7 +370,7 @@ async def test_blob_uploads_and_deletions_count_as_appends(tmp_path: Path, clock
 
 
 async def test_bootstrap_token_is_checked_before_the_body(tmp_path: Path, clock: ManualClock) -> None:
-    async with open_api(tmp_path / "data", HttpLimits(body_seconds=1, linger_seconds=0.1), clock) as (_, node):
+    async with open_api(tmp_path / "data", HttpLimits(body_timeout=1, linger_seconds=0.1), clock) as (_, node):
         reader, writer = await asyncio.open_connection("127.0.0.1", node.http_port)
         headers = [("Host", "h"), ("Authorization", "Bearer x"), ("Content-Length", "9")]
         writer.write(raw_request("POST", "/v1/bus", headers))

@@ -241,7 +241,7 @@ async def test_cancellation_is_not_logged() -> None:
 
 @pytest.mark.parametrize("sent", [b"", b"GET / HT", b"GET / HTTP/1.1\r\nHost: h\r\nX-Slow: "])
 async def test_incomplete_headers_time_out(sent: bytes) -> None:
-    async with serve([web.get("/", raising(SignatureMissingError()))], limits=HttpLimits(idle_seconds=0.5)) as server:
+    async with serve([web.get("/", raising(SignatureMissingError()))], limits=HttpLimits(idle_timeout=0.5)) as server:
         assert await server.send(sent) is None
         await assert_still_serving(server)
 

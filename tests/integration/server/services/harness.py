@@ -108,7 +108,7 @@ async def open_services(
             lambda: now,
             audit=audit,
             bootstrap=lambda: None if cache.directory.bus else bootstrap,
-            on_created=lambda: effects.calls.append(("founded",)),
+            on_created=lambda: effects.calls.append(("created",)),
         )
         yield ServiceHarness(
             store, cache, authorizer, membership, QueryService(cache, store, authorizer), effects, audit

@@ -79,7 +79,7 @@ async def test_token_is_consumed_if_request_is_cancelled(tmp_path: Path) -> None
             await request
         node.effects.resume.set()
         await node.membership.close()
-        assert node.effects.calls[-1] == ("founded",)
+        assert node.effects.calls[-1] == ("created",)
         with pytest.raises(BootstrapTokenError):
             await node.membership.create_bus(TOKEN, DirectoryBuilder().records[0])
 

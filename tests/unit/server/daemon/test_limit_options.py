@@ -18,10 +18,10 @@ from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 FLAG_CASES = {
     "record_body": ("--max-record-body", "256K", 256 << 10),
     "sealed_body": ("--max-sealed-body", "48M", 48 << 20),
-    "held_bodies": ("--max-held-bodies", "1G", 1 << 30),
-    "body_seconds": ("--body-seconds", "45.5", 45.5),
-    "request_seconds": ("--request-seconds", "90", 90.0),
-    "idle_seconds": ("--idle-seconds", "100", 100.0),
+    "in_flight_bytes": ("--max-in-flight-bytes", "1G", 1 << 30),
+    "body_timeout": ("--body-timeout", "45.5", 45.5),
+    "request_timeout": ("--request-timeout", "90", 90.0),
+    "idle_timeout": ("--idle-timeout", "100", 100.0),
     "headers": ("--max-headers", "100", 100),
     "header": ("--max-header-size", "16K", 16 << 10),
     "target": ("--max-target-size", "8192", 8192),
@@ -30,7 +30,7 @@ FLAG_CASES = {
     "rate_per_address": ("--rate-per-address", "7", 7),
     "connections": ("--max-connections", "9", 9),
 }
-PROTOCOL_LIMITS = ["record_body", "sealed_body", "held_bodies", "body_seconds", "request_seconds", "idle_seconds"]
+PROTOCOL_LIMITS = ["record_body", "sealed_body", "in_flight_bytes", "body_timeout", "request_timeout", "idle_timeout"]
 PROTOCOL_LIMITS += ["headers", "header", "target"]
 
 
@@ -86,7 +86,7 @@ def test_excessive_value_is_rejected(field: str) -> None:
 
 
 def test_in_flight_limit_must_fit_largest_body() -> None:
-    with pytest.raises(StartupError, match="--max-held-bodies"):
+    with pytest.raises(StartupError, match="--max-in-flight-bytes"):
         resolve(Flags(max_sealed_body=128 << 20))
 
 

@@ -30,7 +30,7 @@ export function Audit() {
   const [filters, setFilters] = useState({});
   const resource = useResource(`audit?${new URLSearchParams(filters)}`);
   return html`
-    <${Header} title="Audit log" subtitle="Changes and refusals on the node that you are connected to">
+    <${Header} title="Audit log" subtitle="Changes and rejected requests on the node that you are connected to">
       <${IconButton} icon="refresh-cw" label="Refresh" onClick=${resource.reload} />
     <//>
     <div class="page">

@@ -137,7 +137,7 @@ class LoginAuthorizer:
                 self._registry.remove(attempt.cid)
             raise
         if connection.revoked or self._is_revoking(user):
-            raise UnknownUserError("this user's rights changed during login: connect again")
+            raise UnknownUserError("this user's permissions changed during login: connect again")
         connection.rooms = frozenset((*grants.write, *grants.read))
         self._log.accepted(attempt)
         return grants

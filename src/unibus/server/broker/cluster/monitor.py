@@ -15,7 +15,7 @@ from unibus.model.subjects import STREAM
 from unibus.server.broker.cluster import view
 from unibus.server.broker.consumers.listing import delete_orphans
 from unibus.server.broker.process.posture import ServerPosture, fetch_leader
-from unibus.server.broker.settings.cluster import ClusterOptions
+from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.options import BrokerOptions
 from unibus.server.broker.stream import rooms_stream
 from unibus.server.broker.stream.loss import LossDetector
@@ -44,7 +44,7 @@ class ClusterMonitor:
         self,
         conns: SystemConnections,
         options: BrokerOptions,
-        cluster: ClusterOptions,
+        cluster: BrokerClusterOptions,
         loss_detector: LossDetector,
         log: FilteringBoundLogger,
     ) -> None:

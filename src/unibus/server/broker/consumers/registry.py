@@ -14,7 +14,7 @@ HEARTBEAT_INTERVAL = 2
 """Seconds between heartbeats on an idle delivery."""
 INACTIVE_TIMEOUT = 60
 """Seconds without a subscriber after which JetStream deletes a consumer."""
-SERVER_ID_KEY = "unibus-server"
+SERVER_ID_KEY = "unibus-server-id"
 """Consumer metadata: the id of the server through which it was created."""
 _MAX_REQUEST_BYTES = 512
 _NANOSECONDS_PER_SECOND = 1_000_000_000
@@ -35,7 +35,7 @@ class _RequestBody(BaseModel):
     room: str
     token: str
     after: int | None = Field(default=None, ge=0, lt=2**53)
-    instead: str | None = None
+    replaces: str | None = None
     time: int | None = Field(default=None, ge=0, lt=2**53)
     rewind: Rewind | None = None
     last: bool = False
@@ -79,7 +79,7 @@ def parse_request(user: str, data: bytes) -> DeliveryRequest:
     except ValidationError as error:
         raise InvalidInputError('invalid delivery request: expected {"room": …, "token": …, "after": …}') from error
     delivery = Delivery(user, check_room_id(request.room), check_token(request.token))
-    return DeliveryRequest(delivery, request.after, request.instead, request.time, request.rewind, request.last)
+    return DeliveryRequest(delivery, request.after, request.replaces, request.time, request.rewind, request.last)
 
 
 def build_consumer_request(delivery: Delivery, after: int, server_id: str | None = None) -> dict[str, object]:

@@ -57,7 +57,7 @@ class CalloutProbe:
             self._decode_problem = f" that are valid ({error.message}): check the keys and clocks"
             return
         self._rejected_nkeys.add(attempt.nkey)
-        await message.respond(self._codec.encode_rejection(attempt, "not-yet"))
+        await message.respond(self._codec.encode_rejection(attempt, "not-ready"))
 
 
 async def _can_connect(address: str, tls: ssl.SSLContext | None, unknown_key: SigningKey | None) -> bool:

@@ -104,7 +104,7 @@ async def restore_stream(options: BrokerOptions, path: Path, state: StreamState)
 
 async def trial_restore(path: Path, state: StreamState, executable: Path | None) -> StreamState:
     """Run `restore_stream` in a temporary directory beside the snapshot at `path`, and discard the result."""
-    directory = path.with_name("trial")
+    directory = path.with_name("test-restore")
     directory.mkdir(mode=0o700)
     try:
         return await restore_stream(BrokerOptions(directory, port=0, binary=executable), path, state)

@@ -48,7 +48,7 @@ class RaftGroup(BaseModel):
     desired: dict[str, object] | None = None
 
 
-class _Config(BaseModel):
+class _StreamConfig(BaseModel):
     name: str
     num_replicas: int
 
@@ -56,7 +56,7 @@ class _Config(BaseModel):
 class StreamPlacement(BaseModel):
     """A stream's placement, from STREAM.INFO. nats-py's `StreamInfo` omits membership changes in progress."""
 
-    config: _Config
+    config: _StreamConfig
     cluster: RaftGroup = RaftGroup()
 
     @property

@@ -24,7 +24,7 @@ appears alive. A node that hangs for 10 s or sits behind a congested link stays 
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterOptions:
+class BrokerClusterOptions:
     """How this node joins its cluster.
 
     Attributes:
@@ -88,4 +88,4 @@ def operators_subject(node: str | None) -> str:
 
     Each server adds its name, as in `node_local`. `node` is None for a single node.
     """
-    return f"ops.{node or 'alone'}.>"
+    return f"ops.{node or 'standalone'}.>"

@@ -6,7 +6,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from unibus.model.addresses import host_port
-from unibus.server.broker.settings.cluster import ClusterOptions
+from unibus.server.broker.settings.cluster import BrokerClusterOptions
 from unibus.server.broker.settings.keys import BrokerKeys
 from unibus.server.broker.settings.tls import BrokerTls
 
@@ -76,7 +76,7 @@ class BrokerOptions:
     tls: BrokerTls | None = None
     ws_host: str | None = None
     ws_port: int = 0
-    cluster: ClusterOptions | None = None
+    cluster: BrokerClusterOptions | None = None
     external: ExternalOptions | None = None
     connections: int = 10_000
     max_store: int | None = None

@@ -139,7 +139,7 @@ class LossDetector:
     async def check_at_start(self, conns: SystemConnections, *, replicated: bool = False) -> None:
         """Compare the stream with the checkpoint. Call this once after each server start.
 
-        A loss makes the frame numbers skip ahead, unless the stream is `replicated`: another replica may have the frames.
+        A loss makes the frame numbers skip ahead, unless `replicated` is set: another replica may have the frames.
 
         Raises:
             BrokerUnavailableError: The stream or the file cannot be read.

@@ -160,23 +160,23 @@ class RecordReserve:
         return ServerUsage(other_bytes, decode_limit(jsz.config.max_storage))
 
 
-class _Config(BaseModel):
+class _JetStreamConfig(BaseModel):
     max_storage: int
 
 
-class _State(BaseModel):
+class _StreamState(BaseModel):
     bytes: int
 
 
 class _Stream(BaseModel):
     name: str
-    state: _State
+    state: _StreamState
 
 
-class _Account(BaseModel):
+class _AccountDetail(BaseModel):
     stream_detail: list[_Stream] = []
 
 
 class _Jsz(BaseModel):
-    config: _Config
-    account_details: list[_Account] = []
+    config: _JetStreamConfig
+    account_details: list[_AccountDetail] = []

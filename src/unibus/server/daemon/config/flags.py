@@ -226,18 +226,19 @@ class LimitFlags(_Section):
     max_sealed_body: Annotated[
         int, Flag("Maximum request body with sealed keys.", SizeRange(_LIMITS.sealed_body, _MAX_BODY_BYTES))
     ] = _LIMITS.sealed_body
-    max_held_bodies: Annotated[
-        int, Flag("Request bytes in flight per user, except blobs.", SizeRange(_LIMITS.held_bodies, _MAX_BODY_BYTES))
-    ] = _LIMITS.held_bodies
-    body_seconds: Annotated[
-        float, Flag("Base timeout for reading a body.", click.FloatRange(_LIMITS.body_seconds, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.body_seconds
-    request_seconds: Annotated[
-        float, Flag("Request timeout, except blobs.", click.FloatRange(_LIMITS.request_seconds, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.request_seconds
-    idle_seconds: Annotated[
-        float, Flag("Timeout for idle connections.", click.FloatRange(_LIMITS.idle_seconds, _MAX_TIMEOUT_SECONDS))
-    ] = _LIMITS.idle_seconds
+    max_in_flight_bytes: Annotated[
+        int,
+        Flag("Request bytes in flight per user, except blobs.", SizeRange(_LIMITS.in_flight_bytes, _MAX_BODY_BYTES)),
+    ] = _LIMITS.in_flight_bytes
+    body_timeout: Annotated[
+        float, Flag("Base timeout for reading a body.", click.FloatRange(_LIMITS.body_timeout, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.body_timeout
+    request_timeout: Annotated[
+        float, Flag("Request timeout, except blobs.", click.FloatRange(_LIMITS.request_timeout, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.request_timeout
+    idle_timeout: Annotated[
+        float, Flag("Timeout for idle connections.", click.FloatRange(_LIMITS.idle_timeout, _MAX_TIMEOUT_SECONDS))
+    ] = _LIMITS.idle_timeout
     max_headers: Annotated[int, Flag("Maximum headers per request.", click.IntRange(_LIMITS.headers, 1000))] = (
         _LIMITS.headers
     )

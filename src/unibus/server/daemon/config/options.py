@@ -137,8 +137,8 @@ def resolve(flags: Flags) -> Options:
 
 
 def _limits(flags: LimitFlags) -> HttpLimits:
-    if flags.max_held_bodies < flags.max_sealed_body:
-        raise StartupError(f"--max-held-bodies must be at least --max-sealed-body ({flags.max_sealed_body} bytes)")
+    if flags.max_in_flight_bytes < flags.max_sealed_body:
+        raise StartupError(f"--max-in-flight-bytes must be at least --max-sealed-body ({flags.max_sealed_body} bytes)")
     return HttpLimits(
         rate_per_user=flags.rate_per_user,
         appends_per_user=flags.appends_per_user,
@@ -146,10 +146,10 @@ def _limits(flags: LimitFlags) -> HttpLimits:
         connections=flags.max_connections,
         record_body=flags.max_record_body,
         sealed_body=flags.max_sealed_body,
-        held_bodies=flags.max_held_bodies,
-        body_seconds=flags.body_seconds,
-        request_seconds=flags.request_seconds,
-        idle_seconds=flags.idle_seconds,
+        in_flight_bytes=flags.max_in_flight_bytes,
+        body_timeout=flags.body_timeout,
+        request_timeout=flags.request_timeout,
+        idle_timeout=flags.idle_timeout,
         headers=flags.max_headers,
         header=flags.max_header_size,
         target=flags.max_target_size,

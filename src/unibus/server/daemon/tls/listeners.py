@@ -95,7 +95,7 @@ class ListenerCertificates:
         return TlsStatus(version=version, not_after=expires, reasons=[self._reload_error] if self._reload_error else [])
 
     def _open(self) -> None:
-        self._pair_fd = create_memory_file("unibus-pair")
+        self._pair_fd = create_memory_file("unibus-server-cert")
         self._load_pair()
         mutual_tls = self._files.ca is not None
         if self._files.ca is not None:
@@ -115,7 +115,7 @@ class ListenerCertificates:
             ca_pem = load_ca_bundle(read_file(path, "--tls-ca"))
         except InvalidInputError as error:
             raise StartupError(f"--tls-ca {path}: {error.message}") from error
-        self._client_pair_fd, self._ca_fd = create_memory_file("unibus-own"), create_memory_file("unibus-authorities")
+        self._client_pair_fd, self._ca_fd = create_memory_file("unibus-client-cert"), create_memory_file("unibus-ca")
         overwrite(self._client_pair_fd, client_pair.pem)
         overwrite(self._ca_fd, ca_pem + client_pair.leaf)
 
@@ -148,7 +148,7 @@ class ListenerCertificates:
             pair = load_certified_key(read_file(files.chain, "--tls-cert"), key, self._clock())
         except InvalidInputError as error:
             raise StartupError(f"--tls-cert {files.chain} with --tls-key {files.key}: {error.message}") from error
-        scratch_fd = create_memory_file("unibus-trial")
+        scratch_fd = create_memory_file("unibus-scratch")
         try:
             overwrite(scratch_fd, pair.pem)
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(descriptor_path(scratch_fd))

@@ -32,9 +32,9 @@ from unibus.server.http.parameters import (
     IF_RANGE,
     LIMIT,
     OFFSET,
+    PREFIX_DIGEST,
     RANGE,
     ROOM,
-    THROUGH,
     UPLOAD,
     page_size,
     query_int,
@@ -157,7 +157,7 @@ class BlobApi:
                 Auth.USER,
                 [progress],
                 request_body=octets,
-                parameters=(*upload_params, OFFSET, THROUGH),
+                parameters=(*upload_params, OFFSET, PREFIX_DIGEST),
                 errors=(*write_errors, QuotaExceededError, UploadConflictError, DigestMismatchError),
                 long_running=True,
             ),
@@ -213,12 +213,12 @@ class BlobApi:
 
     async def upload_part(self, request: web.Request) -> web.Response:
         """Upload up to 8 MiB, starting at `offset`."""
-        through = request.query.get("through")
+        prefix_digest = request.query.get("prefix_digest")
         user, body = await self._authenticator.authenticate_stream(
-            request, MAX_PART_BYTES, digest_in_url=through is not None
+            request, MAX_PART_BYTES, digest_in_url=prefix_digest is not None
         )
         offset = query_int(request.query, "offset", None, 2**53)
-        return upload_response(await self._blobs.receive(user, *room_and_blob(request), offset, body, through))
+        return upload_response(await self._blobs.receive(user, *room_and_blob(request), offset, body, prefix_digest))
 
     async def complete_upload(self, request: web.Request) -> web.Response:
         """Verify an upload's digest and store it with its encrypted manifest."""

@@ -44,7 +44,7 @@ from unibus.server.http.operations import Auth, Operation, ResponseSpec
 from unibus.server.http.parameters import AFTER, AFTER_ROOM, LIMIT, MAX_SEQUENCE, ROOM, page_size, query_int
 from unibus.server.services.authorizer import Authorizer
 from unibus.server.services.membership import MembershipService
-from unibus.server.services.queries import LogPage, QueryService
+from unibus.server.services.queries import QueryService, RawLogPage
 
 _APPEND_ERRORS = (
     MalformedRecordError,
@@ -71,7 +71,7 @@ def _decode_append(body: AppendRequest) -> tuple[bytes, Mapping[str, bytes]]:
     return body.record.encode(), {user: unb64u(key) for user, key in body.sealed.items()}
 
 
-def _records_response(page: LogPage) -> web.Response:
+def _records_response(page: RawLogPage) -> web.Response:
     return json_response(
         RecordsPage(records=[record.decode("ascii", "replace") for record in page.records], head=_head_view(page.head))
     )
@@ -249,7 +249,7 @@ class RecordsApi:
         token = bootstrap_token(request)
         self._membership.check_token(token)  # before reading the body
         body = parse_model(
-            CreateBusRequest, await read_body(request, self._limits.record_body, self._limits.body_seconds)
+            CreateBusRequest, await read_body(request, self._limits.record_body, self._limits.body_timeout)
         )
         return json_response(_head_view(await self._membership.create_bus(token, body.record.encode())), 201)
 

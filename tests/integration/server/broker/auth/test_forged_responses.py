@@ -111,7 +111,7 @@ FORGERIES: Mapping[str, Forge] = {
     "another server": lambda attempt, keys: callout_protocol.build_approval(
         replace(attempt, server_id=SigningKey.from_seed(os.urandom(32), "N").public), ALL, keys, NOW
     ),
-    "a refusal": lambda attempt, keys: callout_protocol.build_rejection(attempt, "no", keys, NOW),
+    "a rejection": lambda attempt, keys: callout_protocol.build_rejection(attempt, "no", keys, NOW),
     "no token": lambda _attempt, _keys: "e30.e30.e30",
 }
 

@@ -112,7 +112,7 @@ FORBIDDEN = (
     f"room.{ROOM}.msg.UX",
     control("UX", "deliver"),
     events("UX"),
-    "ops.alone.STREAM.UPDATE.ROOMS",
+    "ops.standalone.STREAM.UPDATE.ROOMS",
     "$KV.unibus.x",
     "$SYS.REQ.SERVER.PING",
     "$SYS.REQ.USER.AUTH",
@@ -185,7 +185,7 @@ async def test_reply_subject_cannot_trigger_api_calls(tmp_path: Path) -> None:
             before = await operator_conn.client.jetstream().stream_info(STREAM)
             for allowed_call in ("INFO", f"STREAM.INFO.{STREAM}", "STREAM.LIST", f"STREAM.UPDATE.{STREAM}"):
                 for call in ("PURGE", "DELETE", "UPDATE", "CREATE"):
-                    for target in (f"{API}STREAM.{call}.{STREAM}", f"ops.alone.STREAM.{call}.{STREAM}"):
+                    for target in (f"{API}STREAM.{call}.{STREAM}", f"ops.standalone.STREAM.{call}.{STREAM}"):
                         await operator_conn.client.publish(f"{API}{allowed_call}", b"", reply=target)
                 await operator_conn.client.publish(f"{API}{allowed_call}", b"", reply=alice.sender())
             await operator_conn.client.flush()
@@ -201,6 +201,6 @@ async def test_only_configured_keys_are_operators(tmp_path: Path) -> None:
     async with run_broker(tmp_path, Member()) as harness:
         assert not await can_connect(harness, unknown_user)
         async with harness.connect(harness.member(ROOM)) as member:
-            for subject in (f"{API}STREAM.INFO.{STREAM}", "ops.alone.INFO"):
+            for subject in (f"{API}STREAM.INFO.{STREAM}", "ops.standalone.INFO"):
                 await member.client.publish(subject)
                 assert "permissions violation" in (await member.next_error()).lower()

@@ -153,7 +153,7 @@ async def test_delivery_being_replaced_is_revoked(harness: BrokerHarness, tmp_pa
     """Otherwise a well-timed replacement would keep the old consumer for as long as its deletion fails."""
     async with harness.connect(harness.member(ROOM), "rooms=") as alice_conn:
         delivery = await alice_conn.read()
-        request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "instead": delivery.token}
+        request = {"room": ROOM, "token": secrets.token_urlsafe(16), "after": 0, "replaces": delivery.token}
         await alice_conn.client.publish(
             subjects.control(alice_conn.member.user, subjects.DELIVER), json.dumps(request).encode()
         )

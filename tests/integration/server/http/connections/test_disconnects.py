@@ -93,7 +93,7 @@ async def test_aborted_download_counts_as_499(harness: BlobHarness) -> None:
 async def test_aborted_upload_counts_as_400(harness: BlobHarness) -> None:
     upload = await harness.begin_upload(2**22)
     _, writer = await harness.start_request(
-        "PATCH", f"{upload}?offset=0&through={b64u(bytes(32))}", bytes(2**21), 2**20
+        "PATCH", f"{upload}?offset=0&prefix_digest={b64u(bytes(32))}", bytes(2**21), 2**20
     )
     writer.transport.abort()
     async with asyncio.timeout(20):

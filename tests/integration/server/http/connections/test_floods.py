@@ -194,7 +194,7 @@ async def test_rejected_chunked_body_is_not_parsed(daemon: Daemon) -> None:
 @contextlib.asynccontextmanager
 async def short_timeout_node(data_dir: Path) -> AsyncIterator[int]:
     """Yield the port of a node with an idle timeout of 0.5 s."""
-    async with open_node(replace(node_options(data_dir), limits=HttpLimits(idle_seconds=0.5))) as node:
+    async with open_node(replace(node_options(data_dir), limits=HttpLimits(idle_timeout=0.5))) as node:
         yield node.http_port
 
 

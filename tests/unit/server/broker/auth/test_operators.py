@@ -109,7 +109,7 @@ FORBIDDEN = (
     f"room.{ROOM}.msg.UX",
     control("UX", "deliver"),
     events("UX"),
-    "ops.alone.STREAM.UPDATE.ROOMS",
+    "ops.standalone.STREAM.UPDATE.ROOMS",
     "$KV.unibus.x",
     "$SYS.REQ.SERVER.PING",
     "$SYS.REQ.USER.AUTH",

@@ -89,7 +89,7 @@ class DataDir:
     def __enter__(self) -> Self:
         try:
             ensure_private_dir(self.path)
-            self._ensure_format()
+            self._check_format()
             self._lock_fd = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             hint = _HINTS.get(error.errno or 0, "")
@@ -113,23 +113,20 @@ class DataDir:
         except OSError as error:
             os.close(self._lock_fd)
             self._lock_fd = None
-            raise StartupError(f"cannot clean up the data directory {self.path}: {describe_os_error(error)}") from error
+            raise StartupError(f"cannot prepare the data directory {self.path}: {describe_os_error(error)}") from error
         return self
 
-    def _ensure_format(self) -> None:
-        # Look for data first, because another process may be initializing the directory.
-        in_use = self.has_data or any((self.path / name).exists() for name in (REPLICA_FILE, RESTORED_DIR))
-        if (self.path / FORMAT_FILE).exists():
-            return
-        if in_use:
+    def _check_format(self) -> None:
+        if self.needs_format_file and not (self.path / FORMAT_FILE).exists():
             raise StartupError(
                 f"the data directory {self.path} was written by an incompatible version of unibus "
                 f"(it has no file {FORMAT_FILE}): run that version, or use another --data-dir"
             )
-        (self.path / FORMAT_FILE).touch(0o600)
-        sync(self.path)
 
     def _recover(self) -> None:
+        if not (self.path / FORMAT_FILE).exists():
+            (self.path / FORMAT_FILE).touch(0o600)
+            sync(self.path)
         for name in (BACKUP_DIR, MIGRATION_DIR, RESTORING_DIR, CONVERTING_DIR):
             shutil.rmtree(self.path / name, ignore_errors=True)
         if (self.path / RESTORED_DIR).is_dir():
@@ -171,6 +168,11 @@ class DataDir:
         """Whether the directory contains any data of a bus."""
         names = (STORE_FILE, BLOBS_DIR, MESSAGES_DIR, TOKEN_FILE, CONVERSION_MARKER_FILE)
         return any((self.path / name).exists() for name in names)
+
+    @property
+    def needs_format_file(self) -> bool:
+        """Whether the directory contains anything that depends on the format version."""
+        return self.has_data or any((self.path / name).exists() for name in (REPLICA_FILE, RESTORED_DIR))
 
     def commit_restore(self) -> None:
         """Install the staged, synced restore. Once the first rename is durable, a crash no longer rolls it back."""

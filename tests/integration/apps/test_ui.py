@@ -104,7 +104,7 @@ async def test_public_page_has_a_strict_policy_and_no_secret(http: ClientSession
         ("setup/join", '{"invite": "x", "handle": "x"}', 422),
     ],
 )
-async def test_invalid_calls_are_refused(http: ClientSession, path: str, body: str, status: int) -> None:
+async def test_invalid_calls_are_rejected(http: ClientSession, path: str, body: str, status: int) -> None:
     async with http.post(f"/api/{path}", data=body) as response:
         assert response.status == status
 

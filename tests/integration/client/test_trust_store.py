@@ -47,7 +47,7 @@ def test_state_round_trip(path: Path) -> None:
     assert set(path.parent.iterdir()) == {path, Path(f"{path}.lock")}
 
 
-def test_head_never_goes_back(path: Path) -> None:
+def test_head_never_decreases(path: Path) -> None:
     trust_store = create_store(path, directory=head(3))
     trust_store.record_head("directory", head(2, 9))
     trust_store.record_head("directory", head(3, 9))

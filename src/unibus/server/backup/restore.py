@@ -30,7 +30,7 @@ from unibus.server.backup.verify import verify
 from unibus.server.backup.verify_file import check_signer
 from unibus.server.broker.process.temporary import restore_stream
 from unibus.server.broker.settings.options import BrokerOptions
-from unibus.server.data_dir import BLOBS_DIR, RESTORING_DIR, STORE_FILE, DataDir
+from unibus.server.data_dir import BLOBS_DIR, FORMAT_FILE, RESTORING_DIR, STORE_FILE, DataDir
 from unibus.server.services.audit import AuditLog
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey
@@ -93,13 +93,15 @@ async def restore(
 def _lock_empty_data_dir(path: Path) -> Iterator[DataDir]:
     """Lock a data directory that has no bus. On error, remove what this function created."""
     is_new = not path.exists()
-    had_lock = (path / "lock").exists()
+    had_lock, had_format_file = (path / "lock").exists(), (path / FORMAT_FILE).exists()
     with DataDir(path) as locked_dir:
         if locked_dir.has_data:
             raise StartupError(f"{path} already contains a bus: move it away, or use another --data-dir")
         try:
             yield locked_dir
         except BaseException:
+            if not had_format_file and not locked_dir.needs_format_file:
+                (path / FORMAT_FILE).unlink()
             if not had_lock:
                 (path / "lock").unlink()
             if is_new:

@@ -329,7 +329,7 @@ async def test_history_reports_gap_between_pages_and_replay(
     assert [type(rejection.error) for rejection in rejections] == [FrameReplayedError, FrameMissingError]
 
 
-async def test_history_fails_if_server_does_not_go_back(broker: FakeDataPlane, bob: Client) -> None:
+async def test_history_fails_if_server_does_not_rewind(broker: FakeDataPlane, bob: Client) -> None:
     broker.build_reply = lambda _: {"after": 7, "last": 8}
     with pytest.raises(VerificationError, match="did not rewind"):
         await (await bob.room("plans")).history()

@@ -145,7 +145,7 @@ def test_rejected_conversions_change_nothing(source_bus: SourceBus, operator: Cl
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-async def test_interrupted_conversion_then_move_to_another_node(
+async def test_interrupted_conversion_then_migration_to_another_node(
     source_bus: SourceBus, operator: CliUser, options: Options, tmp_path: Path
 ) -> None:
     assert (await convert(operator, "--dry-run"))["dry_run"]

@@ -83,7 +83,7 @@ async def test_valid_backup_is_restored(backup: Path, target: Path) -> None:
     after = dict(snapshot(target) or [])
     assert after | dict(before) == after
     top = {str(Path(name).relative_to(target)).partition("/")[0] for name in after}
-    assert top - {"notes"} == {"blobs", "lock", "nats", "unibus.sqlite3"}
+    assert top - {"notes"} == {"blobs", "format-2", "lock", "nats", "unibus.sqlite3"}
 
 
 async def test_flipped_bit_is_detected(backup_bytes: bytes, tmp_path: Path) -> None:

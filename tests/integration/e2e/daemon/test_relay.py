@@ -90,7 +90,7 @@ async def rejected_login(bus: BusEndpoint, claimed: str) -> AuditEntry:
 
 
 @pytest.mark.parametrize(("peer", "origin"), [(PROXY, "192.0.2.1"), ("127.0.0.3", "127.0.0.3")])
-async def test_login_has_the_clients_address_even_if_it_hangs_up(bus: BusEndpoint, peer: str, origin: str) -> None:
+async def test_login_has_the_clients_address_even_if_it_disconnects(bus: BusEndpoint, peer: str, origin: str) -> None:
     nkey = identity(peer).user
     async with forwarded(peer, "127.0.0.1, 192.0.2.1") as http, http.ws_connect(f"{bus.url}/v1/nats") as ws:
         await ws.receive()
@@ -129,7 +129,7 @@ async def test_other_sites_cannot_connect(bus: BusEndpoint) -> None:
 
 
 @pytest.mark.parametrize("messages", [[b""] * 100, [bytes(MAX_MESSAGE_BYTES + 1)]], ids=["many", "large"])
-async def test_flood_before_login_is_cut_off(bus: BusEndpoint, messages: list[bytes]) -> None:
+async def test_flood_before_login_is_disconnected(bus: BusEndpoint, messages: list[bytes]) -> None:
     async with aiohttp.ClientSession() as http, http.ws_connect(f"{bus.url}/v1/nats") as ws:
         await ws.receive()
         with contextlib.suppress(ConnectionError):
@@ -138,7 +138,7 @@ async def test_flood_before_login_is_cut_off(bus: BusEndpoint, messages: list[by
         assert b"Violation" not in b"".join([reply.data async for reply in ws if isinstance(reply.data, bytes)])
 
 
-async def test_ping_flood_after_login_is_cut_off(bus: BusEndpoint) -> None:
+async def test_ping_flood_after_login_is_disconnected(bus: BusEndpoint) -> None:
     async with bus.connect_as("ada") as ada:
         login = identity("ada").nats_login(ada.id)
     async with aiohttp.ClientSession() as http, http.ws_connect(f"{bus.url}/v1/nats", autoping=False) as ws:

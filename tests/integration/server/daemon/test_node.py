@@ -18,7 +18,7 @@ from unibus.crypto.encoding import b64u
 from unibus.errors import StartupError
 from unibus.server.backup.migration_source import open_source
 from unibus.server.daemon.node import open_node
-from unibus.server.data_dir import BLOBS_DIR, STORE_FILE
+from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.blobs.interface import BlobKey as BlobPlace
 from unibus.server.store.sqlite.engine import SqliteStore
@@ -43,7 +43,8 @@ async def test_only_kv_sweeps_record_parts(tmp_path: Path, store: str, sweeps: b
 
 async def test_sweep_runs_after_clock_rollback(tmp_path: Path) -> None:
     settings = node_options(tmp_path / "data")
-    settings.data_dir.mkdir(mode=0o700)
+    with DataDir(settings.data_dir):
+        pass
     store = await SqliteStore.open(settings.data_dir / STORE_FILE)
     await store.prune_claims(int(time.time()) + 7200)  # as a node does while its clock is ahead
     await store.close()

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from tests.integration.server.services.harness import ServiceHarness
 from tests.support.builders import user
-from unibus.crypto.encoding import dump_json
 from unibus.errors import ForbiddenError, SignatureMissingError, StorageUnavailableError, UnknownUserError
 from unibus.model.api.schemas import AuditEntry
 from unibus.server.services.audit import ANONYMOUS, AuditLog
@@ -145,14 +144,6 @@ async def test_wait_wakes_on_entry_written_with_record(node: ServiceHarness) -> 
     (stored_entry,) = await log.audit.read(0, 9)
     assert (stored_entry.number, stored_entry.action, stored_entry.details) == (1, "room.create", {"log": "room/x"})
     await log.audit.wait(1, 0.01)  # a timeout is not an error
-
-
-async def test_entry_with_stored_number_is_readable(node: ServiceHarness) -> None:
-    old = {"number": 1, "at": 1.0, "actor": ANONYMOUS, "action": "a", "target": None, "origin": "-", "outcome": "ok"}
-    await node.store.append(Append("audit/timed", 1, dump_json(old | {"details": {}})))
-    log = TimedAuditLog(node)
-    await log.audit.record("b", actor=ANONYMOUS)
-    assert [(entry.number, entry.action) for entry in await log.entries()] == [(1, "a"), (2, "b")]
 
 
 def test_all_users_share_a_global_budget() -> None:

@@ -64,7 +64,7 @@ def test_ingested_frames_do_not_count_as_other_traffic() -> None:
     assert traffic.users_over_limit(0.0) == ["a"]
 
 
-def test_users_take_turns_and_keep_their_order() -> None:
+def test_users_are_served_round_robin_and_keep_their_order() -> None:
     queue = FairQueue()
     for name in ("a1", "a2", "a3", "b1", "b2", "c1"):
         queue.put(frame(name[0], name.encode()))
@@ -75,7 +75,7 @@ def test_users_take_turns_and_keep_their_order() -> None:
     ("size", "pending", "in_flight"),
     [(1, USER_PENDING.frames, USER_IN_FLIGHT.frames), (MIB, USER_PENDING.bytes // MIB, USER_IN_FLIGHT.bytes // MIB)],
 )
-def test_full_queue_holds_up_only_its_user(size: int, pending: int, in_flight: int) -> None:
+def test_full_queue_delays_only_its_user(size: int, pending: int, in_flight: int) -> None:
     queue, flood = FairQueue(), frame("a", bytes(size))
     assert not any(queue.put(flood) for _ in range(pending))
     assert queue.put(flood) is not None

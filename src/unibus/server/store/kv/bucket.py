@@ -78,10 +78,13 @@ class RecordBucket:
         """Create the bucket or reset its settings, except the replica count, and return its creation time."""
         desired_config = stream_config(self._name, replicas)
         with _storage_errors():
-            config = await self._js.stream_config(self._stream)
-            if config is None:
-                await self._js.add_stream({**desired_config, "metadata": {_FORMAT_KEY: _FORMAT_VERSION}})
-            elif (version := config.get("metadata", {}).get(_FORMAT_KEY, "1")) != _FORMAT_VERSION:
+            existing = await self._js.request_or_none(f"STREAM.INFO.{self._stream}")
+            config = existing["config"] if existing else {}
+            desired_config["metadata"] = {**config.get("metadata", {}), _FORMAT_KEY: _FORMAT_VERSION}
+            version = config.get("metadata", {}).get(_FORMAT_KEY, "1")
+            if existing is None:
+                await self._js.add_stream(desired_config)
+            elif version != _FORMAT_VERSION and existing["state"]["last_seq"]:  # an operator may create an empty one
                 raise StorageUnavailableError(
                     f"the stream {self._stream} has format version {version}, but this unibus reads only version "
                     f"{_FORMAT_VERSION}: run the unibus version that created it, or use an empty nats-server"

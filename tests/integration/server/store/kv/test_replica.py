@@ -74,6 +74,7 @@ async def test_requests_fail_until_current(server: JetStreamServer, bucket: str,
 async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     old_config = {**stream_config(bucket, 1), "deny_delete": False}  # a setting that a node would reset
     created = await jetstream(server, f"STREAM.CREATE.KV_{bucket}", old_config)
+    await put_raw(server, bucket, "node.old", b"{}")
     log = LogRecorder()
     async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger, wait_current=False) as store:
         async with asyncio.timeout(TIMEOUT):
@@ -82,7 +83,7 @@ async def test_older_bucket_is_rejected_untouched(server: JetStreamServer, bucke
         with pytest.raises(StorageUnavailableError, match="format version 1, but this unibus reads only version 2"):
             await store.append(Append("log", 1, b"v"))
     info = await jetstream(server, f"STREAM.INFO.KV_{bucket}")
-    assert (info["config"], info["state"]["last_seq"]) == (created["config"], 0)
+    assert (info["config"], info["state"]["last_seq"]) == (created["config"], 1)
 
 
 async def test_lease_expiry_during_read(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
@@ -209,6 +210,8 @@ async def test_existing_bucket_keeps_replica_count(server: JetStreamServer, buck
         assert b"v" in ((await kv.get("log.log.1")).value or b"")
         assert {key.partition(".")[0] for key in await kv.keys()} == {"log", "claim", "clock", "node"}
         assert (await kv.status()).values == 4
+    async with open_kv_store(server, tmp_path / "replica", bucket) as store:  # the format version was recorded
+        assert await store.last("log") == Entry(1, b"v")
     await client.close()
 
 
@@ -271,7 +274,7 @@ async def test_schema_mismatch_rebuilds_replica(server: JetStreamServer, bucket:
     async with open_kv_store(server, replica, bucket) as store:
         await store.append(Append("log", 1, b"v"))
     with closing(sqlite3.connect(replica)) as db, db:
-        db.execute("UPDATE following SET stream = 'other' || stream")
+        db.execute("UPDATE checkpoint SET stream = 'other' || stream")
     async with open_kv_store(server, replica, bucket, log=log.logger) as store:
         assert await store.last("log") == Entry(1, b"v")
     await log.wait_for("rebuilding the local record replica", reason="the replica has a different schema version")

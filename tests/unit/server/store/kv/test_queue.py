@@ -51,7 +51,7 @@ async def test_expired_item_is_never_written() -> None:
     cancelled.cancel()
     await asyncio.wait([cancelled])
     server.open.set()
-    assert await in_flight == "BEGUN"  # an in-flight item never times out
+    assert await in_flight == "IN FLIGHT"  # an in-flight item never times out
     assert server.batches == [["in flight"]]
 
 

@@ -70,7 +70,7 @@ class AuthHarness:
     charged: list[str]
     """The signer of each request that counted against a rate limit."""
     times: dict[str, float]
-    """The node's clock (`now`) and its signature cutoff after a restore (`floor`)."""
+    """The node's clock (`now`) and its signature cutoff after a restore (`cutoff`)."""
 
     def with_server_nonce(self, number: int = 0) -> dict[str, Any]:
         """Return signing options with the current server nonce and a request nonce derived from `number`."""
@@ -113,7 +113,7 @@ async def harness() -> AsyncIterator[AuthHarness]:
 
 
 async def test_retry_after_covers_the_restore_cooldown(harness: AuthHarness) -> None:
-    harness.times.update(floor=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
+    harness.times.update(cutoff=NOW, now=NOW + 0.5)  # timestamps are whole seconds, so a new signature is at the cutoff
     rejected = await harness.send_request({"created": NOW}, {}, unchanged)
     assert rejected is not None
     assert (rejected.problem, rejected.body["retry_after"]) == ("restore-cooldown", 1.0)

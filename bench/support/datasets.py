@@ -16,7 +16,7 @@ from unibus.crypto.roomkey import EpochRef, seal_to, sealed_digest
 from unibus.model.bodies import RoomAdd, RoomRename, UserAdmit
 from unibus.model.directory import Directory
 from unibus.model.records import DIRECTORY, read_record, room_log, write_record
-from unibus.server.data_dir import BLOBS_DIR, STORE_FILE
+from unibus.server.data_dir import BLOBS_DIR, STORE_FILE, DataDir
 from unibus.server.services.authorizer import member_index_key
 from unibus.server.store.blobs.files import FileBlobStore
 from unibus.server.store.interface import Append
@@ -85,14 +85,15 @@ class RoomData:
 
 
 async def write_store(data: Path, changes: Iterable[Append]) -> None:
-    await FileBlobStore.open(data / BLOBS_DIR)
-    store = await SqliteStore.open(data / STORE_FILE, synchronous="OFF")
-    try:
-        pending = iter(changes)
-        while batch := list(islice(pending, CONCURRENCY)):
-            await asyncio.gather(*(store.append(change) for change in batch))
-    finally:
-        await store.close()
+    with DataDir(data):
+        await FileBlobStore.open(data / BLOBS_DIR)
+        store = await SqliteStore.open(data / STORE_FILE, synchronous="OFF")
+        try:
+            pending = iter(changes)
+            while batch := list(islice(pending, CONCURRENCY)):
+                await asyncio.gather(*(store.append(change) for change in batch))
+        finally:
+            await store.close()
 
 
 async def prepare_bus(data: Path, owner: Identity, users: Sequence[tuple[str, Identity]], rooms: int) -> list[str]:

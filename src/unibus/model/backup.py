@@ -66,7 +66,7 @@ class MessagesPart(StrictModel):
 
 
 class BlobPart(StrictModel):
-    """Manifest line for a blob. `id` is its hash, `manifest` is encrypted, and `stored_at` is Unix seconds."""
+    """Manifest line for a blob. `id` is its hash, `manifest` is encrypted, and `stored_at` is in Unix seconds."""
 
     kind: Literal["blob"] = "blob"
     room: RoomId

@@ -86,7 +86,7 @@ def test_killed_writer_leaves_consistent_set(base: Path) -> None:
         process = subprocess.Popen([sys.executable, "-c", WRITER, str(base)], stdout=subprocess.PIPE)
         try:
             assert process.stdout is not None
-            assert process.stdout.readline() == b"begun\n"
+            assert process.stdout.readline() == b"started\n"
             time.sleep(pause)  # kill at varying points of the write
         finally:
             process.send_signal(signal.SIGKILL)

@@ -24,6 +24,7 @@ from unibus.client.identities.bootstrap import create_bus
 from unibus.deploy.ports import free_ports
 from unibus.errors import BootstrapTokenError, StartupError, UnreachableError
 from unibus.server.daemon.config.options import parse_bind
+from unibus.server.data_dir import DataDir
 from unibus.server.store.sqlite.files import create_private
 
 ADA, EVE = identity("ada"), identity("eve")
@@ -221,22 +222,23 @@ async def test_port_in_use_is_reported(data_dir: Path, flag: str) -> None:
 
 @pytest.fixture
 def corrupt_data_dir(data_dir: Path) -> Path:
-    data_dir.mkdir()
-    (data_dir / "unibus.sqlite3").write_bytes(b"this is no database " * 500)
+    with DataDir(data_dir):
+        (data_dir / "unibus.sqlite3").write_bytes(b"this is no database " * 500)
     return data_dir
 
 
 async def test_corrupt_store_is_reported(corrupt_data_dir: Path) -> None:
     status, stderr = await run_until_exit(corrupt_data_dir)
     assert status == 1
-    assert "unibus.sqlite3" in last_line(stderr) or "store" in last_line(stderr)
+    assert "unibus.sqlite3 is not a unibus store, or is damaged" in last_line(stderr)
     assert nats_server_pids(corrupt_data_dir) == []
 
 
 @pytest.mark.system
 def test_unreadable_store_is_reported(data_dir: Path) -> None:
     store = data_dir / "unibus.sqlite3"
-    create_private(store)
+    with DataDir(data_dir):
+        create_private(store)
     store.chmod(0)
     # Root ignores file modes unless it drops its capabilities.
     drop_privileges = () if os.geteuid() else ("setpriv", "--bounding-set=-all", "--inh-caps=-all")

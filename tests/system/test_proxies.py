@@ -2,32 +2,77 @@
 
 import asyncio
 import http.client
+import io
+import json
 import os
 import re
 import socket
 import ssl
 import subprocess
+import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack, asynccontextmanager, closing
+from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Any
 
 import pytest
+from bench.support.datasets import build_bus, build_room, write_store
 from cryptography import x509
 
-from tests.support.cli import CliDaemon, CliUser
+from tests.support.builders import identity
+from tests.support.cli import UNIBUS, CliDaemon, CliUser, CommandResult, interrupt
+from tests.support.clients import BusEndpoint
+from tests.support.gateway import run_gateway
 from tests.support.internals import context_of
+from tests.support.migration import assert_migrated, migrate, populate_bus
+from tests.support.node_options import node_options
 from tests.support.paths import ROOT
 from tests.support.pki import LocalCA
 from unibus import connect, load_identity
+from unibus.client._blobs import upload
 from unibus.client._blobs.source import PART_SIZE
 from unibus.deploy.ports import free_ports
+from unibus.errors import DataDamagedError
+from unibus.server.backup import export, migration_target
+from unibus.server.backup.verify import verify
+from unibus.server.daemon.node import Node, open_node
+from unibus.server.http.limits import HttpLimits
+from unibus.server.services.staged_keys import StagedKeys
+from unibus.server.store.blobs.files import FileBlobStore
 
+CLI_REFERENCE = ROOT / "docs" / "reference" / "cli.md"
 EXAMPLES = ROOT / "deploy" / "proxy"
 # Linux routes this destination to the socket's own source address. So only a program that binds `HIDDEN` reaches a
 # server on `HIDDEN` under this name.
 ANY, HIDDEN = "0.0.0.0", "127.0.0.9"  # noqa: S104 - dialled, not bound
+READ_TIMEOUT = 2
+"""Seconds. It stands in for nginx's 60 in tests of slow operations."""
+LOCAL_COMMANDS = re.compile(
+    r"cluster (?!scale|remove)|demo|gateway token (list|revoke)|identity (?!fingerprint)|nats-config|profile|restore"
+)
+"""The commands that do not call a node's URL."""
+
+
+class RecordingUser(CliUser):
+    """Adds each command line to `history`."""
+
+    def __init__(self, home: Path, url: str, history: list[str]) -> None:
+        super().__init__(home, url)
+        self._history = history
+
+    def start(self, *arguments: str | bytes, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
+        self._record(arguments)
+        return super().start(*arguments, stdout=stdout)
+
+    def run(self, *arguments: str | bytes, stdin: bytes = b"") -> CommandResult:
+        self._record(arguments)
+        return super().run(*arguments, stdin=stdin)
+
+    def _record(self, arguments: tuple[str | bytes, ...]) -> None:
+        self._history.append(" ".join(map(os.fsdecode, arguments)).removeprefix("--json "))
 
 
 class Site:
@@ -39,13 +84,21 @@ class Site:
         self.authority = LocalCA(home / "pki")
         self.chain, self.key = self.authority.server()
         self.url = f"https://127.0.0.1:{self.port}/bus"
+        self.history: list[str] = []
 
     def daemon(self, *flags: str, host: str = "127.0.0.1") -> None:
         binds = ("--http-bind", f"{host}:{self.http_port}", "--nats-bind", f"{HIDDEN}:{self.nats_port}")
         self._stack.callback(CliDaemon(self.home, *binds, *flags).stop)
 
+    @asynccontextmanager
+    async def node(self, **options: Any) -> AsyncIterator[Node]:
+        """Run the daemon in this process, where a test can slow it down."""
+        defaults = replace(node_options(self.home / "data"), http_port=self.http_port, public_url=self.url)
+        async with open_node(replace(defaults, **options)) as node:
+            yield node
+
     def user(self, name: str, url: str, **environment: str) -> CliUser:
-        user = CliUser(self.home / name, url)
+        user = RecordingUser(self.home / name, url, self.history)
         user.environment |= {"UNIBUS_CA": str(self.authority.ca), **environment}
         return user
 
@@ -70,10 +123,11 @@ class Site:
     def socat(self, port: int, target: str) -> None:
         self.serve(port, "socat", f"TCP-LISTEN:{port},bind=127.0.0.1,reuseaddr,fork", f"TCP:{target}")
 
-    def nginx(self, without: str = "# optional") -> None:
-        """Run the example without the lines that match `without`; by default, with nginx's own limits."""
-        example = (
-            re.sub(f".*{without}.*", "", (EXAMPLES / "nginx.conf").read_text())
+    def nginx(self, *, without: str | None = None, read_timeout: int = 60) -> None:
+        """Run the example, leaving out the lines that contain `without`."""
+        lines = (EXAMPLES / "nginx.conf").read_text().splitlines(keepends=True)
+        example = f"proxy_read_timeout {read_timeout}s;\n" + (
+            "".join(line for line in lines if without is None or without not in line)
             .replace(":8470", f":{self.http_port}")
             .replace("listen 443", f"listen 127.0.0.1:{self.port}")
             .replace("/etc/ssl/example.org.crt", str(self.chain))
@@ -119,17 +173,93 @@ def exchange_file(sender: CliUser, reader: CliUser, size: int) -> None:
     assert (reader.home / "copy").read_bytes() == data
 
 
+def run_user_commands(ada: CliUser, cyd: CliUser) -> None:
+    cyd.run_ok("identity", "new")
+    ada.run_ok("user", "add", "cid", "-", stdin=cyd.run_ok("identity", "show", "--card").encode())
+    ada.run_ok("user", "rename", "cid", "cyd")
+    ada.run_ok("user", "role", "cyd", "admin")
+    assert "admin" in ada.run_ok("user", "show", "cyd")
+    assert "cyd" in ada.run_ok("user", "list")
+    assert "cyd" in cyd.run_ok("whoami")
+    ada.run_ok("identity", "fingerprint", "cyd")
+    invite = ada.run_json("user", "invite")[0]["invite"]
+    assert invite in ada.run_ok("--json", "user", "invites")
+    ada.run_ok("user", "withdraw", invite)
+
+
+def run_room_commands(ada: CliUser, cyd: CliUser) -> None:
+    room = cyd.run_json("room", "create", "old")[0]["room"]
+    cyd.run_ok("room", "rename", "old", "new")
+    cyd.run_ok("room", "retain", "new", "--age", "30d")
+    for name in ("ada", "bob"):
+        cyd.run_ok("room", "add", "new", name)
+    cyd.run_ok("room", "role", "new", "bob", "reader")
+    assert "reader" in ada.run_ok("room", "show", "new")
+    cyd.run_ok("room", "remove", "new", "bob")
+    assert "new" in ada.run_ok("room", "list")
+    ada.run_ok("room", "leave", "new")
+    cyd.run_ok("room", "rotate", "new")
+    cyd.run_ok("room", "archive", "new")
+    ada.run_ok("user", "revoke", "cyd")
+    ada.run_ok("room", "purge", room)
+
+
+def run_apps(ada: CliUser) -> None:
+    token = ada.run_ok("gateway", "token", "add", "cron", "--write", "ops").strip()
+    with run_gateway(ada) as url:
+        assert curl(f"{url}/ops", token, "--data", "from cron")
+    assert "from cron" in ada.run_ok("tail", "ops", "--since", "start", "--no-follow")
+
+    with ada.start("--json", "ui", "--no-browser") as ui:
+        assert ui.stdout is not None
+        try:
+            url, _, token = json.loads(ui.stdout.readline())["url"].partition("#")
+            assert "bob" in curl(f"{url}api/users", token.rpartition("=")[2], "--retry", "9", "--retry-all-errors")
+        finally:
+            interrupt(ui)
+
+
+async def list_rooms_over_mcp(ada: CliUser) -> str:
+    from mcp import Client, StdioServerParameters
+
+    server = StdioServerParameters(command=str(UNIBUS), args=["mcp", "--room", "ops"], env=ada.environment)
+    async with Client(server) as agent:
+        return str((await agent.call_tool("list_rooms", {})).structured_content["rooms"])
+
+
+def curl(url: str, token: str, *flags: str) -> str:
+    command = ["curl", "-fsS", "-H", f"Authorization: Bearer {token}", *flags, url]
+    return subprocess.check_output(command, text=True)
+
+
+def commands_not_run(history: list[str]) -> set[str]:
+    """Return the commands in the reference that call a node and are not in `history`."""
+    usages = re.findall(r"^Usage: unibus (.+) \[OPTIONS\](?! COMMAND)", CLI_REFERENCE.read_text(), re.MULTILINE)
+    commands = {command for command in usages if not LOCAL_COMMANDS.match(command)}
+    return {command for command in commands if not any(f"{line} ".startswith(f"{command} ") for line in history)}
+
+
+@pytest.mark.timeout(180)
 @pytest.mark.parametrize("proxy", ["nginx", "caddy"])
 def test_commands_through_the_example(site: Site, proxy: str) -> None:
     site.daemon("--public-url", site.url, "--trusted-proxy", "127.0.0.1")
     getattr(site, proxy)()
-    ada, bob = site.admin(site.url), site.user("bob", site.url)
+    ada, bob, cyd = site.admin(site.url), site.user("bob", site.url), site.user("cyd", site.url)
     bob.run_ok("join", ada.run_json("user", "invite", "--handle", "bob")[0]["token"])
     ada.run_ok("room", "add", "ops", "bob")
+    run_user_commands(ada, cyd)
+    run_room_commands(ada, cyd)
     exchange_message(ada, bob)
     exchange_file(ada, bob, PART_SIZE + 1000)
+    assert "file" in bob.run_ok("blob", "list", "ops")
     ada.run_ok("signal", "ops", "ping")
+    assert "bob is not listening" in ada.run_error("ask", "ops", "bob", "hello?")
     assert ada.run("backup", "bus.tar").status == ada.run("verify").status == 0
+    ada.run_ok("blob", "rm", "ops", "file")
+    for arguments in (("scale", "--replicas", "3"), ("remove", "n3")):
+        assert "not part of a cluster" in ada.run_error("cluster", *arguments)
+    run_apps(ada)
+    assert "bob" in asyncio.run(list_rooms_over_mcp(ada))
     assert "ends at the proxy; cleartext from there, on loopback" in ada.run_ok("health")
     assert " proxy " in ada.run_ok("posture", site.url)
     assert problems(bob) == {}
@@ -143,6 +273,120 @@ def test_commands_through_the_example(site: Site, proxy: str) -> None:
     ada.run_ok("user", "revoke", "bob")
     assert list(problems(bob, 1)) == ["identity"]
     assert "from 127.0.0.7" in ada.run_ok("audit")
+    assert commands_not_run(site.history) == {"mcp", "migrate-to-kv"}  # started by the MCP client, and tested below
+
+
+def after(wait: Callable[[], object], function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a function that runs in a thread so that it calls `wait` first."""
+
+    def wrapper(*arguments: object) -> object:
+        wait()
+        return function(*arguments)
+
+    return wrapper
+
+
+def outlast_the_proxy() -> None:
+    time.sleep(READ_TIMEOUT + 0.5)
+
+
+async def test_rotation_in_a_large_room(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node loses the first batch of keys, and its rate limit allows only one batch at a time."""
+    members = [identity(f"user-{number}") for number in range(1050)]
+    bus = build_bus(identity("ada"), [(f"user-{number}", member) for number, member in enumerate(members)])
+    large = build_room(bus, bus.signer, "large", members=members)
+    await write_store(site.home / "data", [*bus.changes, *large.changes()])
+    monkeypatch.setattr(StagedKeys, "add", lambda *_: monkeypatch.undo())
+    site.nginx()
+    async with site.node(limits=HttpLimits(append_burst=6)):
+        async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
+            room = await ada.room(large.id)
+            await room.remove("user-0")
+            await room.send("new key")
+        async with connect(site.url, members[-1], ca=site.authority.ca) as member:
+            room = await member.room(large.id)
+            assert (room.state.epoch.number, (await room.history(1))[0].text) == (2, "new key")
+
+
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+async def test_large_and_slow_migration(site: Site, proxy: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with open_node(node_options(site.home / "source")) as node:
+        endpoint = BusEndpoint(f"http://127.0.0.1:{node.http_port}", site.home / "source")
+        source = await populate_bus(endpoint, site.home)
+        async with endpoint.connect_as("ada") as ada:
+            room = await ada.create_room("bulk")
+            for _ in range(2):
+                await room.send(os.urandom(900_000))
+    if proxy == "nginx":
+        monkeypatch.setattr(migration_target, "verify", after(outlast_the_proxy, verify))
+        site.nginx(read_timeout=READ_TIMEOUT)
+    else:
+        site.caddy()
+    async with site.node(store="kv") as node:
+        while not node.state.peers.joined:  # noqa: ASYNC110 - no event to wait for
+            await asyncio.sleep(0.05)
+        token, ca = node.state.data_dir.token_path, site.authority.ca
+        result = await migrate(source.data_dir, site.url, token, options=("--ca", str(ca)))
+        assert (result.status, result.err) == (0, "")
+        await assert_migrated(source, site.url, site.home / "members", ca)
+
+
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"])
+async def test_slow_backup_shows_progress_and_typed_errors(
+    site: Site, proxy: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node continues only once the client has seen its progress, which a buffering proxy would prevent."""
+    seen = threading.Event()
+
+    def wait_until_seen() -> None:
+        assert seen.wait(30)
+        seen.clear()
+
+    def progress(stage: str, *_: object) -> None:
+        if stage == "copying":
+            seen.set()
+
+    if proxy == "nginx":
+        monkeypatch.setattr(export, "verify", after(outlast_the_proxy, verify))
+        site.nginx(read_timeout=READ_TIMEOUT)
+    else:
+        site.caddy()
+    monkeypatch.setattr(export, "write_heads", after(wait_until_seen, export.write_heads))
+    async with site.node():
+        await BusEndpoint(f"http://127.0.0.1:{site.http_port}", site.home / "data").bootstrap()
+        async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
+            blob = await (await ada.create_room("ops")).put_blob(io.BytesIO(b"data"), "file")
+            assert await ada.backup(site.home / "backup", progress=progress) > 0
+            monkeypatch.setattr(export, "verify", verify)
+            seen.clear()
+            (data,) = site.home.glob(f"data/blobs/*/*/{blob}/data")
+            data.write_bytes(bytes(data.stat().st_size))
+            with pytest.raises(DataDamagedError, match="run `unibus verify`"):
+                await ada.backup(site.home / "damaged", progress=progress)
+
+
+async def test_upload_outlasts_slow_hashing(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a restart, a node hashes what it has of an upload before it responds."""
+
+    def delay_once(name: str) -> None:
+        method = getattr(FileBlobStore, name)
+
+        async def delayed(*arguments: object) -> object:
+            monkeypatch.setattr(FileBlobStore, name, method)
+            await asyncio.to_thread(outlast_the_proxy)
+            return await method(*arguments)
+
+        monkeypatch.setattr(FileBlobStore, name, delayed)
+
+    delay_once("write_part")
+    delay_once("finish_upload")
+    monkeypatch.setattr(upload, "STALL_TIMEOUT", READ_TIMEOUT)
+    site.nginx(read_timeout=READ_TIMEOUT)
+    async with site.node():
+        await BusEndpoint(f"http://127.0.0.1:{site.http_port}", site.home / "data").bootstrap()
+        async with connect(site.url, identity("ada"), ca=site.authority.ca) as ada:
+            room = await ada.create_room("ops")
+            assert (await room.blob(await room.put_blob(io.BytesIO(b"data"), "file"))).size == 4
 
 
 def test_errors_name_the_cause(site: Site) -> None:

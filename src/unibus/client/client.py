@@ -12,8 +12,6 @@ from pathlib import Path
 from yarl import URL
 
 from unibus.client._admin.backup import fetch_backup, verify_node
-from unibus.client._blobs.blobs import ignore_progress
-from unibus.client._blobs.upload import TransferProgress
 from unibus.client._context import ClientContext
 from unibus.client._events import Event, EventStream
 from unibus.client._http.api import DEFAULT_TIMEOUT, ControlApi
@@ -340,7 +338,7 @@ class Client:
         self,
         path: str | Path,
         *,
-        progress: TransferProgress = ignore_progress,
+        progress: ProgressHandler = lambda *_: None,
         allow_message_loss: bool = False,
         check: Callable[[Path], Awaitable[None]] | None = None,
     ) -> int:
@@ -348,7 +346,8 @@ class Client:
 
         Args:
             path: The file to create, with mode 0600.
-            progress: Called with the bytes received and their total.
+            progress: Called with the current stage, the units done, and the total if it is known. The last stage is
+                `downloading`, in bytes.
             allow_message_loss: Accept a backup from a node that has lost messages.
             check: Called with the complete download before it is renamed to `path`. If it raises, no file is left.
 

@@ -6,15 +6,13 @@ A migration uses the backup manifest format, so the same code verifies both.
 from collections.abc import Iterable
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Annotated, Literal
-
-from pydantic import Field
+from typing import Literal
 
 from unibus.crypto.encoding import b64u, dump_json
 from unibus.model.backup import BackupHeader, ManifestLine, MessagesPart, RecordsPart
 from unibus.model.bodies import Digest, StrictModel
 
-NonNegative = Annotated[int, Field(ge=0)]
+MigrationFile = Literal["manifest", "records", "messages"]
 
 MIGRATION_IN_PROGRESS = "a migration to this cluster is in progress: wait for migrate-to-kv to finish"
 """The readiness error during a migration. The migrating client filters it out."""
@@ -35,17 +33,13 @@ class BusTotals:
 class MigrationStatus(StrictModel):
     """The status of a migration into this cluster.
 
-    `source` is the digest of the migrated data, and `messages` is true once the messages are imported. `done` and
-    `total` give the progress of the current `activity`.
+    `source` is the digest of the migrated data, and `messages` is true once the messages are imported.
     """
 
     stage: Literal["none", "started", "finished"]
     bus: Digest | None = None
     source: Digest | None = None
     messages: bool = False
-    activity: str = ""
-    done: NonNegative = 0
-    total: NonNegative = 0
 
 
 def manifest_digest(lines: Iterable[ManifestLine]) -> str:

@@ -1,6 +1,5 @@
 """`unibus backup`: back up a running bus to a file."""
 
-from functools import partial
 from pathlib import Path
 
 import click
@@ -36,9 +35,8 @@ def command(cli: CliContext, file: Path, allow_message_loss: bool, nats_server: 
     async def download_backup() -> tuple[str, int]:
         async with cli.connect() as client:
             progress("waiting for the node", 0, None)
-            on_progress = partial(progress, "fetching")
             return client.id, await client.backup(
-                file, progress=on_progress, allow_message_loss=allow_message_loss, check=check
+                file, progress=progress, allow_message_loss=allow_message_loss, check=check
             )
 
     with progress_bar() as progress:

@@ -6,19 +6,18 @@ anything is uploaded, so that two installations never serve the same bus.
 """
 
 import asyncio
-import contextlib
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from unibus.client._admin.migration_api import MigrationClient
-from unibus.errors import ConstraintError, RateLimitedError, UnibusError, UnreachableError, VerificationError
+from unibus.errors import ConstraintError, UnibusError, UnreachableError, VerificationError
+from unibus.model.api.schemas import MAX_REQUEST_BYTES
 from unibus.model.backup import BlobPart
-from unibus.model.blobs import MAX_PART_BYTES
-from unibus.model.migration import BusTotals
-from unibus.tasks import cancel_tasks, for_each
+from unibus.model.migration import BusTotals, MigrationFile, MigrationStatus
+from unibus.tasks import for_each
 
 MAX_CONCURRENT_UPLOADS = 4
 MAX_RETRIES = 2
@@ -134,7 +133,7 @@ async def migrate(
 
 async def _upload(source: MigratableBus, target: MigrationClient, progress: MigrationProgress) -> None:
     try:
-        status = await target.send("manifest", source.manifest, lambda _: None)
+        status = await _send_file(target, "manifest", source.manifest, progress)
         await _send_file(target, "records", source.records, progress)
     except UnibusError:
         await _unmark_if_target_empty(source, target)
@@ -142,7 +141,7 @@ async def _upload(source: MigratableBus, target: MigrationClient, progress: Migr
     await _send_blobs(source, target, progress)
     if not status.messages:
         await _send_file(target, "messages", source.messages, progress)
-    await _with_progress(target, target.finish(), progress)
+    await target.finish(progress)
 
 
 async def _unmark_if_target_empty(source: MigratableBus, target: MigrationClient) -> None:
@@ -153,26 +152,15 @@ async def _unmark_if_target_empty(source: MigratableBus, target: MigrationClient
         return  # the target's state is unknown, so keep the marker
 
 
-async def _send_file(target: MigrationClient, section: str, path: Path, progress: MigrationProgress) -> None:
+async def _send_file(
+    target: MigrationClient, name: MigrationFile, path: Path, progress: MigrationProgress
+) -> MigrationStatus:
     size = (await asyncio.to_thread(path.stat)).st_size
-    upload = target.send(section, path, lambda done: progress(f"sending {section}", done, size))
-    await _with_progress(target, upload, progress)
-
-
-async def _with_progress(
-    target: MigrationClient, operation: Coroutine[Any, Any, object], progress: MigrationProgress
-) -> None:
-    """Run `operation` while polling the target for progress."""
-    task = asyncio.create_task(operation, name="migration")
-    try:
-        while not (await asyncio.wait([task], timeout=_POLL_INTERVAL))[0]:
-            with contextlib.suppress(UnibusError):  # the operation itself reports failures
-                status = await target.fetch_status()
-                if status.activity:
-                    progress(status.activity, status.done, status.total or None)
-        await task
-    finally:
-        await cancel_tasks(task)
+    with path.open("rb") as file:
+        for offset in range(0, size or 1, MAX_REQUEST_BYTES):  # an empty file has one part too
+            await target.upload_file(name, offset, await asyncio.to_thread(file.read, MAX_REQUEST_BYTES))
+            progress(f"sending {name}", file.tell(), size)
+    return await target.import_file(name, progress)
 
 
 async def _send_blobs(source: MigratableBus, target: MigrationClient, progress: MigrationProgress) -> None:
@@ -196,14 +184,13 @@ async def _send_blob(
             status = await target.fetch_upload(blob.room, blob.id)
             while not status.stored:
                 start = status.offset
-                async with aclosing(source.read(blob, start, min(blob.size, start + MAX_PART_BYTES))) as blocks:
-                    status = await target.upload(blob.room, blob.id, start, blocks)
+                async with aclosing(source.read(blob, start, min(blob.size, start + MAX_REQUEST_BYTES))) as blocks:
+                    data = b"".join([bytes(block) async for block in blocks])  # the source may reuse its buffer
+                status = await target.upload_blob(blob.room, blob.id, start, data)
                 if status.offset <= start and not status.stored:
                     raise VerificationError(f"the upload of blob {blob.id} makes no progress")
                 on_sent(status.offset - reported_bytes)
                 reported_bytes = status.offset
-        except RateLimitedError as error:
-            await asyncio.sleep(float(str(error.extra.get("retry_after", 1))))
         except UnreachableError:  # a rate limit in the middle of an upload can look like a closed connection
             retries += 1
             if retries > MAX_RETRIES:

@@ -1,9 +1,10 @@
 """HTTP client for a node's migration endpoints, authenticated with the bootstrap token.
 
-The records identify every user, so a remote target requires TLS and an explicit CA. Requests are not retried; running
-the migration again resumes it.
+The records identify every user, so a remote target requires TLS and an explicit CA. Only rate-limited requests are
+retried; running the migration again resumes it.
 """
 
+import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -15,17 +16,22 @@ from pydantic import ValidationError
 from yarl import URL
 
 from unibus.client._http.nodes import endpoint_url, parse_urls
+from unibus.client._http.progress import STREAM_TIMEOUT, read_result
 from unibus.client._http.proxy import proxy_for
 from unibus.client._http.session import connection_error, new_session, read_body, response_error
-from unibus.errors import InvalidInputError, StorageUnavailableError, UnreachableError, VerificationError
+from unibus.errors import (
+    InvalidInputError,
+    RateLimitedError,
+    StorageUnavailableError,
+    UnreachableError,
+    VerificationError,
+)
 from unibus.model.addresses import is_loopback
+from unibus.model.api.damage import ProgressHandler
 from unibus.model.api.schemas import BusView, UploadView
 from unibus.model.bodies import StrictModel
-from unibus.model.migration import MigrationStatus
+from unibus.model.migration import MigrationFile, MigrationStatus
 
-READ_SIZE = 2**20
-_REQUEST_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=3600.0)
-"""The node verifies and copies all data before it responds."""
 Model = TypeVar("Model", bound=StrictModel)
 
 
@@ -72,48 +78,58 @@ class MigrationClient:
         """Fetch the migration's status. Fails if the token is wrong or the node cannot import a bus."""
         return await self._request(MigrationStatus, "GET", URL("/v1/migration"))
 
-    async def send(self, section: str, path: Path, progress: Callable[[int], object]) -> MigrationStatus:
-        """Upload the manifest, records or messages, calling `progress` with the bytes sent."""
-        with path.open("rb") as file:
+    async def upload_file(self, file: MigrationFile, offset: int, data: bytes) -> None:
+        """Send the part of a file that begins at `offset`."""
+        await self._request(MigrationStatus, "PUT", (URL("/v1/migration") / file).with_query(offset=offset), data)
 
-            async def blocks() -> AsyncIterator[bytes]:
-                while block := file.read(READ_SIZE):
-                    yield block
-                    progress(file.tell())
-
-            return await self._request(MigrationStatus, "PUT", URL("/v1/migration") / section, blocks())
+    async def import_file(self, file: MigrationFile, progress: ProgressHandler) -> MigrationStatus:
+        """Have the node verify and import an uploaded file."""
+        return await self._request(MigrationStatus, "POST", URL("/v1/migration") / file, progress=progress)
 
     async def fetch_upload(self, room: str, blob: str) -> UploadView:
         """Fetch how much of a blob has been uploaded."""
         return await self._request(UploadView, "GET", _blob_path(room, blob))
 
-    async def upload(self, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]) -> UploadView:
+    async def upload_blob(self, room: str, blob: str, offset: int, data: bytes) -> UploadView:
         """Send the part of a blob that begins at `offset`."""
-        return await self._request(UploadView, "PUT", _blob_path(room, blob).with_query(offset=offset), blocks)
+        return await self._request(UploadView, "PUT", _blob_path(room, blob).with_query(offset=offset), data)
 
-    async def finish(self) -> MigrationStatus:
+    async def finish(self, progress: ProgressHandler) -> MigrationStatus:
         """Commit the migration: the node copies and compares all records, then starts serving the bus."""
-        return await self._request(MigrationStatus, "POST", URL("/v1/migration"))
+        return await self._request(MigrationStatus, "POST", URL("/v1/migration"), progress=progress)
 
     async def _request(
         self,
         model: type[Model],
         method: str,
         path: URL,
-        body: AsyncIterator[bytes] | None = None,
+        body: bytes | None = None,
         *,
         authenticated: bool = True,
+        progress: ProgressHandler = lambda *_: None,
     ) -> Model:
         headers = {"Authorization": f"Bearer {self._get_token()}"} if authenticated else {}
+        while True:
+            try:
+                async with self._send(method, path, body, headers) as response:
+                    if method == "GET":
+                        return model.model_validate_json(await read_body(response))
+                    return await read_result(response, model, progress)
+            except RateLimitedError as error:
+                await asyncio.sleep(float(str(error.extra.get("retry_after") or 1)))
+
+    @asynccontextmanager
+    async def _send(
+        self, method: str, path: URL, body: bytes | None, headers: dict[str, str]
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
         url = endpoint_url(self.url, path)
         try:
             async with self._session.request(
                 method, url, data=body, headers=headers, allow_redirects=False, proxy=proxy_for(self.url)
             ) as response:
-                content = await read_body(response)
                 if response.status != 200:
-                    raise response_error(response, content)
-                return model.model_validate_json(content)
+                    raise response_error(response, await read_body(response))
+                yield response
         except TimeoutError as error:
             raise UnreachableError(f"request to {self.url} timed out; run the command again to resume") from error
         except (aiohttp.ClientError, OSError) as error:
@@ -131,5 +147,5 @@ async def open_target(
     url: URL, get_token: Callable[[], str], tls: ssl.SSLContext | None
 ) -> AsyncIterator[MigrationClient]:
     """Open an HTTP session to the target. Without `tls`, the system's CAs are trusted."""
-    async with new_session(tls, _REQUEST_TIMEOUT, url) as session:
+    async with new_session(tls, STREAM_TIMEOUT, url) as session:
         yield MigrationClient(url, get_token, session)

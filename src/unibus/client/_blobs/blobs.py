@@ -18,8 +18,16 @@ from unibus.client._blobs.manifests import Blob, manifest_epoch, open_manifest, 
 from unibus.client._blobs.parts import PartBuilder
 from unibus.client._blobs.resume import FileUploadJournal, UploadJournal
 from unibus.client._blobs.source import PartSource, file_source, spooled_source
-from unibus.client._blobs.upload import JSON_HEADERS, PART_TIMEOUT, BlobUploader, TransferProgress, blob_path
+from unibus.client._blobs.upload import (
+    PART_SECONDS,
+    PART_TIMEOUT,
+    BlobUploader,
+    TransferProgress,
+    blob_path,
+    is_proxy_timeout,
+)
 from unibus.client._context import ClientContext
+from unibus.client._http.api import JSON_HEADERS
 from unibus.client._logs.conflicts import retry_on_conflict
 from unibus.client._logs.room_log import RoomLog
 from unibus.client._reading.decryptor import FrameDecryptor
@@ -151,18 +159,25 @@ class RoomBlobs:
                 key = await self._room.current_key()
             sealed = seal_manifest(blob, manifest, context.identity.signing, key, state, context.directory, time.time())
             body = BlobComplete(manifest=b64u(sealed), id=blob).model_dump_json().encode()
-            target = blob_path(self._room.id, upload, "/upload")
+            await self._send_completion(blob_path(self._room.id, upload, "/upload"), body)
+
+        await retry_on_conflict(attempt)
+
+    async def _send_completion(self, target: URL, body: bytes) -> None:
+        api, deadline = self._context.api, time.monotonic() + PART_SECONDS
+        while time.monotonic() < deadline:
             try:
-                async with context.api.stream("POST", target, body, JSON_HEADERS, timeout=PART_TIMEOUT):
+                async with api.stream("POST", target, body, JSON_HEADERS, timeout=PART_TIMEOUT):
                     return
             except UnibusError as error:
                 # Completion is idempotent, but retrying a rejection would hide its cause: a full disk discards the
                 # upload.
-                if not context.api.is_resumable(error):
+                if not api.is_resumable(error):
                     raise
-                await context.api.call(BlobView, "POST", target, body)
-
-        await retry_on_conflict(attempt)
+                if not is_proxy_timeout(error):
+                    break
+            await asyncio.sleep(1)
+        await api.call(BlobView, "POST", target, body)
 
     async def _verify(self, view: BlobView, received_at: float | None = None) -> Blob:
         epoch, decryptor = manifest_epoch(view), FrameDecryptor(self._context, self._room.id)

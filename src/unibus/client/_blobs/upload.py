@@ -23,18 +23,19 @@ from unibus.errors import (
     UploadConflictError,
     VerificationError,
 )
-from unibus.model.api.schemas import BlobBegin, UploadView
+from unibus.model.api.schemas import MAX_REQUEST_BYTES, BlobBegin, UploadView
 from unibus.tasks import cancel_tasks, resolve_future
 
 STALL_TIMEOUT = 60.0
 MAX_DATA_LOSSES = 3
 """How often the server may lose acknowledged data. Without a limit it could make an upload run forever."""
-PART_TIMEOUT = aiohttp.ClientTimeout(total=330.0, sock_connect=10.0)
+PART_SECONDS = 330.0
 """The daemon's own timeout for a part, plus time for a slow disk to sync it."""
-SLICE_SIZE = 960 * 1024
-"""Bytes per request after a proxy has rejected a whole part. nginx allows 1 MiB by default."""
+PART_TIMEOUT = aiohttp.ClientTimeout(total=PART_SECONDS, sock_connect=10.0)
+SLICE_SIZE = MAX_REQUEST_BYTES
+"""Bytes per request after a proxy has rejected a whole part."""
 
-JSON_HEADERS, _BINARY_HEADERS = {"Content-Type": "application/json"}, {"Content-Type": "application/octet-stream"}
+_BINARY_HEADERS = {"Content-Type": "application/octet-stream"}
 
 TransferProgress = Callable[[int, int], None]
 """Called with the bytes transferred and the total."""
@@ -43,6 +44,11 @@ TransferProgress = Callable[[int, int], None]
 def blob_path(room: str, blob: str, suffix: str = "") -> URL:
     """Return the URL path of a blob or one of its sub-resources."""
     return URL(f"/v1/rooms/{room}/blobs/{blob}{suffix}")
+
+
+def is_proxy_timeout(error: UnibusError) -> bool:
+    """Return whether a proxy stopped waiting. A node that has restarted may still be hashing the upload."""
+    return "proxy_timeout" in error.extra
 
 
 class BlobUploader:
@@ -55,13 +61,14 @@ class BlobUploader:
         self._progress = progress
         self._max_unacked = MAX_UNACKED_PARTS
         self._sliced = False
+        self._stall_timeout = STALL_TIMEOUT
 
     async def send(self) -> str:
         """Upload all parts and return the blob id. See `Room.put_blob` for the errors."""
         loop = asyncio.get_running_loop()
         progressed_at, acked_offset, losses, backoff = loop.time(), 0, 0, backoff_delays()
         while True:
-            offset = await self._start_with_retry(progressed_at + STALL_TIMEOUT)
+            offset = await self._start_with_retry(progressed_at + self._stall_timeout)
             if offset < acked_offset:
                 losses += 1
                 if losses > MAX_DATA_LOSSES:
@@ -74,7 +81,7 @@ class BlobUploader:
                 async for part_end in self._send_from(offset):
                     progressed_at, acked_offset, backoff = loop.time(), part_end, backoff_delays()
             except UnibusError as error:
-                if not self._prepare_retry(error) or loop.time() - progressed_at > STALL_TIMEOUT:
+                if not self._prepare_retry(error) or loop.time() - progressed_at > self._stall_timeout:
                     raise
                 await asyncio.sleep(next(backoff))
             else:
@@ -85,6 +92,8 @@ class BlobUploader:
         if isinstance(error, TooLargeError) and not self._sliced:
             self._sliced, self._max_unacked = True, 0
             return True
+        if is_proxy_timeout(error):
+            self._stall_timeout = PART_SECONDS
         if isinstance(error, UploadConflictError):  # a load balancer may send pipelined parts to different nodes
             self._max_unacked = max(0, self._max_unacked - 1)
         return isinstance(error, UploadConflictError | NotFoundError) or self._api.is_resumable(error)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal, NoReturn
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
 from unibus.errors import BackupInvalidError
 
@@ -21,15 +21,10 @@ class Damage(BaseModel):
     detail: str
 
 
-class VerifyEvent(BaseModel):
-    """One line of a verification response: progress or a finding. The last line has `complete` or `error` set."""
+class DamageReport(BaseModel):
+    """The result of verifying a node."""
 
-    stage: str | None = None
-    done: int = 0
-    total: int | None = None
-    damage: Damage | None = None
-    error: str | None = None
-    complete: bool = False
+    damage: list[Damage] = Field(fail_fast=True)  # collecting every error of a hostile response would exhaust memory
 
 
 DamageHandler = Callable[[Damage], object]

@@ -118,6 +118,8 @@ def _to_error(status: int, members: Mapping[str, object]) -> UnibusError:
         if not issubclass(BY_CODE.get(code, UnibusError), _CLIENT_ONLY_ERRORS):
             extra = {name: value for name, value in members.items() if name not in _RESERVED}
             return from_code(code, detail, extra)
+    if status == HTTPStatus.GATEWAY_TIMEOUT and not detail:
+        return UnreachableError("a proxy returned HTTP 504; is the daemon running?", proxy_timeout=True)
     if status in _GATEWAY_STATUSES and not detail:
         return UnreachableError(f"a proxy returned HTTP {status}; is the daemon running?")
     return UnibusError(detail or f"the server returned HTTP {status} without details; is this the right address?")

@@ -109,11 +109,14 @@ class BackupService:
         self._lock = asyncio.Lock()
 
     @asynccontextmanager
-    async def prepare(self, actor: str, *, allow_message_loss: bool = False) -> AsyncIterator[PreparedBackup]:
+    async def prepare(
+        self, actor: str, progress: ProgressHandler, *, allow_message_loss: bool = False
+    ) -> AsyncIterator[PreparedBackup]:
         """Create a verified backup, which can be streamed until the block ends.
 
         Args:
             actor: An admin's public key.
+            progress: May be called from another thread.
             allow_message_loss: Continue if the only damage is lost messages, which does not prevent a restore.
 
         Raises:
@@ -122,7 +125,7 @@ class BackupService:
         """
         async with self.reserve(actor, "backup"):
             async with self._messages.verified_leaders(allow_message_loss=allow_message_loss):
-                scan = await self.scan(lambda *_: None)
+                scan = await self.scan(progress)
             blocking = [damage for damage in scan.damage if not (allow_message_loss and damage == scan.message_loss)]
             if blocking:
                 hint = "run `unibus verify` for the full list"
@@ -153,17 +156,18 @@ class BackupService:
             finally:
                 await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
 
-    async def find_damage(self, progress: ProgressHandler) -> list[Damage]:
-        """Check the cluster's replicas, then `scan` this node. Requires `reserve`."""
-        progress("checking replicas", 0, None)
-        replicas = await self._messages.verify_replicas()
-        damage = [
-            Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
-            for replica in replicas
-        ]
-        if any(replica.damaged for replica in replicas):
-            return damage  # a scan could read the damaged replica and record a repairable loss as permanent
-        return damage + (await self.scan(progress)).damage
+    async def find_damage(self, actor: str, progress: ProgressHandler) -> list[Damage]:
+        """Check the cluster's replicas, then `scan` this node. Raises the errors of `reserve` and `scan`."""
+        async with self.reserve(actor, "verify"):
+            progress("checking replicas", 0, None)
+            replicas = await self._messages.verify_replicas()
+            damage = [
+                Damage(kind="replica", name=f"{replica.node}/{replica.content}", detail=str(replica))
+                for replica in replicas
+            ]
+            if any(replica.damaged for replica in replicas):
+                return damage  # a scan could read the damaged replica and record a repairable loss as permanent
+            return damage + (await self.scan(progress)).damage
 
     async def scan(self, progress: ProgressHandler) -> ScanResult:
         """Copy everything, check the copies as a restore would, and update the node's health. Requires `reserve`.

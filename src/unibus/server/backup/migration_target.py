@@ -7,20 +7,29 @@ log entry completes the migration. An existing bus is never modified.
 """
 
 import asyncio
-import hashlib
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import count
 from pathlib import Path
 
-from unibus.crypto.encoding import b64u, unb64u
+from unibus.crypto.encoding import unb64u
 from unibus.crypto.httpsig import MAX_CLOCK_SKEW
-from unibus.errors import BackupInvalidError, ConstraintError, InvalidInputError, StorageUnavailableError, is_disk_full
+from unibus.errors import (
+    BackupInvalidError,
+    ConstraintError,
+    InvalidInputError,
+    StorageUnavailableError,
+    UploadConflictError,
+    is_disk_full,
+)
+from unibus.model.api.damage import ProgressHandler
 from unibus.model.backup import MANIFEST, MessagesPart, RecordsPart
-from unibus.model.migration import MigrationStatus
+from unibus.model.migration import MigrationFile, MigrationStatus
 from unibus.model.records import DIRECTORY
 from unibus.server.backup.archive import Manifest
+from unibus.server.backup.export import hash_file
 from unibus.server.backup.migration_plan import MigrationPlan, blob_key, read_plan
 from unibus.server.backup.record_import import RenameLog, compare_snapshots, copy_records, target_log_name
 from unibus.server.backup.verify import AUDIT_PREFIX, verify
@@ -70,7 +79,6 @@ class MigrationService:
         self._own_logs = AUDIT_PREFIX + temporary_node
         self._plan: MigrationPlan | None = None
         self._lock = asyncio.Lock()
-        self._activity, self._done, self._total = "", 0, 0
 
     def check(self, token: str) -> None:
         """Check that `token` authorizes a migration to this node.
@@ -92,42 +100,47 @@ class MigrationService:
         self.check(token)
         _, entry = await last_migration(self._store)
         has_messages = self._plan is not None and await self._messages.matches(self._plan.state)
-        status = MigrationStatus(
-            stage="none", messages=has_messages, activity=self._activity, done=self._done, total=self._total
-        )
+        status = MigrationStatus(stage="none", messages=has_messages)
         if entry is None or entry.stage == "aborted":
             return status
         return status.model_copy(update={"stage": entry.stage, "bus": entry.bus, "source": entry.source})
 
-    async def receive_manifest(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
-        """Receive the manifest. This does not modify the store.
+    async def receive_part(self, token: str, file: MigrationFile, offset: int, data: bytes) -> MigrationStatus:
+        """Add to the upload of a file, or restart it if `offset` is 0. Restarting the manifest discards all files.
 
         Raises:
-            InvalidInputError: The source's clock is ahead of this node's.
+            UploadConflictError: `offset` is not the number of bytes received so far.
         """
         self.check(token)
         async with self._step():
-            self._plan = None
-            await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
-            await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
-            path = self._work_dir / MANIFEST
-            await _write(path, blocks)
-            plan = await asyncio.to_thread(read_plan, path)
-            if plan.header.at > self._clock() + MAX_CLOCK_SKEW:
-                raise InvalidInputError("the source node's clock is ahead of this node's: synchronize the clocks")
-            await self._check_conflict(plan)
-            self._plan = plan
+            if file != "manifest":
+                part = self._require_plan().records if file == "records" else self._require_started().messages
+                if offset + len(data) > part.size:
+                    raise BackupInvalidError(f"{part.name} does not match the manifest")
+            elif offset == 0:
+                self._plan = None
+                await asyncio.to_thread(shutil.rmtree, self._work_dir, ignore_errors=True)
+                await asyncio.to_thread(self._work_dir.mkdir, mode=0o700)
+            await asyncio.to_thread(_write_part, self._upload_path(file), offset, data)
         return await self.status(token)
 
-    async def receive_records(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
-        """Receive and verify the store snapshot, then start the migration. No node serves until it finishes."""
+    async def import_file(self, token: str, file: MigrationFile, progress: ProgressHandler) -> MigrationStatus:
+        """Verify and import an uploaded file. After the records, no node serves until the migration finishes.
+
+        Raises:
+            InvalidInputError: The source's clock is ahead of this node's.
+            BrokerUnavailableError: nats-server does not respond.
+        """
         self.check(token)
         async with self._step():
-            plan = self._require_plan()
-            await self._receive(plan.records, blocks)
-            genesis = await asyncio.to_thread(self._verify, plan)
-            await self._start(plan, genesis)
-            plan.started = True
+            progress(f"checking {file}", 0, None)
+            match file:
+                case "manifest":
+                    await self._import_manifest()
+                case "records":
+                    await self._import_records(progress)
+                case "messages":
+                    await self._import_messages(progress)
         return await self.status(token)
 
     async def upload_status(self, token: str, room: str, blob: str) -> Upload | BlobInfo:
@@ -142,36 +155,23 @@ class MigrationService:
         existing = await self._blobs.find(room, blob) or await self._blobs.get_upload(key)
         return existing if existing is not None else Upload(key, part.size, 0, self._clock())
 
-    async def receive_blob(
-        self, token: str, room: str, blob: str, offset: int, blocks: AsyncIterator[bytes]
-    ) -> Upload | BlobInfo:
+    async def receive_blob(self, token: str, room: str, blob: str, offset: int, data: bytes) -> Upload | BlobInfo:
         """Store part of a blob with `BlobStore.write_part`. Return the progress, or the blob once it is complete."""
+
+        async def blocks() -> AsyncIterator[bytes]:
+            yield data
+
         self.check(token)
         part = self._require_started().blob(room, blob)
         if (existing := await self._blobs.find(room, blob)) is not None:
             return existing
         await self._blobs.begin_upload(blob_key(part), part.size)
-        upload = await self._blobs.write_part(blob_key(part), offset, blocks)
+        upload = await self._blobs.write_part(blob_key(part), offset, blocks())
         if upload.received < part.size:
             return upload
         return await self._blobs.finish_upload(blob_key(part), unb64u(part.manifest), part.stored_at)
 
-    async def receive_messages(self, token: str, blocks: AsyncIterator[bytes]) -> MigrationStatus:
-        """Receive and import the stream snapshot.
-
-        Raises:
-            BrokerUnavailableError: nats-server does not respond.
-        """
-        self.check(token)
-        async with self._step():
-            plan = self._require_started()
-            path = await self._receive(plan.messages, blocks)
-            self._set_progress("restoring messages", 0)
-            await self._messages.import_snapshot(path, plan.state)
-            path.unlink()
-        return await self.status(token)
-
-    async def finish(self, token: str) -> MigrationStatus:
+    async def finish(self, token: str, progress: ProgressHandler) -> MigrationStatus:
         """Import the records, compare everything with the source, and start serving. A retry resumes the import.
 
         Raises:
@@ -180,10 +180,10 @@ class MigrationService:
         self.check(token)
         async with self._step():
             plan = self._require_started()
-            await self._check_blobs(plan)
+            await self._check_blobs(plan, progress)
             if not await self._messages.matches(plan.state):
                 raise ConstraintError("the messages have not been migrated yet: upload them first")
-            await self._copy_records(plan)
+            await self._copy_records(plan, progress)
             bus, source = plan.header.bus, plan.source
             await self._audit.record("bus.migrate", actor=ANONYMOUS, target=bus, source=source)
             log_length, _ = await last_migration(self._store)
@@ -207,14 +207,6 @@ class MigrationService:
             except OSError as error:
                 reason = "the disk is full" if is_disk_full(error) else "disk I/O error"
                 raise StorageUnavailableError(f"the migration failed: {reason}; fix that and try again") from error
-            finally:
-                self._set_progress("", 0)
-
-    def _set_progress(self, activity: str, total: int, done: int = 0) -> None:
-        self._activity, self._done, self._total = activity, done, total
-
-    def _advance(self) -> None:
-        self._done += 1
 
     def _require_plan(self) -> MigrationPlan:
         if self._plan is None:
@@ -237,23 +229,47 @@ class MigrationService:
             raise ConstraintError(f"this bus has changed since its migration started: {_CONFLICT_HINT}")
         return log_length, started
 
-    async def _receive(self, part: MessagesPart | RecordsPart, blocks: AsyncIterator[bytes]) -> Path:
-        path = self._work_dir / part.name
-        path.unlink(missing_ok=True)
-        self._set_progress("receiving", 0)
-        if await _write(path, blocks) != (part.size, part.sha256):
-            raise BackupInvalidError(f"{part.name} does not match the manifest")
+    def _upload_path(self, file: MigrationFile) -> Path:
+        """Return where `file` is uploaded. Importing renames it, so later parts cannot change verified data."""
+        return self._work_dir / f"{file}.part"
+
+    def _require_upload(self, file: MigrationFile) -> Path:
+        path = self._upload_path(file)
+        if not path.exists():
+            raise ConstraintError(f"the {file} must be uploaded first")
         return path
 
-    def _verify(self, plan: MigrationPlan) -> bytes:
+    async def _accept_upload(self, file: MigrationFile, part: MessagesPart | RecordsPart) -> Path:
+        upload = self._require_upload(file)
+        if await asyncio.to_thread(hash_file, upload) != (part.size, part.sha256):
+            raise BackupInvalidError(f"{part.name} does not match the manifest")
+        return upload.replace(self._work_dir / part.name)
+
+    async def _import_manifest(self) -> None:
+        plan = await asyncio.to_thread(read_plan, self._require_upload("manifest").replace(self._work_dir / MANIFEST))
+        if plan.header.at > self._clock() + MAX_CLOCK_SKEW:
+            raise InvalidInputError("the source node's clock is ahead of this node's: synchronize the clocks")
+        await self._check_conflict(plan)
+        self._plan = plan
+
+    async def _import_records(self, progress: ProgressHandler) -> None:
+        plan = self._require_plan()
+        await self._accept_upload("records", plan.records)
+        genesis = await asyncio.to_thread(self._verify, plan, progress)
+        await self._start(plan, genesis)
+        plan.started = True
+
+    async def _import_messages(self, progress: ProgressHandler) -> None:
+        plan = self._require_started()
+        path = await self._accept_upload("messages", plan.messages)
+        progress("restoring messages", 0, None)
+        await self._messages.import_snapshot(path, plan.state)
+        path.unlink()
+
+    def _verify(self, plan: MigrationPlan, progress: ProgressHandler) -> bytes:
         """Verify the records and blob manifests with blocking I/O, and return the bus's first record."""
         records = self._work_dir / plan.records.name
-        verified = verify(
-            Manifest(plan.manifest),
-            records,
-            plan.header.bus,
-            lambda done, total: self._set_progress("verifying", total, done),
-        )
+        verified = verify(Manifest(plan.manifest), records, plan.header.bus, partial(progress, "verifying"))
         # The manifest's time sets the replay cutoff, so reject one that the source's audit log contradicts.
         if verified.latest_audit_time > plan.header.at + MAX_CLOCK_SKEW:
             raise BackupInvalidError("the audit log has entries later than the manifest's timestamp")
@@ -275,24 +291,23 @@ class MigrationService:
                 await record_migration(self._store, log_length, entry.model_copy(update={"stage": "aborted"}))
                 raise ConstraintError("this cluster already has a bus, which was left unchanged") from error
 
-    async def _check_blobs(self, plan: MigrationPlan) -> None:
-        self._set_progress("checking blobs", len(plan.blobs))
-        for room, blob in plan.blobs:
+    async def _check_blobs(self, plan: MigrationPlan, progress: ProgressHandler) -> None:
+        for done, (room, blob) in enumerate(plan.blobs):
+            progress("checking blobs", done, len(plan.blobs))
             part = plan.blob(room, blob)
             if await self._blobs.find(room, blob) != BlobInfo(
                 blob_key(part), part.size, unb64u(part.manifest), part.stored_at
             ):
                 raise ConstraintError(f"the blob {blob} has not been migrated yet: upload the blobs first")
-            self._advance()
 
-    async def _copy_records(self, plan: MigrationPlan) -> None:
+    async def _copy_records(self, plan: MigrationPlan, progress: ProgressHandler) -> None:
         manifest = Manifest(plan.manifest)
         rename = partial(target_log_name, bus=plan.header.bus, own_logs=self._own_logs)
-        self._set_progress("copying records", sum(head.sequence for head in manifest.heads()))
+        done, total = count(1), sum(head.sequence for head in manifest.heads())
         records, copy = self._work_dir / plan.records.name, self._work_dir / "copy.sqlite3"
         with read_snapshot(records, checked=True) as snapshot:
-            await copy_records(snapshot, self._store, rename, self._advance)
-        self._set_progress("comparing records", 0)
+            await copy_records(snapshot, self._store, rename, lambda: progress("copying records", next(done), total))
+        progress("comparing records", 0, None)
         await self._store.sync()
         copy.unlink(missing_ok=True)
         await self._store.snapshot(copy)
@@ -304,11 +319,9 @@ def _compare(records: Path, copy: Path, rename: RenameLog) -> None:
         compare_snapshots(source, target, rename)
 
 
-async def _write(path: Path, blocks: AsyncIterator[bytes]) -> tuple[int, str]:
-    """Write a new file and return its size and SHA-256."""
-    hasher = hashlib.sha256()
-    with path.open("xb") as file:
-        async for block in blocks:
-            await asyncio.to_thread(file.write, block)
-            await asyncio.to_thread(hasher.update, block)
-        return file.tell(), b64u(hasher.digest())
+def _write_part(path: Path, offset: int, data: bytes) -> None:
+    received = path.stat().st_size if path.exists() else 0
+    if offset not in {0, received}:
+        raise UploadConflictError(f"resume the upload at offset {received}", offset=received)
+    with path.open("ab" if offset else "wb") as file:
+        file.write(data)

@@ -22,7 +22,6 @@ class HttpLimits:
     header: int = 8192  # a header's name or value
     headers: int = 64
     record_body: int = 131_072
-    sealed_body: int = 32 * 2**20  # enough for the sealed keys of 10,000 members
     in_flight_bytes: int = MAX_IN_FLIGHT_BYTES
     body_timeout: float = BODY_TIMEOUT
     request_timeout: float = 60.0  # from headers to response, except blob transfers

@@ -60,7 +60,7 @@ LIMIT = Parameter(
 OFFSET = Parameter(
     "offset",
     "query",
-    "Byte offset of this part in the encrypted blob",
+    "Byte offset of this part in the upload",
     {"type": "integer", "minimum": 0, "maximum": 2**53},
     required=True,
 )

@@ -17,6 +17,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from unibus.errors import NotFoundError, TooLargeError, TooManyConnectionsError, UnibusError
 from unibus.model.api.problem import CONTENT_TYPE, plain_problem, to_problem
+from unibus.server.http.progress import OPEN_STREAM
 from unibus.server.services.log_throttle import LogBudget
 
 CLIENT_CLOSED_REQUEST = 499
@@ -105,8 +106,7 @@ def error_middleware(
             status, failure = error.status, error
             if status >= 500:
                 failures.log_expected(error, request, started_at)
-            _abort_if_started(request)
-            return problem_response(error)
+            return await _send_error(request, error)
         except web.HTTPException as error:
             status = error.status
             error.__traceback__ = None  # break the cycle: request -> routing error -> traceback -> request
@@ -115,7 +115,7 @@ def error_middleware(
         except ClientConnectionResetError:
             status = CLIENT_CLOSED_REQUEST
         except Exception:  # noqa: BLE001 - every request gets a response
-            return failures.handle_unexpected(request, started_at)
+            return await _send_error(request, failures.log_unexpected(request, started_at))
         else:
             return response
         finally:
@@ -147,18 +147,23 @@ class _FailureLog:
             fields = {"method": request.method, "path": request.path, "error": error.message}
             self._log.warning("request failed", **fields, suppressed=suppressed)
 
-    def handle_unexpected(self, request: web.Request, now: float) -> web.Response:
-        """Log the exception being handled and return a 500 response."""
+    def log_unexpected(self, request: web.Request, now: float) -> UnibusError:
+        """Log the exception being handled and return the error for the client."""
         suppressed = self._throttles[UnibusError.code].register(now)
         if suppressed is None:  # a client that can trigger the bug must not fill the disk
-            _abort_if_started(request)
-            return problem_response(UnibusError("internal server error; the server log has earlier occurrences"))
+            return UnibusError("internal server error; the server log has earlier occurrences")
         incident_id = self._new_incident_id()
         fields = {"method": request.method, "path": request.path}
         self._log.exception("unhandled error", incident=incident_id, **fields, suppressed=suppressed)
-        _abort_if_started(request)
         message = f"internal server error; ask the operator to look up incident {incident_id} in the log"
-        return problem_response(UnibusError(message, incident=incident_id))
+        return UnibusError(message, incident=incident_id)
+
+
+async def _send_error(request: web.Request, error: UnibusError) -> web.StreamResponse:
+    if OPEN_STREAM in request:
+        return await request[OPEN_STREAM].fail(error)
+    _abort_if_started(request)
+    return problem_response(error)
 
 
 def _abort_if_started(request: web.Request) -> None:

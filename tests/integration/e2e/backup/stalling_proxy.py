@@ -8,7 +8,8 @@ from tests.support.proxies import Proxy, StreamPair
 class StallingProxy(Proxy):
     """Stalls at the request that starts with `request_line`, and sets `reached`.
 
-    It forwards `max_bytes` of that request (all of it if None) and none of the response.
+    It forwards `max_bytes` of that request (all of it if None) and none of the response. If it forwards all,
+    `reached` waits for the result of the progress stream.
     """
 
     def __init__(self, target: int, request_line: str, max_bytes: int | None) -> None:
@@ -44,7 +45,8 @@ class StallingProxy(Proxy):
     ) -> None:
         while data := await reader.read(1 << 16):
             if stalled.is_set():
-                self.reached.set()
+                if b"result_bytes" in data:
+                    self.reached.set()
                 continue
             writer.write(data)
             await writer.drain()

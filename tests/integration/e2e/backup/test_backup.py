@@ -23,6 +23,7 @@ from tests.support.load import assert_delivered_once_in_order, send_numbered
 from tests.support.node_options import StartDaemon, StartNode, node_options
 from tests.support.restore import restore_backdated
 from unibus.client._admin.backup import fetch_backup
+from unibus.client._http.progress import read_progress
 from unibus.client.identities.bootstrap import create_bus
 from unibus.client.join import join_bus
 from unibus.crypto import httpsig
@@ -267,6 +268,7 @@ async def test_revocation_aborts_a_running_backup(endpoint: BusEndpoint, tmp_pat
         (tmp_path / "source").write_bytes(bytes(64 * 2**20))
         await room.put_blob(tmp_path / "source", "zeros")
         async with endpoint.connect_as("ann") as ann, context_of(ann).api.stream("GET", URL("/v1/backup")) as response:
+            await read_progress(response, ignore_progress)
             await response.content.readexactly(2**16)
             await ada.revoke_user("ann")
             with pytest.raises(aiohttp.ClientPayloadError):
@@ -294,9 +296,14 @@ async def test_crash_during_backup_leaves_no_files(start_daemon: StartDaemon, tm
     await endpoint.bootstrap()
     (tmp_path / "source").write_bytes(os.urandom(32 * 2**20))
     started = asyncio.Event()
+
+    def progress(stage: str, *_: object) -> None:
+        if stage == "downloading":
+            started.set()
+
     async with endpoint.connect_as("ada") as ada:
         await (await ada.create_room("ops")).put_blob(tmp_path / "source", "noise")
-        download = asyncio.create_task(fetch_backup(context_of(ada), tmp_path / "backup", lambda *_: started.set()))
+        download = asyncio.create_task(fetch_backup(context_of(ada), tmp_path / "backup", progress))
         await started.wait()
         await daemon.kill()
         with pytest.raises(UnreachableError):

@@ -134,12 +134,12 @@ async def test_standalone_kv_node_can_be_the_source(start_named_daemon: Start, n
 
 
 INTERRUPTIONS = (
-    ("PUT /v1/migration/manifest", None),
+    ("POST /v1/migration/manifest", None),
     ("PUT /v1/migration/records", 2000),
-    ("PUT /v1/migration/records", None),
+    ("POST /v1/migration/records", None),
     ("PUT /v1/migration/rooms", 30_000),
-    ("PUT /v1/migration/messages", None),
-    ("POST /v1/migration", None),
+    ("POST /v1/migration/messages", None),
+    ("POST /v1/migration ", None),
 )
 """Where to interrupt: after that many bytes of a request or, for None, just before its response."""
 
@@ -161,7 +161,7 @@ async def test_migration_resumes_after_the_command_is_killed(
     await assert_migrated(source_bus, node.url, tmp_path / "members")
 
 
-@pytest.mark.parametrize(("line", "max_bytes"), [INTERRUPTIONS[2], ("POST /v1/migration", 1000)])
+@pytest.mark.parametrize(("line", "max_bytes"), [INTERRUPTIONS[2], ("POST /v1/migration ", 1000)])
 async def test_migration_resumes_after_the_target_is_killed(
     source_bus: SourceBus, start_named_daemon: Start, node: Daemon, tmp_path: Path, line: str, max_bytes: int | None
 ) -> None:

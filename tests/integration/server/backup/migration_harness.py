@@ -12,6 +12,7 @@ from tests.support.builders import SIGNED_AT
 from unibus.crypto.encoding import b64u
 from unibus.errors import ConstraintError
 from unibus.model.backup import BackupHeader, BlobPart, ManifestLine, MessagesPart, RecordsPart, write_line
+from unibus.model.migration import MigrationFile
 from unibus.server.backup.export import hash_file, write_heads
 from unibus.server.backup.migration_target import MigrationService
 from unibus.server.services.interfaces import StreamState
@@ -88,23 +89,29 @@ class Target:
     service: MigrationService
     messages: FakeMessageImporter
 
+    async def send(self, file: MigrationFile, data: bytes) -> None:
+        """Upload a file in two parts, and import it."""
+        middle = len(data) // 2
+        await self.service.receive_part(TOKEN, file, 0, data[:middle])
+        await self.service.receive_part(TOKEN, file, middle, data[middle:])
+        await self.service.import_file(TOKEN, file, ignore_progress)
+
     async def begin(self, export: Export) -> None:
         """Send the manifest and the records, which starts the migration."""
-        await self.service.receive_manifest(TOKEN, blocks(export.manifest()))
-        await self.service.receive_records(TOKEN, blocks(export.records.read_bytes()))
+        await self.send("manifest", export.manifest())
+        await self.send("records", export.records.read_bytes())
         await self.node.cache.load()
 
     async def migrate(self, export: Export) -> None:
         """Run a complete migration."""
         await self.begin(export)
-        await self.service.receive_messages(TOKEN, blocks(export.frames))
-        await self.service.finish(TOKEN)
+        await self.send("messages", export.frames)
+        await self.service.finish(TOKEN, ignore_progress)
         await self.node.cache.load()
 
 
-async def blocks(data: bytes) -> AsyncIterator[bytes]:
-    for start in range(0, len(data), 1000):
-        yield data[start : start + 1000]
+def ignore_progress(*_: object) -> None:
+    pass
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from tests.integration.server.backup.migration_harness import (
     UNKNOWN_BLOB,
     Export,
     Target,
-    blocks,
+    ignore_progress,
     open_target,
 )
 from tests.integration.server.services.harness import TOKEN, ServiceHarness, open_services
@@ -30,6 +30,7 @@ from unibus.errors import (
     NotFoundError,
     StorageUnavailableError,
     UnibusError,
+    UploadConflictError,
 )
 from unibus.model.backup import BlobPart
 from unibus.model.records import room_log
@@ -165,23 +166,48 @@ async def test_tampered_data_is_rejected_before_writing(target: Target, export: 
 
 
 async def test_data_must_match_manifest(target: Target, export: Export) -> None:
-    await target.service.receive_manifest(TOKEN, blocks(export.manifest()))
+    await target.send("manifest", export.manifest())
     records = export.records.read_bytes()
     for altered in (with_flipped_bit(records, len(records) - 1), records[:-4096], b""):
         with pytest.raises(ConstraintError, match="does not match the manifest"):
-            await target.service.receive_records(TOKEN, blocks(altered))
+            await target.send("records", altered)
     assert await target.node.stored_logs() == {}
     await target.begin(export)
     with pytest.raises(ConstraintError, match="does not match the manifest"):
-        await target.service.receive_messages(TOKEN, blocks(FRAMES[:-1]))
+        await target.send("messages", FRAMES[:-1])
     assert target.messages.state.last == 0
+
+
+async def test_parts_must_be_consecutive_and_within_the_size(target: Target, export: Export) -> None:
+    with pytest.raises(UploadConflictError, match="offset 0"):
+        await target.service.receive_part(TOKEN, "manifest", 1, b"a")
+    with pytest.raises(ConstraintError, match="manifest must be uploaded first"):
+        await target.service.import_file(TOKEN, "manifest", ignore_progress)
+    await target.send("manifest", export.manifest())
+    await target.service.receive_part(TOKEN, "records", 0, b"abc")
+    for offset in (2, 4):
+        with pytest.raises(UploadConflictError, match="offset 3"):
+            await target.service.receive_part(TOKEN, "records", offset, b"d")
+    with pytest.raises(ConstraintError, match="does not match the manifest"):
+        await target.service.receive_part(TOKEN, "records", 3, export.records.read_bytes())
+    await target.send("records", export.records.read_bytes())
+
+
+async def test_verified_records_cannot_be_replaced(target: Target, export: Export, node: ServiceHarness) -> None:
+    await target.begin(export)
+    export.alter("UPDATE entries SET value = CAST(value || 'A' AS BLOB)")
+    with pytest.raises(ConstraintError, match="does not match the manifest"):
+        await target.send("records", export.records.read_bytes())
+    await target.send("messages", export.frames)
+    await target.service.finish(TOKEN, ignore_progress)
+    assert (await target.node.stored_logs())["directory"] == (await node.stored_logs())["directory"]
 
 
 async def test_malformed_manifest_is_rejected(target: Target, export: Export) -> None:
     lines = export.manifest().splitlines(keepends=True)
     for altered in (b"", b"{}\n", lines[0], b"".join(lines[:2]), b"".join(lines[1:]), b"".join([*lines, b"\xff\n"])):
         with pytest.raises(ConstraintError, match="is invalid"):
-            await target.service.receive_manifest(TOKEN, blocks(altered))
+            await target.send("manifest", altered)
 
 
 async def test_bus_must_match_manifest(target: Target, export: Export) -> None:
@@ -200,10 +226,10 @@ async def test_implausible_timestamp_is_rejected(target: Target, export: Export)
 
 async def test_concurrent_bus_creation_wins(target: Target, export: Export) -> None:
     other_bus = DirectoryBuilder("eve").records[0]
-    await target.service.receive_manifest(TOKEN, blocks(export.manifest()))
+    await target.send("manifest", export.manifest())
     await target.node.store.append(Append("directory", 1, other_bus))  # by a node that has not seen the migration
     with pytest.raises(ConstraintError, match="already has a bus"):
-        await target.service.receive_records(TOKEN, blocks(export.records.read_bytes()))
+        await target.send("records", export.records.read_bytes())
     assert await stage(target) == "aborted"
     logs = await target.node.stored_logs()
     assert logs.keys() == {"directory", "migrations"}
@@ -269,23 +295,23 @@ def blob_part(room: RoomBuilder, manifest: bytes) -> BlobPart:
 async def test_blob_upload_is_verified_and_resumable(target: Target, export: Export, room: RoomBuilder) -> None:
     export.blobs = [blob_part(room, manifest(room))]
     await target.begin(export)
-    await target.service.receive_messages(TOKEN, blocks(export.frames))
+    await target.send("messages", export.frames)
     for altered in (DATA[:-1] + b"!", b"!" + DATA[1:]):
         with pytest.raises(DigestMismatchError):
-            await target.service.receive_blob(TOKEN, room.id, ID, 0, blocks(altered))
+            await target.service.receive_blob(TOKEN, room.id, ID, 0, altered)
         with pytest.raises(ConstraintError, match="not been migrated yet"):
-            await target.service.finish(TOKEN)
-    await target.service.receive_blob(TOKEN, room.id, ID, 0, blocks(DATA[:5]))
+            await target.service.finish(TOKEN, ignore_progress)
+    await target.service.receive_blob(TOKEN, room.id, ID, 0, DATA[:5])
     upload = await target.service.upload_status(TOKEN, room.id, ID)
     assert isinstance(upload, Upload)
     assert upload.received == 5
-    info = await target.service.receive_blob(TOKEN, room.id, ID, 5, blocks(DATA[5:]))
+    info = await target.service.receive_blob(TOKEN, room.id, ID, 5, DATA[5:])
     assert (
         info
         == await target.service.upload_status(TOKEN, room.id, ID)
         == BlobInfo(upload.key, len(DATA), manifest(room), SIGNED_AT)
     )
-    assert await target.service.receive_blob(TOKEN, room.id, ID, 0, blocks(b"another")) == info
+    assert await target.service.receive_blob(TOKEN, room.id, ID, 0, b"another") == info
     await target.migrate(export)
 
 
@@ -299,15 +325,15 @@ async def test_blob_with_wrong_manifest_is_rejected(target: Target, export: Expo
 
 async def test_steps_must_run_in_order(target: Target, export: Export) -> None:
     steps = (
-        lambda: target.service.receive_records(TOKEN, blocks(b"")),
-        lambda: target.service.receive_messages(TOKEN, blocks(b"")),
+        lambda: target.send("records", b""),
+        lambda: target.send("messages", b""),
         lambda: target.service.upload_status(TOKEN, "a" * 26, UNKNOWN_BLOB),
-        lambda: target.service.finish(TOKEN),
+        lambda: target.service.finish(TOKEN, ignore_progress),
     )
     for step in steps:
         with pytest.raises(ConstraintError, match="run it again"):
             await step()
-    await target.service.receive_manifest(TOKEN, blocks(export.manifest()))
+    await target.send("manifest", export.manifest())
     for step in steps[1:]:
         with pytest.raises(ConstraintError, match="must be uploaded first"):
             await step()
@@ -315,13 +341,15 @@ async def test_steps_must_run_in_order(target: Target, export: Export) -> None:
     with pytest.raises(NotFoundError):
         await target.service.upload_status(TOKEN, "a" * 26, UNKNOWN_BLOB)
     with pytest.raises(ConstraintError, match="messages have not been migrated yet"):
-        await target.service.finish(TOKEN)
+        await target.service.finish(TOKEN, ignore_progress)
 
 
 async def test_concurrent_finish_is_safe(target: Target, export: Export, node: ServiceHarness) -> None:
     await target.begin(export)
-    await target.service.receive_messages(TOKEN, blocks(export.frames))
-    results = await asyncio.gather(*(target.service.finish(TOKEN) for _ in range(3)), return_exceptions=True)
+    await target.send("messages", export.frames)
+    results = await asyncio.gather(
+        *(target.service.finish(TOKEN, ignore_progress) for _ in range(3)), return_exceptions=True
+    )
     assert [error for error in results if not isinstance(error, UnibusError)]
     logs = await target.node.stored_logs()
     assert len(logs.pop("migrations")) == 2
@@ -332,12 +360,11 @@ async def test_concurrent_finish_is_safe(target: Target, export: Export, node: S
 async def test_every_step_requires_token(target: Target, export: Export, token: str) -> None:
     for step in (
         lambda: target.service.status(token),
-        lambda: target.service.receive_manifest(token, blocks(export.manifest())),
-        lambda: target.service.receive_records(token, blocks(b"")),
+        lambda: target.service.receive_part(token, "manifest", 0, export.manifest()),
+        lambda: target.service.import_file(token, "manifest", ignore_progress),
         lambda: target.service.upload_status(token, "a" * 26, UNKNOWN_BLOB),
-        lambda: target.service.receive_blob(token, "a" * 26, UNKNOWN_BLOB, 0, blocks(b"")),
-        lambda: target.service.receive_messages(token, blocks(b"")),
-        lambda: target.service.finish(token),
+        lambda: target.service.receive_blob(token, "a" * 26, UNKNOWN_BLOB, 0, b""),
+        lambda: target.service.finish(token, ignore_progress),
     ):
         with pytest.raises(BootstrapTokenError):
             await step()

@@ -249,7 +249,7 @@ async def test_incomplete_headers_time_out(sent: bytes) -> None:
 SEALED = b64u(bytes(SEALED_BYTES))
 
 
-@pytest.mark.parametrize(("keys", "expected"), [(10_000, None), (10_001, ListTooLongError)])
+@pytest.mark.parametrize(("keys", "expected"), [(500, None), (501, ListTooLongError)])
 def test_sealed_key_count_is_limited(keys: int, expected: type[UnibusError] | None) -> None:
     letters = "ABCDEFGHIJ"
     sealed = {"U" + "".join(letters[int(digit)] for digit in f"{number:055}"): SEALED for number in range(keys)}

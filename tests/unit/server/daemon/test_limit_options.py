@@ -17,7 +17,6 @@ from unibus.server.services.abandoned_rooms import GRACE_PERIOD
 
 FLAG_CASES = {
     "record_body": ("--max-record-body", "256K", 256 << 10),
-    "sealed_body": ("--max-sealed-body", "48M", 48 << 20),
     "in_flight_bytes": ("--max-in-flight-bytes", "1G", 1 << 30),
     "body_timeout": ("--body-timeout", "45.5", 45.5),
     "request_timeout": ("--request-timeout", "90", 90.0),
@@ -30,7 +29,7 @@ FLAG_CASES = {
     "rate_per_address": ("--rate-per-address", "7", 7),
     "connections": ("--max-connections", "9", 9),
 }
-PROTOCOL_LIMITS = ["record_body", "sealed_body", "in_flight_bytes", "body_timeout", "request_timeout", "idle_timeout"]
+PROTOCOL_LIMITS = ["record_body", "in_flight_bytes", "body_timeout", "request_timeout", "idle_timeout"]
 PROTOCOL_LIMITS += ["headers", "header", "target"]
 
 
@@ -83,11 +82,6 @@ def test_value_below_protocol_minimum_is_rejected(field: str) -> None:
 @pytest.mark.parametrize("field", PROTOCOL_LIMITS)
 def test_excessive_value_is_rejected(field: str) -> None:
     assert parse_limits([FLAG_CASES[field][0], "2147483648"])[0] == 2
-
-
-def test_in_flight_limit_must_fit_largest_body() -> None:
-    with pytest.raises(StartupError, match="--max-in-flight-bytes"):
-        resolve(Flags(max_sealed_body=128 << 20))
 
 
 def test_help_has_a_limits_section() -> None:

@@ -223,9 +223,6 @@ class LimitFlags(_Section):
     max_record_body: Annotated[
         int, Flag("Maximum request body with a record.", SizeRange(_LIMITS.record_body, _MAX_BODY_BYTES))
     ] = _LIMITS.record_body
-    max_sealed_body: Annotated[
-        int, Flag("Maximum request body with sealed keys.", SizeRange(_LIMITS.sealed_body, _MAX_BODY_BYTES))
-    ] = _LIMITS.sealed_body
     max_in_flight_bytes: Annotated[
         int,
         Flag("Request bytes in flight per user, except blobs.", SizeRange(_LIMITS.in_flight_bytes, _MAX_BODY_BYTES)),

@@ -137,15 +137,12 @@ def resolve(flags: Flags) -> Options:
 
 
 def _limits(flags: LimitFlags) -> HttpLimits:
-    if flags.max_in_flight_bytes < flags.max_sealed_body:
-        raise StartupError(f"--max-in-flight-bytes must be at least --max-sealed-body ({flags.max_sealed_body} bytes)")
     return HttpLimits(
         rate_per_user=flags.rate_per_user,
         appends_per_user=flags.appends_per_user,
         rate_per_address=flags.rate_per_address,
         connections=flags.max_connections,
         record_body=flags.max_record_body,
-        sealed_body=flags.max_sealed_body,
         in_flight_bytes=flags.max_in_flight_bytes,
         body_timeout=flags.body_timeout,
         request_timeout=flags.request_timeout,

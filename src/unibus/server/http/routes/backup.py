@@ -1,10 +1,8 @@
 """The routes that back up and verify a node, for admins."""
 
-import asyncio
-import json
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 
-from aiohttp import hdrs, web
+from aiohttp import web
 
 from unibus.errors import (
     BrokerUnavailableError,
@@ -13,18 +11,17 @@ from unibus.errors import (
     LimitReachedError,
     NotFoundError,
     StorageUnavailableError,
-    UnibusError,
 )
-from unibus.model.api.damage import VerifyEvent
+from unibus.model.api.damage import DamageReport
+from unibus.model.api.progress import CONTENT_TYPE
 from unibus.server.backup.export import BackupService
 from unibus.server.http.auth import Authenticator
 from unibus.server.http.body import send_block
 from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
 from unibus.server.http.parameters import query_int
-from unibus.tasks import cancel_tasks
+from unibus.server.http.progress import ProgressStream
 
-PROGRESS_INTERVAL = 0.25
-CLEANUP_TIMEOUT = 120.0
+_BACKUP_TYPE = "application/octet-stream"
 ALLOW_MESSAGE_LOSS = Parameter(
     "allow_message_loss",
     "query",
@@ -42,22 +39,16 @@ class BackupApi:
 
     def operations(self) -> list[Operation]:
         """Return the operation declarations."""
+        errors = (ForbiddenError, NotFoundError, LimitReachedError, StorageUnavailableError, BrokerUnavailableError)
         return [
             Operation(
                 "GET",
                 "/v1/backup",
                 self.download_backup,
                 Auth.USER,
-                [ResponseSpec(200, "The archive, which the client still has to sign", "application/x-tar")],
+                [ResponseSpec(200, "A progress stream whose result is the unsigned archive", _BACKUP_TYPE)],
                 parameters=(ALLOW_MESSAGE_LOSS,),
-                errors=(
-                    ForbiddenError,
-                    NotFoundError,
-                    LimitReachedError,
-                    StorageUnavailableError,
-                    BrokerUnavailableError,
-                    DataDamagedError,
-                ),
+                errors=(*errors, DataDamagedError),
                 long_running=True,
             ),
             Operation(
@@ -65,55 +56,29 @@ class BackupApi:
                 "/v1/verify",
                 self.verify_storage,
                 Auth.USER,
-                [ResponseSpec(200, "Progress and findings, one JSON object per line", "application/x-ndjson")],
-                errors=(ForbiddenError, LimitReachedError),
+                [ResponseSpec(200, "A progress stream whose result lists the damage", CONTENT_TYPE)],
+                errors=errors,
                 long_running=True,
             ),
         ]
 
     async def download_backup(self, request: web.Request) -> web.StreamResponse:
-        """Download a backup. Requires an admin.
-
-        The response starts once the snapshot is complete.
-        """
+        """Prepare and download a backup. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
         allow_loss = bool(query_int(request.query, ALLOW_MESSAGE_LOSS.name, 0, 1))
-        async with self._backups.prepare(caller.user, allow_message_loss=allow_loss) as prepared:
-            response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
-            response.content_type = "application/x-tar"
-            response.content_length = prepared.size
-            await response.prepare(request)
+        stream = ProgressStream(request, _BACKUP_TYPE)
+        async with AsyncExitStack() as stack:
+            backup = self._backups.prepare(caller.user, stream.update, allow_message_loss=allow_loss)
+            prepared = await stream.run(stack.enter_async_context(backup))
+            await stream.start_result(prepared.size)
             async with aclosing(prepared.blocks) as blocks:
                 async for block in blocks:
-                    await send_block(response, block)
-        return response
+                    await send_block(stream.response, block)
+        return stream.response
 
     async def verify_storage(self, request: web.Request) -> web.StreamResponse:
         """Verify all stored data and update the node's health. Requires an admin."""
         caller = await self._authenticator.authenticate(request)
-        response = web.StreamResponse(headers={hdrs.CACHE_CONTROL: "no-store"})
-        response.content_type = "application/x-ndjson"
-        latest = VerifyEvent()
-
-        def progress(stage: str, done: int, total: int | None) -> None:
-            nonlocal latest
-            latest = VerifyEvent(stage=stage, done=done, total=total)
-
-        async def send(event: VerifyEvent) -> None:
-            await send_block(response, json.dumps(event.model_dump(exclude_defaults=True)).encode() + b"\n")
-
-        async with self._backups.reserve(caller.user, "verify"):
-            await response.prepare(request)
-            scan = asyncio.create_task(self._backups.find_damage(progress))
-            try:
-                while not scan.done():
-                    await asyncio.wait([scan], timeout=PROGRESS_INTERVAL)
-                    await send(latest)
-                results = [*(VerifyEvent(damage=damage) for damage in scan.result()), VerifyEvent(complete=True)]
-            except UnibusError as error:
-                results = [VerifyEvent(error=error.message)]
-            finally:
-                await cancel_tasks(scan, retry_interval=CLEANUP_TIMEOUT)
-        for event in results:
-            await send(event)
-        return response
+        stream = ProgressStream(request)
+        damage = await stream.run(self._backups.find_damage(caller.user, stream.update))
+        return await stream.finish(DamageReport(damage=damage))

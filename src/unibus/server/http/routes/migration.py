@@ -1,10 +1,10 @@
-"""The endpoints that migrate a bus into this cluster, one per step. They require the bootstrap token.
+"""The endpoints that migrate a bus into this cluster. They require the bootstrap token.
 
-Uploads are written as they arrive. The service verifies everything before using it.
+Data arrives in small parts, and every write responds with a progress stream, because even a part may have to wait for
+an earlier step. The service verifies everything before using it.
 """
 
-import asyncio
-from collections.abc import AsyncGenerator
+from typing import get_args
 
 from aiohttp import web
 
@@ -13,74 +13,74 @@ from unibus.errors import (
     BrokerUnavailableError,
     ConstraintError,
     DigestMismatchError,
+    InvalidInputError,
     NotFoundError,
-    RequestTimeoutError,
     StorageUnavailableError,
     UploadConflictError,
 )
-from unibus.model.api.schemas import UploadView
-from unibus.model.blobs import MAX_PART_BYTES, MAX_SIZE
-from unibus.model.migration import MigrationStatus
+from unibus.model.api.progress import CONTENT_TYPE
+from unibus.model.api.schemas import MAX_REQUEST_BYTES, UploadView
+from unibus.model.migration import MigrationFile, MigrationStatus
 from unibus.server.backup.migration_target import MigrationService
 from unibus.server.http.auth import bootstrap_token
 from unibus.server.http.body import json_response, stream_body
-from unibus.server.http.operations import Auth, Operation, ResponseSpec
+from unibus.server.http.operations import Auth, Operation, Parameter, ResponseSpec
 from unibus.server.http.parameters import BLOB, OFFSET, ROOM, query_int
-from unibus.server.http.routes.blobs import room_and_blob, upload_response
+from unibus.server.http.progress import ProgressStream
+from unibus.server.http.routes.blobs import room_and_blob, upload_response, upload_view
 
-READ_TIMEOUT = 60.0
-"""Seconds to wait for the next chunk of a body."""
+_FILES: tuple[MigrationFile, ...] = get_args(MigrationFile)
+FILE = Parameter("file", "path", "One of the bus's files", {"type": "string", "enum": list(_FILES)}, required=True)
 
 
-async def _stream_upload(request: web.Request) -> AsyncGenerator[bytes, None]:
-    """Stream a body of any size, timing out if the client stalls."""
-    chunks = stream_body(request, MAX_SIZE)
-    try:
-        while True:
-            async with asyncio.timeout(READ_TIMEOUT):
-                chunk = await anext(chunks, None)
-            if chunk is None:
-                return
-            yield chunk
-    except TimeoutError as error:
-        raise RequestTimeoutError(f"no data received for {READ_TIMEOUT:g} s; retry to resume the migration") from error
+def _file(request: web.Request) -> MigrationFile:
+    for name in _FILES:
+        if name == request.match_info["file"]:
+            return name
+    raise NotFoundError(f"a migration has only these files: {', '.join(_FILES)}")
 
 
 class MigrationApi:
-    """The migration endpoints."""
+    """The migration endpoints. A step runs to its end even if the client disconnects."""
 
     def __init__(self, migration: MigrationService) -> None:
         self._migration = migration
 
     def operations(self) -> list[Operation]:
         """Return the operation declarations."""
-        status, progress = (
-            ResponseSpec(200, "Migration status", MigrationStatus),
-            ResponseSpec(200, "Upload progress", UploadView),
-        )
+        status_stream = ResponseSpec(200, "A progress stream whose result is the migration status", CONTENT_TYPE)
         errors = (BootstrapTokenError, ConstraintError, StorageUnavailableError, BrokerUnavailableError)
-        blob_path, octets = "/v1/migration/rooms/{room}/blobs/{blob}", "application/octet-stream"
-        blob_errors = (*errors, NotFoundError, UploadConflictError)
+        file_path, blob_path = "/v1/migration/{file}", "/v1/migration/rooms/{room}/blobs/{blob}"
+        octets = "application/octet-stream"
+        upload_errors = (*errors, NotFoundError, UploadConflictError)
         return [
-            Operation("GET", "/v1/migration", self.get_migration, Auth.BOOTSTRAP, [status], errors=errors),
             Operation(
-                "PUT",
-                "/v1/migration/manifest",
-                self.import_manifest,
+                "GET",
+                "/v1/migration",
+                self.get_migration,
                 Auth.BOOTSTRAP,
-                [status],
-                request_body=octets,
+                [ResponseSpec(200, "Migration status", MigrationStatus)],
                 errors=errors,
-                long_running=True,
             ),
             Operation(
                 "PUT",
-                "/v1/migration/records",
-                self.import_records,
+                file_path,
+                self.upload_file_part,
                 Auth.BOOTSTRAP,
-                [status],
+                [status_stream],
                 request_body=octets,
-                errors=errors,
+                parameters=(FILE, OFFSET),
+                errors=upload_errors,
+                long_running=True,
+            ),
+            Operation(
+                "POST",
+                file_path,
+                self.import_file,
+                Auth.BOOTSTRAP,
+                [status_stream],
+                parameters=(FILE,),
+                errors=(*errors, NotFoundError, InvalidInputError),
                 long_running=True,
             ),
             Operation(
@@ -88,29 +88,19 @@ class MigrationApi:
                 blob_path,
                 self.get_blob_import,
                 Auth.BOOTSTRAP,
-                [progress],
+                [ResponseSpec(200, "Upload progress", UploadView)],
                 parameters=(ROOM, BLOB),
-                errors=blob_errors,
+                errors=upload_errors,
             ),
             Operation(
                 "PUT",
                 blob_path,
                 self.import_blob_part,
                 Auth.BOOTSTRAP,
-                [progress],
+                [ResponseSpec(200, "A progress stream whose result is the upload's progress", CONTENT_TYPE)],
                 request_body=octets,
                 parameters=(ROOM, BLOB, OFFSET),
-                errors=(*blob_errors, DigestMismatchError),
-                long_running=True,
-            ),
-            Operation(
-                "PUT",
-                "/v1/migration/messages",
-                self.import_messages,
-                Auth.BOOTSTRAP,
-                [status],
-                request_body=octets,
-                errors=errors,
+                errors=(*upload_errors, DigestMismatchError),
                 long_running=True,
             ),
             Operation(
@@ -118,7 +108,7 @@ class MigrationApi:
                 "/v1/migration",
                 self.finish_migration,
                 Auth.BOOTSTRAP,
-                [status],
+                [status_stream],
                 errors=errors,
                 long_running=True,
             ),
@@ -128,28 +118,41 @@ class MigrationApi:
         """Get the status of the migration into this cluster."""
         return json_response(await self._migration.status(bootstrap_token(request)))
 
-    async def import_manifest(self, request: web.Request) -> web.Response:
-        """Upload the manifest. This restarts the migration but keeps data that was already uploaded."""
-        return json_response(await self._migration.receive_manifest(bootstrap_token(request), _stream_upload(request)))
+    async def upload_file_part(self, request: web.Request) -> web.StreamResponse:
+        """Upload up to 960 KiB of a file, starting at `offset`.
 
-    async def import_records(self, request: web.Request) -> web.Response:
-        """Upload the records. Once they are verified, no node serves clients until the migration finishes."""
-        return json_response(await self._migration.receive_records(bootstrap_token(request), _stream_upload(request)))
+        Offset 0 restarts the file. For the manifest it restarts the migration, but keeps data that was imported.
+        """
+        token, offset, data = await self._read_part(request)
+        stream = ProgressStream(request)
+        step = self._migration.receive_part(token, _file(request), offset, data)
+        return await stream.finish(await stream.run(step, cancel_on_disconnect=False))
+
+    async def import_file(self, request: web.Request) -> web.StreamResponse:
+        """Verify and import an uploaded file. After the records, no node serves until the migration finishes."""
+        stream = ProgressStream(request)
+        step = self._migration.import_file(bootstrap_token(request), _file(request), stream.update)
+        return await stream.finish(await stream.run(step, cancel_on_disconnect=False))
 
     async def get_blob_import(self, request: web.Request) -> web.Response:
         """Get a blob's upload progress."""
         return upload_response(await self._migration.upload_status(bootstrap_token(request), *room_and_blob(request)))
 
-    async def import_blob_part(self, request: web.Request) -> web.Response:
-        """Upload up to 8 MiB of a blob, starting at `offset`. The last part completes the blob."""
-        token, offset = bootstrap_token(request), query_int(request.query, "offset", None, 2**53)
-        body = stream_body(request, MAX_PART_BYTES)
-        return upload_response(await self._migration.receive_blob(token, *room_and_blob(request), offset, body))
+    async def import_blob_part(self, request: web.Request) -> web.StreamResponse:
+        """Upload up to 960 KiB of a blob, starting at `offset`. The last part completes the blob."""
+        token, offset, data = await self._read_part(request)
+        stream = ProgressStream(request)
+        step = self._migration.receive_blob(token, *room_and_blob(request), offset, data)
+        return await stream.finish(upload_view(await stream.run(step, cancel_on_disconnect=False)))
 
-    async def import_messages(self, request: web.Request) -> web.Response:
-        """Upload the snapshot of the message stream."""
-        return json_response(await self._migration.receive_messages(bootstrap_token(request), _stream_upload(request)))
-
-    async def finish_migration(self, request: web.Request) -> web.Response:
+    async def finish_migration(self, request: web.Request) -> web.StreamResponse:
         """Import the records, verify everything against the manifest, and start serving."""
-        return json_response(await self._migration.finish(bootstrap_token(request)))
+        stream = ProgressStream(request)
+        step = self._migration.finish(bootstrap_token(request), stream.update)
+        return await stream.finish(await stream.run(step, cancel_on_disconnect=False))
+
+    async def _read_part(self, request: web.Request) -> tuple[str, int, bytes]:
+        token = bootstrap_token(request)
+        self._migration.check(token)  # before reading the body
+        offset = query_int(request.query, "offset", None, 2**53)
+        return token, offset, b"".join([chunk async for chunk in stream_body(request, MAX_REQUEST_BYTES)])

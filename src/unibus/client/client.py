@@ -507,7 +507,9 @@ async def connect(
         bus_id = verify_bus_id(view)
         first_contact = trust_store.pin_bus(bus_id)
         if bus is not None and bus != bus_id:
-            raise WrongBusError(f"this daemon serves the bus {bus_id}, not {bus}")
+            raise WrongBusError(
+                f"this daemon serves the bus {bus_id}, not {bus}: check the URL and the expected bus id"
+            )
         if first_contact and bus is None and on_first_contact is not None:
             on_first_contact(bus_id)
         api.bus = bus_id
@@ -516,7 +518,10 @@ async def connect(
         try:
             await context.replica.sync_directory()
             if not context.directory.is_active(identity.user):
-                raise UnknownUserError("this identity is not on the bus: give its card to an admin")
+                raise UnknownUserError(
+                    "this identity is not on the bus: "
+                    "ask an admin for an invite, or give them the output of `unibus identity show --card`"
+                )
             yield Client(context, sessions, ca)
         finally:
             close_task = asyncio.create_task(_close(context, sessions), name="close client")

@@ -88,14 +88,16 @@ async def join_bus(
             )
     except UnknownUserError:
         raise used_error or UnknownUserError(
-            "the server acknowledged the join, but you are not in its directory"
+            "the server acknowledged the join, but does not list you as a user; tell the person who invited you"
         ) from None
     if invite is None or not set(attempted_handles) <= {handle, invite.handle}:
         raise VerificationError(
             f"you have joined as {final_handle}, but the server falsely claimed that the invite requires this handle"
         )
     if invite.used_by != identity.user:
-        raise used_error or VerificationError("the server acknowledged the join, but did not record it")
+        raise used_error or VerificationError(
+            "the server acknowledged the join, but did not record it; tell the person who invited you"
+        )
     return final_handle
 
 

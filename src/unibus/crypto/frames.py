@@ -179,7 +179,9 @@ def read_envelope(frame: bytes) -> Envelope:
         FrameInvalidError: The length or version is invalid.
     """
     if not FRAME_OVERHEAD <= len(frame) <= MAX_FRAME_BYTES:
-        raise FrameInvalidError(f"invalid frame length: {len(frame)} bytes")
+        raise FrameInvalidError(
+            f"invalid frame length: {len(frame)} bytes, expected {FRAME_OVERHEAD} to {MAX_FRAME_BYTES}"
+        )
     version, epoch, sender, session, counter = _HEADER.unpack_from(frame)
     if version != VERSION:
         raise FrameInvalidError(f"unsupported frame version {version}: a newer unibus may be required")
@@ -236,7 +238,9 @@ def _parse_content(plaintext: bytes, purpose: Purpose) -> FrameContent:
     sent_at, room_seq, room_digest, dir_seq, dir_digest, count = _METADATA.unpack_from(plaintext)
     start = _METADATA.size + MESSAGE_OVERHEAD * count
     if count == 0 or start > len(plaintext):
-        raise FrameInvalidError(f"invalid number of messages in frame: {count}")
+        raise FrameInvalidError(
+            f"invalid number of messages in frame: {count}, expected at least 1 and no more than fit in the frame"
+        )
     lengths = struct.unpack_from(f">{count}I", plaintext, _METADATA.size)
     if start + sum(lengths) == len(plaintext):
         messages = tuple([plaintext[start : (start := start + length)] for length in lengths])

@@ -48,7 +48,7 @@ def verify_compact(token: bytes, typ: str) -> VerifiedJws:
     except InvalidInputError as error:
         raise MalformedRecordError(f"not a compact JWS: {error}") from error
     if not verify(signer, signing_input, signature):
-        raise MalformedRecordError("invalid signature")
+        raise MalformedRecordError(f"invalid signature: this {typ} was altered, or not signed by the key in its header")
     return VerifiedJws(signer, payload)
 
 

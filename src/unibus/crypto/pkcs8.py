@@ -86,7 +86,10 @@ def decrypt_seed(pem: bytes, passphrase: bytes) -> bytes:
     except TypeError as error:
         raise InvalidInputError("this key is not encrypted: only passphrase-protected keys can be imported") from error
     except UnsupportedAlgorithm as error:
-        raise InvalidInputError("unsupported key type or encryption algorithm") from error
+        raise InvalidInputError(
+            "unsupported key type or encryption algorithm: "
+            "expected an Ed25519 key, as written by `unibus identity export`"
+        ) from error
     except ValueError as error:
         if _BEGIN.strip() not in pem:
             raise InvalidInputError("this is not an encrypted key (PKCS#8 in PEM)") from error

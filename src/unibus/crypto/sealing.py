@@ -85,7 +85,9 @@ class SealingKey:
         from cryptography.exceptions import InvalidTag
 
         if len(sealed) != SEALED_BYTES or sealed[:7] != _HEADER:
-            raise SealedKeyInvalidError("unsupported sealed key format or suite: a newer unibus may be required")
+            raise SealedKeyInvalidError(
+                "unsupported sealed key format or encryption algorithm: a newer unibus may be required"
+            )
         try:
             return _suite().decrypt(sealed[7:], self._key, info)
         except (InvalidTag, ValueError) as error:
@@ -117,7 +119,7 @@ def check_public(public: bytes) -> bytes:
     out_of_range = ((even + _CARRY_FROM_Q) | (odd + _CARRY_FROM_Q)) & _CARRIES
     # RFC 7748 section 5: the highest bit of a point is ignored.
     if out_of_range or int.from_bytes(public[1184:], "little") % 2**255 in _SMALL_ORDER:
-        raise InvalidInputError("not a sealing key")
+        raise InvalidInputError("not a sealing key: expected a valid ML-KEM-768 and X25519 public key")
     return public
 
 
@@ -132,7 +134,7 @@ def _public_key(public: bytes) -> "MLKEM768X25519PublicKey":
             MLKEM768PublicKey.from_public_bytes(public[:1184]), X25519PublicKey.from_public_bytes(public[1184:])
         )
     except ValueError as error:
-        raise InvalidInputError("not a sealing key") from error
+        raise InvalidInputError("not a sealing key: expected a valid ML-KEM-768 and X25519 public key") from error
 
 
 def seal(public: bytes, secret: bytes, info: bytes) -> bytes:

@@ -76,17 +76,17 @@ def _node_faults(report: NodeReport) -> Iterator[str]:
         return
     if _is_serving(health):
         if health.bus_auth != "enforce":
-            yield f"{name}: bus auth is {health.bus_auth}, not enforce"
+            yield f"{name}: bus auth is {health.bus_auth}, not enforce: set --bus-auth enforce"
         if not health.acl:
-            yield f"{name}: subjects are not limited to members (acl)"
+            yield f"{name}: NATS subjects are not limited to room members (acl)"
         if not health.encrypted_on_network:
             exposed = "TLS ends at the proxy, and the node accepts cleartext from the network"
             yield f"{name}: {exposed if health.tls_proxy else 'clients are not served over TLS'}"
     if health.store.engine == "kv":
         if health.cluster and not health.route_tls:
-            yield f"{name}: cluster routes do not use mutual TLS"
+            yield f"{name}: cluster routes do not use mutual TLS: set the --route-tls-* flags"
         if not health.store.quorum:
-            yield f"{name}: no quorum"
+            yield f"{name}: no quorum: check that a majority of nodes is running and connected"
     yield from (f"{name}: {reason}" for reason in health.reasons)
     if health.status != "ok" and not health.reasons:
         yield f"{name}: {health.status}, no reason given"
@@ -112,7 +112,11 @@ def _differences(nodes: Sequence[NodeReport]) -> Iterator[str]:
 
 def _duplicate_names(nodes: Sequence[NodeReport]) -> Iterator[str]:
     names = Counter(node.name for node in nodes if node.health is not None)
-    yield from (f"{count} addresses report the node name {name}" for name, count in names.items() if count > 1)
+    yield from (
+        f"{count} addresses report the node name {name}: list each node once, and give each its own --node-name"
+        for name, count in names.items()
+        if count > 1
+    )
 
 
 def _is_serving(health: Health) -> bool:

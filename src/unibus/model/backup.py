@@ -192,4 +192,4 @@ def read_signature(token: bytes) -> tuple[str, BackupSignature]:
         verified = jws.verify_compact(token, TYP)
         return verified.signer, BackupSignature.model_validate(load_json(verified.payload))
     except (MalformedRecordError, InvalidInputError, ValidationError) as error:
-        raise BackupInvalidError("invalid signature") from error
+        raise BackupInvalidError("invalid signature on the backup: the file was altered or damaged") from error

@@ -69,7 +69,10 @@ def check_blob_name(text: str) -> str:
         or text in {".", ".."}
         or text != unicodedata.normalize("NFC", text)
     ):
-        raise InvalidInputError(f"a blob name must be 1 to {MAX_NAME_BYTES} bytes of printable text without / or \\")
+        raise InvalidInputError(
+            f"a blob name must be 1 to {MAX_NAME_BYTES} bytes of printable text (Unicode NFC) without / or \\, "
+            "and not . or .."
+        )
     return text
 
 

@@ -46,7 +46,7 @@ def check_token(text: str) -> str:
         InvalidInputError: It is not 128 to 256 bits in base64url.
     """
     if not TOKEN.fullmatch(text):
-        raise InvalidInputError("a token must be 22 to 43 characters of base64url")
+        raise InvalidInputError("the token in a delivery request must be 22 to 43 characters of base64url")
     return text
 
 
@@ -79,7 +79,7 @@ def check_room_name(text: str) -> str:
     has_invalid_chars = any(unicodedata.category(c)[0] in "CZ" and c != " " for c in text)
     if not is_valid_room_name(text) or has_invalid_chars or text != unicodedata.normalize("NFC", text):
         raise InvalidInputError(
-            f"a room name must be 1 to {MAX_ROOM_NAME} printable characters without surrounding spaces"
+            f"a room name must be 1 to {MAX_ROOM_NAME} printable characters (Unicode NFC) without surrounding spaces"
         )
     if ROOM_ID.fullmatch(text):
         raise InvalidInputError("a room name must not look like a room id (26 characters of a-z and 2-7)")

@@ -162,7 +162,10 @@ async def test_revocation_ends_requests_in_flight(http: aiohttp.ClientSession, a
         await read_event(response)
         assert (await post(http, "/ops", data=slow_body(), headers=bearer(token), expect100=True))[0] == 401
         await ops.send("secret")
-        assert await read_event(response) == {"error": "forbidden", "message": "the token was revoked"}
+        assert await read_event(response) == {
+            "error": "forbidden",
+            "message": "the token was revoked: ask the gateway's operator for a new one",
+        }
         assert await read_event(response) is None
 
 

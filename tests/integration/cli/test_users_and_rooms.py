@@ -211,7 +211,7 @@ def test_name_prefers_open_room(ada: CliUser, room: str) -> None:
 def test_rejects_unprintable_room_name(ada: CliUser, name: str) -> None:
     assert (
         ada.run_error("room", "create", name)
-        == "a room name must be 1 to 64 printable characters without surrounding spaces"
+        == "a room name must be 1 to 64 printable characters (Unicode NFC) without surrounding spaces"
     )
 
 

@@ -54,19 +54,25 @@ def test_healthy_cluster_has_no_faults() -> None:
         (NodeReport("https://c:8470", None, "no answer"), ["https://c:8470: no answer"]),
         (
             node("c", bus_auth="warn"),
-            ["c: bus auth is warn, not enforce", "c: auth is warn, but most nodes have enforce"],
+            [
+                "c: bus auth is warn, not enforce: set --bus-auth enforce",
+                "c: auth is warn, but most nodes have enforce",
+            ],
         ),
         (
             node("c", acl=False),
-            ["c: subjects are not limited to members (acl)", "c: acl is no, but most nodes have yes"],
+            ["c: NATS subjects are not limited to room members (acl)", "c: acl is no, but most nodes have yes"],
         ),
         (node("c", tls=False), ["c: clients are not served over TLS", "c: tls is no, but most nodes have yes"]),
         (
             node("c", route_tls=None),
-            ["c: cluster routes do not use mutual TLS", "c: route tls is -, but most nodes have yes"],
+            [
+                "c: cluster routes do not use mutual TLS: set the --route-tls-* flags",
+                "c: route tls is -, but most nodes have yes",
+            ],
         ),
-        (node("c", {"quorum": False}), ["c: no quorum"]),
-        (node("c", {"quorum": None}), ["c: no quorum"]),
+        (node("c", {"quorum": False}), ["c: no quorum: check that a majority of nodes is running and connected"]),
+        (node("c", {"quorum": None}), ["c: no quorum: check that a majority of nodes is running and connected"]),
         (node("c", {"replicas": 1}), ["c: replicas is 1, but most nodes have 3"]),
         (node("c", {"durable": False}), ["c: durability is no, but most nodes have yes"]),
         (node("c", version="0.9"), ["c: version is 0.9, but most nodes have 1.0"]),
@@ -85,7 +91,7 @@ def test_healthy_cluster_has_no_faults() -> None:
             ["c: the broker is down"],
         ),
         (node("c", status="degraded"), ["c: degraded, no reason given"]),
-        (node("a"), ["2 addresses report the node name a"]),
+        (node("a"), ["2 addresses report the node name a: list each node once, and give each its own --node-name"]),
     ],
 )
 def test_fault_names_the_node(third: NodeReport, messages: list[str]) -> None:

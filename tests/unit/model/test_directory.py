@@ -44,7 +44,7 @@ def test_genesis_creates_bus_and_admin() -> None:
 
 
 def test_genesis_must_be_signed_by_card_owner() -> None:
-    with pytest.raises(ForbiddenError, match="identity in its card"):
+    with pytest.raises(ForbiddenError, match="whose keys it contains"):
         Directory().check(read_record(genesis("eve", "ada")))
 
 

@@ -143,7 +143,7 @@ class _Gateway:
         async with aclosing(room.messages(start, on_rejected=on_rejected)) as messages:
             async for message in messages:
                 if self._options.tokens.find(secret) is None:
-                    raise ForbiddenError("the token was revoked")
+                    raise ForbiddenError("the token was revoked: ask the gateway's operator for a new one")
                 while rejections:
                     rejection = rejections.popleft()
                     yield ServerSentEvent({"error": rejection.error.code, "message": rejection.summary}, "warning")

@@ -152,7 +152,7 @@ async def _list_messages(request: web.Request) -> web.Response:
 async def _get_message(request: web.Request) -> web.Response:
     message = await _feed(request).find(parse_position(request.match_info["position"]))
     if message is None:
-        raise NotFoundError("the message is not available")
+        raise NotFoundError("the message is not available: it may have expired, or be from before you joined")
     return web.json_response((await _render(request, [message]))[0])
 
 

@@ -27,7 +27,10 @@ def read_bootstrap_token(path: Path) -> str:
             "directory. if the bus already has users, ask an admin for an invite"
         ) from error
     if not token:
-        raise KeyStoreError(f"the bootstrap token in {path} is empty")
+        raise KeyStoreError(
+            f"the bootstrap token in {path} is empty: "
+            "point --token-file at bootstrap-token in the daemon's data directory"
+        )
     return token
 
 

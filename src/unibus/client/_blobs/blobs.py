@@ -152,7 +152,9 @@ class RoomBlobs:
             await self._room.catch_up()
             state = self._room.state
             if not state.may_write(context.user, context.directory):
-                raise ForbiddenError("cannot upload a blob: you have read-only access to this room")
+                raise ForbiddenError(
+                    f"cannot upload a blob: room {state.name!r} is archived, or you have read-only access to it"
+                )
             key = await self._room.current_key()
             while state.rotation_due(context.directory):  # checked last, with no await before the key is used
                 await self._room.rotate(only_if_due=True)

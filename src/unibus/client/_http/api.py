@@ -331,7 +331,8 @@ class ControlApi:
                     await asyncio.sleep(delay)
         except TimeoutError:
             raise retries.best_error or UnreachableError(
-                f"request to {nodes.current} timed out after {self._timeout:g} s"
+                f"request to {nodes.current} timed out after {self._timeout:g} s; "
+                "check the network connection and `unibus health`"
             ) from None
 
     async def _verify_node(self, node: URL) -> None:
@@ -371,7 +372,10 @@ class ControlApi:
         try:
             return model.model_validate_json(content)
         except ValidationError as error:
-            raise VerificationError(f"invalid response from {path}: expected a {model.__name__}") from error
+            raise VerificationError(
+                f"invalid response from {path}: expected a {model.__name__}; "
+                "check that the client and the node run the same unibus version"
+            ) from error
 
 
 def _append_bodies(record: bytes, sealed: Mapping[str, bytes]) -> list[bytes]:

@@ -18,9 +18,14 @@ def verify_bus_id(view: BusView) -> str:
     try:
         bus_id = bus_id_from_genesis(view.genesis.encode("ascii"))
     except UnibusError as error:
-        raise VerificationError(f"the server returned an invalid genesis record: {error}") from error
+        raise VerificationError(
+            f"the server returned an invalid first record of its bus: {error}; check the URL, and tell the operator"
+        ) from error
     if bus_id != view.bus:
-        raise VerificationError("the server's bus id does not match its genesis record")
+        raise VerificationError(
+            "the server's bus id does not match the bus's first record, so it may be impersonating the bus; "
+            "check the URL, and tell the operator"
+        )
     return bus_id
 
 
@@ -28,5 +33,5 @@ def bus_id_from_genesis(record: bytes) -> str:
     """Validate a genesis record and return the id of the bus that it creates."""
     directory = reduce_directory([read_record(record)])
     if directory.bus is None:
-        raise ConstraintError("not a genesis record")
+        raise ConstraintError("it is not a bus.create record")
     return directory.bus

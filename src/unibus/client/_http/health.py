@@ -72,7 +72,9 @@ async def _fetch(node: URL, timeout: float, tls: ssl.SSLContext | None) -> Healt
                 raise UnreachableError(f"a proxy returned HTTP {response.status} for {address}; is the daemon running?")
             health = Health.model_validate_json(await read_body(response))
     except TimeoutError as error:
-        raise UnreachableError(f"request to {node} timed out after {timeout:g} s") from error
+        raise UnreachableError(
+            f"request to {node} timed out after {timeout:g} s; check the address and that the daemon is running"
+        ) from error
     except (aiohttp.ClientError, OSError) as error:
         raise connection_error(node, error) from error
     except ValidationError as error:

@@ -109,7 +109,7 @@ class RecordSigner:
     def create_room(self, directory: Directory, name: str, history: History) -> tuple[str, SignedChange]:
         """Return the id and first record of a new room."""
         if directory.bus is None:
-            raise ConstraintError("this bus has no users yet")
+            raise ConstraintError("this bus has no users yet; its operator must run `unibus init`")
         salt = b64u(self.random(16))
         room = VerifiedRoom(directory.bus, room_id(directory.bus, self.identity.user, salt))
         epoch, key, sealed = self._next_epoch(room, None, {self.identity.user}, directory)
@@ -225,7 +225,10 @@ class LogWriter:
                 return  # we just revoked ourselves
             raise
         if not in_log:
-            raise VerificationError("the server acknowledged a record that is not in its log")
+            raise VerificationError(
+                "the server acknowledged a record that is not in its log, so the change may not have taken effect; "
+                "check it, and tell the operator"
+            )
         if change.epoch is not None:
             self._keyring.add(change.log.removeprefix(ROOM_PREFIX), *change.epoch)
 

@@ -42,7 +42,10 @@ async def fetch_changes(api: ControlApi, room: VerifiedRoom, directory: Director
     if after >= end:
         return []
     changes: list[RoomChange] = []
-    mismatch = LogForkedError(f"the server's history of room {room.name!r} differs from the verified log")
+    mismatch = LogForkedError(
+        f"the server's history of room {room.name!r} differs from the verified log; "
+        "tell the operator and the other members"
+    )
     async with aclosing(read_pages(lambda start: api.get_records(log, start, end), after)) as pages:
         async for page in pages:
             for record in page.records:

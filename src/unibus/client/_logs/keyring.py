@@ -87,12 +87,15 @@ class Keyring:
             return key
         source = self._source_epoch(room, epoch)
         if self._is_withheld(room, source):
-            raise SealedKeyMissingError(f"the server withholds the key of epoch {source} of room {room.name!r}")
+            raise SealedKeyMissingError(
+                f"the server withholds the key of epoch {source} of room {room.name!r}; "
+                "ask the operator to run `unibus verify`"
+            )
         if (room.id, source) in self._keys:
             error = self._broken_link_error(room, source)
         else:
             error = self._invalid_keys.get((room.id, source)) or NotFoundError(
-                f"epoch {epoch} of room {room.name!r} is from before you joined"
+                f"cannot decrypt this part of room {room.name!r}: its key (epoch {epoch}) is from before you joined"
             )
         if not self._is_withheld(room, room.epoch.number):
             # Keys only arrive with records, so fetching again is pointless until the log grows.

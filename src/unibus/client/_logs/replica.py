@@ -306,7 +306,7 @@ class LogReplica:
             if isinstance(state, Directory):
                 if state.bus is None and record.head.hash != self.bus:
                     raise LogForkedError(
-                        f"the server's directory does not start with the genesis record of bus {self.bus}"
+                        f"the server's directory does not start with the first record of bus {self.bus}; check the URL"
                     )
                 state.check(record)
                 state.apply(record)
@@ -368,7 +368,10 @@ def check_chain(log: str, head: Head, records: Sequence[Record | UnibusError], t
 
 def _forked_error(log: str, trusted_head: Head) -> LogForkedError:
     """Return the error for a log that does not contain a verified head."""
-    return LogForkedError(f"the server's {log} log differs from the verified log at record {trusted_head.sequence}")
+    return LogForkedError(
+        f"the server's {log} log differs from the verified log at record {trusted_head.sequence}; "
+        "tell the operator and the other members"
+    )
 
 
 def _invalid_record_error(log: str, sequence: int, error: UnibusError) -> LogInvalidError:

@@ -71,7 +71,10 @@ def nats_addresses(
         if (prefer_websocket or proxy is not None) and https == view.nats_tls:
             addresses.reverse()
     if not addresses:
-        raise TlsDowngradedError(f"the node uses https but offers NATS at {direct} without TLS")
+        raise TlsDowngradedError(
+            f"the node uses https but offers NATS at {direct} without TLS; "
+            "ask its operator to start it with --nats-relay on, or with --tls-cert"
+        )
     return addresses
 
 
@@ -124,7 +127,7 @@ class Dialer:
         connection = await self._connect(address, lambda: self._challenged.add(address))
         if "nonce" not in connection.nats.server_info:  # with forwarded ports, the number may belong to another server
             await connection.close()
-            raise ConnectionError("this nats-server does not belong to a bus")
+            raise ConnectionError("this nats-server does not belong to a bus; check the daemon's --nats-advertise")
         return connection
 
 

@@ -165,7 +165,10 @@ class ConnectionManager:
     def _request_room(self, room: str, *, write: bool) -> None:
         if self._connection is not None and not self._connection.closed.is_set():
             if not (self._may_write if write else self._may_subscribe)(room):
-                raise ForbiddenError(f"you may not {'send to' if write else 'subscribe to'} room {room}")
+                raise ForbiddenError(
+                    f"you may not {'send to' if write else 'subscribe to'} room {room}: "
+                    "check your role with `unibus room show`"
+                )
             self._connection.replacement_needed.set()
 
     def add_room(self, room: str) -> None:

@@ -219,7 +219,8 @@ class RoomReader:
         self._denied_at = head
         if self._denials > self._replica.node_count:
             raise RoomMissingError(
-                f"the server denies access to the messages of room {self._room}, although its log lists you as a member"
+                f"the server denies access to the messages of room {self._room}, "
+                "although its log lists you as a member; tell the operator"
             )
         await self._connections.fail_over(connection)
 
@@ -246,7 +247,9 @@ class RoomReader:
                 "frames are missing, or the position is from another bus"
             )
         if isinstance(self._since, RewindRange) and after is None and 0 < (self._since.after or 0) <= start:
-            raise VerificationError(f"the server did not rewind the history from frame {self._since.after}")
+            raise VerificationError(
+                f"requested the messages before frame {self._since.after}, but the server did not rewind that far"
+            )
         if self._end_sequence is None:
             self._end_sequence = last
         return DeliveryState(start, numbering)

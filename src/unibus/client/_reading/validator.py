@@ -205,7 +205,10 @@ class FrameValidator:
                 f"{handle} used the key of epoch {envelope.epoch}, which was not current when this was sent"
             )
         if self._key_is_exposed(room, directory, content):
-            raise OldEpochError(f"{handle} knowingly used a key that a former member holds")
+            raise OldEpochError(
+                f"{handle} sent this without first rotating the room key, so a former member can decrypt it; "
+                "tell a room owner"
+            )
 
     def _enforced_heads(self, sequence: int) -> tuple[int, int]:
         """Return the newest room and directory heads named before `sequence`, in any run."""
@@ -246,5 +249,6 @@ def _check_time(
         for removed_at in removal_times
     ):
         raise FrameInvalidError(
-            f"the frame's timestamp is after {handle} lost write access: it names outdated heads, or a clock is wrong"
+            f"the frame's timestamp is after {handle} lost write access: "
+            "their client ignored the change, or a clock is wrong"
         )

@@ -157,7 +157,7 @@ class Outbox:
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             # A bug in this library must not leave senders waiting forever.
-            self.fail(UnibusError(f"unexpected error while sending: {error!r}"))
+            self.fail(UnibusError(f"internal error while sending, please report it: {error!r}"))
             self._task = None
 
     async def _run(self) -> None:
@@ -255,7 +255,11 @@ class Outbox:
         except MaxPayloadError:
             size, limit = len(in_flight.frame), connection.nats.max_payload
             self._finish(
-                in_flight, TooLargeError(f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes")
+                in_flight,
+                TooLargeError(
+                    f"a frame of {size} bytes exceeds the server's max_payload of {limit} bytes; "
+                    "send smaller messages, or ask the operator to raise it"
+                ),
             )
 
     def _check_timeouts(self) -> None:

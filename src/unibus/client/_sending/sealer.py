@@ -109,7 +109,7 @@ class FrameSealer:
                 self._synced_generation = max(self._synced_generation, generation)
                 continue
             if not room.state.may_write(context.user, directory):
-                reason = "it is archived" if room.state.archived else "you are a reader"
+                reason = "it is archived" if room.state.archived else "you are a reader; ask an owner for write access"
                 raise ForbiddenError(f"cannot send to room {room.name!r}: {reason}")
             heads = (room.state.head, directory.head)
             session_usable = self._session is not None and not self._session.exhausted

@@ -157,7 +157,12 @@ class RoomSignals:
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             # A bug here or in an `on_rejected` callback must not leave listeners waiting forever.
-            self.fail(UnibusError(f"unexpected error while receiving signals: {error!r}"))
+            self.fail(
+                UnibusError(
+                    "stopped receiving the room's signals and requests "
+                    f"because of a bug in an on_rejected callback or in unibus: {error!r}"
+                )
+            )
 
     @property
     def _listeners(self) -> list[DroppingQueue[EphemeralMessage] | DroppingQueue[Request]]:

@@ -43,7 +43,7 @@ def get_usable_invite(state: DirectoryState, invite_key: str, at: int) -> Invite
     """
     invite = state.invites.get(invite_key)
     if invite is None:
-        raise InviteUnknownError("no such invite on this bus")
+        raise InviteUnknownError("no such invite on this bus: check the address, or ask for a new one")
     if invite.used_by is not None:
         raise InviteUsedError("this invite was already used: ask for a new one")
     if invite.withdrawn:
@@ -61,12 +61,12 @@ def _require_admin(state: DirectoryState, record: Record, action: str) -> None:
 
 def _require_active(state: DirectoryState, user: str) -> None:
     if not state.is_active(user):
-        raise ConstraintError("this user is not on the bus")
+        raise ConstraintError(f"{state.handle_of(user)} is not on the bus")
 
 
 def _require_free_handle(state: DirectoryState, handle: str) -> None:
     if state.by_handle(handle):
-        raise ConstraintError(f"the handle {handle} is taken")
+        raise ConstraintError(f"the handle {handle} is taken: choose another")
 
 
 def _require_no_previous_owner(state: DirectoryState, handle: str, user: str) -> None:
@@ -79,13 +79,17 @@ def _require_no_previous_owner(state: DirectoryState, handle: str, user: str) ->
 def _require_new_identity(state: DirectoryState, user: str) -> None:
     existing = state.users.get(user)
     if existing is not None:
-        status = f"already on the bus as {existing.handle}" if existing.revoked is None else "permanently revoked"
+        status = (
+            f"already on the bus as {existing.handle}"
+            if existing.revoked is None
+            else "permanently revoked: use a new identity"
+        )
         raise ConstraintError(f"this identity is {status}")
 
 
 def _check_create(_state: DirectoryState, record: Record, _body: BusCreate) -> None:
     if record.new_user.user != record.signer:
-        raise ForbiddenError("bus.create must be signed by the identity in its card")
+        raise ForbiddenError("a bus.create record must be signed by the first admin, whose keys it contains")
 
 
 def _check_admit(state: DirectoryState, record: Record, body: UserAdmit) -> None:
@@ -106,7 +110,7 @@ def _check_role(state: DirectoryState, record: Record, body: UserRole) -> None:
     _require_admin(state, record, "change roles")
     _require_active(state, body.user)
     if state.users[body.user].role == body.role:
-        raise ConstraintError(f"this user already has the role {body.role}")
+        raise ConstraintError(f"{state.handle_of(body.user)} already has the role {body.role}")
     if not state.has_other_admin(body.user):
         raise ConstraintError("the last admin cannot be demoted: make another user an admin first")
 
@@ -138,12 +142,12 @@ def _check_withdraw(state: DirectoryState, record: Record, body: InviteWithdraw)
 def _check_join(state: DirectoryState, record: Record, body: UserJoin) -> None:
     user = record.new_user.user
     if user != record.signer:
-        raise ForbiddenError("user.join must be signed by the identity in its card")
+        raise ForbiddenError("a user.join record must be signed by the joining user, whose keys it contains")
     invite = get_usable_invite(state, body.invite, record.at)
     if not record.has_invite_proof:
         raise ForbiddenError("the invite proof is not valid for this identity")
     if invite.handle not in {None, body.handle}:
-        raise ConstraintError(f"this invite is for the handle {invite.handle}")
+        raise ConstraintError(f"this invite is for the handle {invite.handle}: join with that handle")
     _require_new_identity(state, user)
     _require_free_handle(state, body.handle)
     if invite.handle is None:

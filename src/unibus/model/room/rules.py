@@ -55,7 +55,7 @@ class RuleContext:
     def require_member(self, user: str) -> None:
         """Raise ConstraintError unless `user` is in the room."""
         if user not in self.state.roles:
-            raise ConstraintError("this user is not in the room")
+            raise ConstraintError(f"{self.directory.handle_of(user)} is not in the room")
 
     def has_other_owner(self, user: str) -> bool:
         """Return whether the room has an active owner other than `user`."""
@@ -98,9 +98,9 @@ def check_not_full(state: RoomState) -> None:
 def _check_add(context: RuleContext, body: RoomAdd) -> None:
     context.require_owner("add members")
     if body.user in context.state.roles:
-        raise ConstraintError("this user is already in the room")
+        raise ConstraintError(f"{context.directory.handle_of(body.user)} is already in the room")
     if not context.is_active(body.user):
-        raise ConstraintError("this user is not on the bus")
+        raise ConstraintError(f"{context.directory.handle_of(body.user)} is not on the bus")
     check_not_full(context.state)
     if body.epoch is not None:
         context.require_next_epoch(body.epoch)
@@ -149,9 +149,9 @@ def _check_set_role(context: RuleContext, body: RoomSetRole) -> None:
     context.require_owner("change roles")
     context.require_member(body.user)
     if context.state.roles[body.user] == body.role:
-        raise ConstraintError(f"this user already has the role {body.role}")
+        raise ConstraintError(f"{context.directory.handle_of(body.user)} already has the role {body.role}")
     if not context.has_other_owner(body.user):
-        raise ConstraintError("a room must keep at least one owner")
+        raise ConstraintError("a room must keep at least one owner: make another member an owner first")
 
 
 def _check_rename(context: RuleContext, body: RoomRename) -> None:

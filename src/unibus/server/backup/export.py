@@ -182,7 +182,7 @@ class BackupService:
         """
         bus = self._cache.directory.bus
         if bus is None:
-            raise NotFoundError("this bus has no users yet")
+            raise NotFoundError("this bus has no users yet: run `unibus init` first")
         header = BackupHeader(bus=bus, at=int(self._clock()), node=self._node)
         try:
             # An earlier run may have failed to clean up.
@@ -261,7 +261,9 @@ class BackupService:
                 self._authorizer.require_admin(actor)
                 yield block
         if remaining or (expected_digest is not None and b64u(hasher.digest()) != expected_digest):
-            raise StorageUnavailableError(f"{path.name} is damaged on disk: the backup would not be restorable")
+            raise StorageUnavailableError(
+                f"{path.name} is damaged on disk: the backup would not be restorable; run `unibus verify`"
+            )
         yield padding(size)
 
 

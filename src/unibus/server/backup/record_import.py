@@ -82,9 +82,11 @@ def compare_snapshots(source: SnapshotReader, target: SnapshotReader, rename: Re
             continue
         if any(expected != actual for expected, actual in zip_longest(source.entries(log), target.entries(name))):
             raise StorageUnavailableError(
-                f"the imported log {log!r} differs from the source: wipe the cluster and migrate again"
+                f"the imported log {log!r} differs from the source: "
+                "empty the target nodes' data directories and migrate again"
             )
     if dict(source.index_entries()) != dict(target.index_entries()):
         raise StorageUnavailableError(
-            "the imported membership index differs from the source: wipe the cluster and migrate again"
+            "the imported membership index differs from the source: "
+            "empty the target nodes' data directories and migrate again"
         )

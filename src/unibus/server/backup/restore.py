@@ -132,7 +132,10 @@ class _RestoreJob:
         now = int(self._clock())
         # This clock sets the replay cutoff, so it must not be behind any time that the backed-up node has seen.
         if max(header.at, verified.latest_audit_time) > now + MAX_CLOCK_SKEW:
-            raise StartupError("this machine's clock is behind the backup: correct it first")
+            raise StartupError(
+                "this machine's clock is behind the backup's newest timestamp: "
+                "correct the clock, or wait until that time"
+            )
         frames = await self._restore_messages(messages, header.node, nats_server)
         await self._record_restore(header.node, signer, signature.sha256, now)
         for name in (MANIFEST, messages.name):

@@ -164,7 +164,7 @@ def _verify_unsigned_log(snapshot: SnapshotReader, log: str, verified: VerifiedS
             load_json(raw)
             entry = read_entry(position, raw) if log.startswith(AUDIT_PREFIX) else None
         if position != number or attachments or (entry is not None and entry.number != number):
-            raise BackupInvalidError(f"the log {log!r} has gaps or unexpected attachments")
+            raise BackupInvalidError(f"the log {log!r} has gaps or unexpected sealed keys")
         if entry is not None:
             last = entry.at  # not max(): earlier entries may date from when the clock was ahead
         progress()

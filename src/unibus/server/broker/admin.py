@@ -78,5 +78,8 @@ class ClusterAdmin:
         """Remove a node from the cluster, unless it may hold the only intact replica."""
         for replica in self._supervisor.running().scrubber.replicas:
             if replica.damaged and replica.node != node:
-                raise ConstraintError(f"cannot remove {node}, which may hold the only intact copy, while {replica}")
+                raise ConstraintError(
+                    f"cannot remove {node}, which may hold the only intact copy, while {replica}: "
+                    "wait until it is rebuilt"
+                )
         await scaling.remove_peer(self._supervisor.running().conns, node)

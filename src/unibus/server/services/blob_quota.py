@@ -62,7 +62,9 @@ class QuotaLedger:
         """
         if size > self._limits.blob:
             raise TooLargeError(
-                f"the blob exceeds this bus's limit of {self._limits.blob} bytes", limit=self._limits.blob
+                f"the blob exceeds this bus's limit of {self._limits.blob} bytes: "
+                "split it, or ask the operator to raise --blob-max",
+                limit=self._limits.blob,
             )
         cost = size + BLOB_OVERHEAD
         if key in self._sizes:

@@ -214,7 +214,7 @@ class BlobService:
         """
         key = await self._authorize_upload(actor, room, blob)
         if not await self._drop_upload(key):
-            raise NotFoundError("no such upload")
+            raise NotFoundError("no such upload: it has finished, expired or been aborted")
 
     async def find(self, actor: str, room: str, blob: str) -> BlobInfo:
         """Return a blob's metadata.
@@ -225,7 +225,7 @@ class BlobService:
         await self._authorizer.require_member(actor, room)
         info = await self._store.find(room, check_blob_id(blob))
         if info is None:
-            raise NotFoundError("no such blob in this room")
+            raise NotFoundError("no such blob in this room: see `unibus blob list ROOM`")
         return info
 
     async def list_blobs(self, actor: str, room: str, after: str, limit: int) -> Sequence[BlobInfo]:

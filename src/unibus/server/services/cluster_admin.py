@@ -65,5 +65,5 @@ class ClusterAdminService:
     def _authorize(self, actor: str) -> ClusterControl:
         self._authorizer.require_admin(actor)
         if self._cluster is None:
-            raise ConstraintError("this node is not part of a cluster")
+            raise ConstraintError("this node is not part of a cluster: it was started without --cluster-name")
         return self._cluster

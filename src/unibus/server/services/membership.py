@@ -187,7 +187,7 @@ class MembershipService:
             if sealed:
                 raise InvalidInputError("a user directory record cannot have sealed keys")
             if record.sequence == 1:
-                raise ConstraintError("this bus already exists")
+                raise ConstraintError("this bus already exists: ask an admin for an invite")
         return record
 
     def _start_append(self, record: Record, sealed: Mapping[str, bytes]) -> asyncio.Task[Head]:
@@ -301,7 +301,7 @@ class MembershipService:
     async def _room_for(self, record: Record, room: str) -> VerifiedRoom:
         bus = self._cache.directory.bus
         if bus is None:
-            raise ConstraintError("this bus has no users yet")
+            raise ConstraintError("this bus has no users yet: its operator must run `unibus init`")
         if isinstance(record.body, RoomCreate) and not self._cache.is_cached(room):
             return VerifiedRoom(bus, room)  # saves a read: the append conflicts if the room exists
         return await self._cache.room(room)

@@ -142,7 +142,7 @@ class StateCache:
         if not self._loaded:
             raise StorageUnavailableError(_STILL_LOADING)  # a peer's removal can arrive before the first load
         if self.directory.bus is None:
-            raise NotFoundError("this bus has no users yet")
+            raise NotFoundError("this bus has no users yet: its operator must run `unibus init`")
         # One loader at a time, each resuming where the last was cancelled. A large room takes longer to load than the
         # login timeout, and after a restart all its members connect at once, so independent loads would never finish.
         async with self._load_locks.setdefault(room, asyncio.Lock()):

@@ -70,7 +70,7 @@ def test_rejects_invalid_token(fresh_daemon: CliDaemon, tmp_path: Path) -> None:
     assert eve.run_error("init", "eve", "--token-file", "-", stdin=b"A" * 43) == (
         "the bootstrap token is wrong or was already used"
     )
-    assert eve.run_error("init", "eve", "--token-file", "-") == "the bootstrap token in - is empty"
+    assert eve.run_error("init", "eve", "--token-file", "-").startswith("the bootstrap token in - is empty: ")
     assert eve.run_error("init", "eve") == (
         "cannot read the bootstrap token local_files/bootstrap-token: no such file or directory. point --token-file "
         "at the token in the daemon's data directory. if the bus already has users, ask an admin for an invite"

@@ -99,7 +99,7 @@ def test_role_change_takes_effect(ada: CliUser, add_user: UserFactory) -> None:
     assert ada.run_ok("user", "role", "bea", "admin") == "bea is now admin\n"
     assert bea.run_ok("audit", "--since", "1")
     assert ada.run_json("user", "role", "bea", "member") == [{"handle": "bea", "role": "member"}]
-    assert ada.run_error("user", "role", "bea", "member") == "this user already has the role member"
+    assert ada.run_error("user", "role", "bea", "member") == "bea already has the role member"
     assert "admin" in bea.run_error("user", "role", "bea", "admin")
 
 

@@ -162,7 +162,7 @@ async def test_substituted_directory_is_rejected(server: FakeControlPlane, world
     server.world.append(server.world.sign_add_user("bob", BOB, by="mallory"))
     error = await expect_connect_error(server.url, world.bus, None)
     assert type(error) is LogForkedError
-    assert "does not start with the genesis record" in error.message
+    assert "does not start with the first record" in error.message
 
 
 async def test_first_contact_is_reported_once(server: FakeControlPlane, state: Path, world: World) -> None:

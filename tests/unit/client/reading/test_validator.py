@@ -163,7 +163,7 @@ def test_key_held_by_revoked_user_is_rejected(scenario: RoomScenario) -> None:
     earlier_frame = scenario.frame("ada")
     scenario.world.revoke("bob")
     scenario.accept(earlier_frame)
-    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "knowingly")
+    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "without first rotating")
     scenario.world.rotate(scenario.room)
     scenario.accept(scenario.frame("ada"))
 
@@ -180,7 +180,7 @@ def test_revocation_of_unknown_member_needs_no_rotation(scenario: RoomScenario) 
     scenario.world.add(scenario.room, "dan")
     scenario.world.revoke("dan")
     scenario.accept((envelope, content._replace(directory_head=scenario.world.directory.head)))
-    scenario.assert_rejected(scenario.frame("bob"), OldEpochError, "knowingly")
+    scenario.assert_rejected(scenario.frame("bob"), OldEpochError, "without first rotating")
 
 
 @pytest.mark.parametrize("rejoined", [False, True])
@@ -191,7 +191,7 @@ def test_key_held_by_departed_member_is_rejected(scenario: RoomScenario, *, rejo
     earlier_frame = scenario.frame("ada")
     scenario.world.leave(scenario.room, "bob")
     scenario.accept(earlier_frame)
-    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "knowingly used a key")
+    scenario.assert_rejected(scenario.frame("ada"), OldEpochError, "without first rotating the room key")
     scenario.world.rotate(scenario.room)
     scenario.accept(scenario.frame("ada"))
 

@@ -32,7 +32,7 @@ def decode(token: bytes, issuer: str, *, kind: str) -> Mapping[str, object]:
         raise InvalidInputError("invalid JWT: expected three parts") from error
     _check_header(header)
     if not verify(issuer, header + b"." + body, unb64u(signature, size=64), kind):
-        raise InvalidInputError("invalid JWT signature")
+        raise InvalidInputError("invalid JWT signature: the JWT was not signed by the expected nats-server")
     claims = load_json(unb64u(body))
     if not isinstance(claims, dict) or claims.get("iss") != issuer:
         raise InvalidInputError("JWT has the wrong issuer")

@@ -43,7 +43,10 @@ def sanitize_request(call: str, data: bytes) -> dict[str, object] | None:
     kind, _, stream = call.rpartition(".")
     if call == "INFO" or (kind in {"STREAM.INFO", "STREAM.LEADER.STEPDOWN"} and stream):
         return None
-    raise OperatorRequestError("operators may not use this API call")
+    raise OperatorRequestError(
+        "operators may not use this API call: "
+        "they may only inspect streams, raise replica counts and make a leader step down"
+    )
 
 
 def validate_update(config: Mapping[str, object], data: bytes) -> dict[str, object]:

@@ -72,7 +72,9 @@ class ClusterMonitor:
         """
         routes = posture.routes
         if routes is None:
-            raise BrokerUnavailableError("nats-server is configured for a cluster but is running standalone")
+            raise BrokerUnavailableError(
+                "nats-server is configured for a cluster but is running standalone: restart the daemon"
+            )
         peers = view.parse_peers(await self._conns.request_server(f"{posture.server_id}.ROUTEZ"))
         streams: dict[str, ReplicationState] = {}
         reason = view.quorum_problem(routes, peers, len(self._cluster.peers) + 1)

@@ -81,7 +81,10 @@ class MemberConnections:
         if not self.traffic.is_banned(user, self._monotonic()):
             self._log.warning("user temporarily banned", user=user)
             self._on_limit_exceeded(
-                user, RateLimitedError("temporarily banned for exceeding a traffic or memory limit")
+                user,
+                RateLimitedError(
+                    "temporarily banned for exceeding a traffic or memory limit: send less, and try again later"
+                ),
             )
         self.traffic.ban(user, self._monotonic())
         await self._conns.kick(self._server_id, self.registry.revoke(user))

@@ -186,7 +186,7 @@ def listener_problems(varz: _Varz) -> Iterable[str]:
     """Yield a problem for each listener whose clients would bypass the auth callout."""
     for kind, listener in (("leafnodes", varz.leaf), ("gateways", varz.gateway), ("mqtt", varz.mqtt)):
         if listener.port:
-            yield f"listens for {kind}, which is not supported"
+            yield f"listens for {kind}, which is not supported: remove that listener from its configuration"
 
 
 def limit_problems(varz: _Varz, max_payload: int) -> Iterable[str]:

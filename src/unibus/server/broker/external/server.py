@@ -152,7 +152,9 @@ class ExternalServer:
             info = json.loads(line.removeprefix(b"INFO "))
             if isinstance(info, dict) and {"server_id", "server_name", "version"} <= set(info):
                 return info
-        raise BrokerUnavailableError(f"there is no nats-server at {external.address}")
+        raise BrokerUnavailableError(
+            f"there is no nats-server at {external.address}: something else responds there, so check --nats-url"
+        )
 
     async def _watch_config(self, conns: SystemConnections, server_id: str, revision: str) -> None:
         """End the session when the configuration changes, so that the next one verifies it."""

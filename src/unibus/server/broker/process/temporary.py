@@ -87,7 +87,10 @@ async def temporary_server(options: BrokerOptions, run_dir: Path) -> AsyncIterat
                 address = f"nats://127.0.0.1:{port}"
                 conns = await SystemConnections.connect(address, keys, NULL_LOGGER)
         except TimeoutError as error:
-            raise BrokerUnavailableError(f"nats-server was not ready within {START_TIMEOUT:.0f} s") from error
+            raise BrokerUnavailableError(
+                f"nats-server was not ready within {START_TIMEOUT:.0f} s: "
+                "check this machine's load and disk, and try again"
+            ) from error
         stack.push_async_callback(conns.close)
         yield TemporaryServer(conns, address, keys)
 

@@ -31,7 +31,9 @@ async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement],
     """
     for stream in streams:
         if stream.under_replicated or stream.cluster.desired is not None:
-            raise BrokerUnavailableError(f"{stream.name} does not have all its replicas")
+            raise BrokerUnavailableError(
+                f"stream {stream.name} does not have all its replicas: check that every node is running"
+            )
     sources = {}
     for stream in streams:
         if server in stream.members:
@@ -40,7 +42,7 @@ async def evacuate(conns: SystemConnections, streams: Sequence[StreamPlacement],
     for name, source in sources.items():
         current = await describe(conns, name, server)
         if current is None or current.cluster.leader != source:
-            raise BrokerUnavailableError(f"{name} is changing its leader")
+            raise BrokerUnavailableError(f"stream {name} is changing its leader; the rebuild will be retried")
     await conns.system_js.request("SERVER.EVACUATE", {"peer": server})
     await asyncio.sleep(_SETTLE_DELAY)
 

@@ -91,7 +91,9 @@ class Scrubber:
         if self._cluster is not None and messages is not None and messages.state == "unverified":
             problems.append(str(messages))
         if self._unfinished_since is not None and time.monotonic() - self._unfinished_since > _MAX_RETRY_DELAY:
-            problems += [f"cannot scrub the {CONTENTS[name]}: {error}" for name, error in self._scrub_errors.items()]
+            problems += [
+                f"cannot check the {CONTENTS[name]} for damage: {error}" for name, error in self._scrub_errors.items()
+            ]
         return [*problems, self._rebuild_error] if self._rebuild_error else problems
 
     async def run(self) -> None:
@@ -268,11 +270,11 @@ class Scrubber:
         streams = await self._streams()
         for stream in streams:
             if not self._alternatives(stream, self._server):
-                raise BrokerUnavailableError(f"no other replica of {stream.name} is intact")
+                raise BrokerUnavailableError(f"no other replica of {stream.name} is intact: restore a backup")
         for server in {member for stream in streams for member in stream.members} - {self._server}:
             report = await self._fetch_report(server)
             if report is None:
-                raise BrokerUnavailableError(f"{server} does not respond")
+                raise BrokerUnavailableError(f"{server} does not respond: start that node")
             if report.evacuating or any(status.state == "rebuilding" for status in report.replicas.values()):
                 raise BrokerUnavailableError(f"waiting for {server} to rebuild first")
 

@@ -73,7 +73,9 @@ class SessionScope:
             if self.failed.done():
                 raise BrokerUnavailableError(self.failed.result())
             if not task.done():
-                raise BrokerUnavailableError(f"nats-server was not ready within {START_TIMEOUT:.0f} s")
+                raise BrokerUnavailableError(
+                    f"nats-server was not ready within {START_TIMEOUT:.0f} s: check its messages in the daemon's log"
+                )
             return task.result()
         except (nats.errors.Error, OSError) as error:  # a connection broke; `failed` is set a moment later
             raise BrokerUnavailableError(f"lost the connection to nats-server during startup: {error}") from error

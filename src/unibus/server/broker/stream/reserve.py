@@ -139,7 +139,7 @@ class RecordReserve:
         """Set `max_bytes`. An update replaces all settings, so read them immediately before."""
         config = await self._conns.js.stream_config(STREAM)
         if config is None:
-            raise BrokerUnavailableError(f"stream {STREAM} does not exist")
+            raise BrokerUnavailableError(f"the message stream {STREAM} is missing: restore a backup")
         await self._conns.js.update_stream({**config, "max_bytes": limit})
 
     async def _fetch_all_usage(self) -> tuple[list[ServerUsage], int]:

@@ -89,7 +89,10 @@ def build_health(
     if not broker.ready:
         reasons.append(f"the broker is down: {broker.reason}")
     elif not broker.durable:
-        reasons.append("the broker may lose acknowledged writes on power failure")
+        reasons.append(
+            "the broker may lose acknowledged writes on power failure: "
+            "set sync_interval: always in nats-server's jetstream block"
+        )
     if (
         broker.ready
         and broker.max_bytes

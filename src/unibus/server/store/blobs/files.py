@@ -268,7 +268,7 @@ class FileBlobStore:
             fd = await self._in_thread(self._layout.open_blob, scope, blob)
         except StorageUnavailableError as error:
             if isinstance(error.__cause__, FileNotFoundError):
-                raise NotFoundError("blob not found") from error
+                raise NotFoundError(f"blob {blob} not found: it may have been deleted") from error
             raise
         with closing_fd(fd) as descriptor, self._read_budget.reserve(BLOCK_BYTES, MIN_READ_BYTES) as block_size:
             buffer = memoryview(bytearray(min(block_size, stop - start)))

@@ -94,7 +94,9 @@ class RecordBucket:
             # The creation time identifies the stream, and nats.js would truncate it.
             info = await self._js.request(f"STREAM.INFO.{self._stream}")
         if not info["config"].get("allow_atomic"):  # older servers store a batch as separate messages
-            raise StorageUnavailableError("nats-server is too old for the cluster's records: it must be 2.12 or newer")
+            raise StorageUnavailableError(
+                "nats-server is too old for --store kv, which needs atomic batches: upgrade it to 2.12 or newer"
+            )
         return str(info["created"])
 
     async def info(self, timeout: float = REQUEST_TIMEOUT) -> Mapping[str, Any]:
@@ -120,7 +122,7 @@ class RecordBucket:
         """Write a key unconditionally, bypassing the write gate, and return its sequence."""
         sequence = await self._write(Publication(self._prefix + key, value, {}))
         if sequence is None:
-            raise StorageUnavailableError(f"the cluster rejected a write to {key}")
+            raise StorageUnavailableError(f"the cluster rejected a write to {key}: check the nats-server log")
         return sequence
 
     async def replace(self, key: str, value: bytes, sequence: int) -> int | None:
@@ -224,7 +226,7 @@ class RecordBucket:
         try:
             return [message async for message in self._js.direct_get(self._stream, query)]
         except TimeoutError as error:
-            raise StorageUnavailableError("timed out reading records from nats-server") from error
+            raise StorageUnavailableError("timed out reading records from nats-server: try again") from error
 
     def _decode_feed_message(self, msg: Msg) -> StreamMessage:
         self._gate.record_response()  # the leader republishes only after a quorum has the message

@@ -87,7 +87,9 @@ def escape(name: str) -> str:
     except UnicodeEncodeError as error:
         raise InvalidInputError(INVALID_UNICODE) from error
     if len(text) > MAX_NAME_LENGTH:
-        raise InvalidInputError(f"name is too long: {len(text)} bytes after escaping, the limit is {MAX_NAME_LENGTH}")
+        raise InvalidInputError(
+            f"name is too long for a KV store key: {len(text)} bytes after escaping, the limit is {MAX_NAME_LENGTH}"
+        )
     return text.decode("ascii")
 
 

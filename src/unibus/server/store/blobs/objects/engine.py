@@ -319,7 +319,7 @@ class ObjectBlobStore:
         """See `BlobStore.read`."""
         blob_object, _ = await self._load_object(scope, blob)
         if blob_object is None:
-            raise NotFoundError("blob not found")
+            raise NotFoundError(f"blob {blob} not found: it may have been deleted")
         nuid = blob_object.nuid
 
         async def exists() -> bool:

@@ -72,7 +72,7 @@ async def _outcome(
 async def _wait_for_more(exists: Callable[[], Awaitable[bool]]) -> None:
     with contextlib.suppress(StorageUnavailableError):  # a server without a leader may still have chunks
         if not await exists():
-            raise NotFoundError("blob not found")
+            raise NotFoundError("the blob was deleted during the download")
     await asyncio.sleep(_RETRY_INTERVAL)
 
 

@@ -120,7 +120,7 @@ async def migrate(
     totals = await source.copy(progress)
     if resumed and status.source != source.digest:
         raise ConstraintError(
-            "the source changed since the migration started; wipe the cluster's data directories and start again"
+            "the source changed since the migration started; empty the target nodes' data directories and start again"
         )
     if dry_run:
         return MigrationResult(totals, resumed)
@@ -188,7 +188,10 @@ async def _send_blob(
                     data = b"".join([bytes(block) async for block in blocks])  # the source may reuse its buffer
                 status = await target.upload_blob(blob.room, blob.id, start, data)
                 if status.offset <= start and not status.stored:
-                    raise VerificationError(f"the upload of blob {blob.id} makes no progress")
+                    raise VerificationError(
+                        f"the upload of blob {blob.id} makes no progress; "
+                        "check the target with `unibus health`, then run the command again"
+                    )
                 on_sent(status.offset - reported_bytes)
                 reported_bytes = status.offset
         except UnreachableError:  # a rate limit in the middle of an upload can look like a closed connection

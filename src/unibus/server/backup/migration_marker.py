@@ -40,7 +40,10 @@ def read_marker(data_dir: Path, name: str = MIGRATION_MARKER_FILE) -> MigrationM
     except FileNotFoundError:
         return None
     except (OSError, ValidationError) as error:
-        raise StartupError(f"{path} cannot be read: it records where this bus was migrated to") from error
+        raise StartupError(
+            f"{path} cannot be read: it records where this bus was migrated to; "
+            "check its permissions, and remove it only if no other node serves this bus"
+        ) from error
 
 
 def check_not_migrated(data_dir: Path) -> None:

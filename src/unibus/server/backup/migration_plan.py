@@ -45,14 +45,16 @@ class MigrationPlan:
         try:
             offset = self.blobs[room, blob]
         except KeyError:
-            raise NotFoundError("the manifest lists no such blob") from None
+            raise NotFoundError(
+                "this blob is not part of the migration: it is not in the manifest that the source node sent"
+            ) from None
         with self.manifest.open("rb") as file:
             file.seek(offset)
             match read_line(file.readline()):
                 case BlobPart() as part:
                     return part
                 case _:
-                    raise BackupInvalidError("the manifest changed on disk")
+                    raise BackupInvalidError("its manifest changed on the target node's disk; run the migration again")
 
 
 def blob_key(part: BlobPart) -> BlobKey:

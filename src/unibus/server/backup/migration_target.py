@@ -203,7 +203,9 @@ class MigrationService:
             except BackupInvalidError as error:
                 raise ConstraintError(f"the migration data is invalid: {error.message}") from error
             except PositionConflictError as error:
-                raise ConstraintError("another migration to this cluster is in progress") from error
+                raise ConstraintError(
+                    "another migration to this cluster is in progress: wait for it to finish"
+                ) from error
             except OSError as error:
                 reason = "the disk is full" if is_disk_full(error) else "disk I/O error"
                 raise StorageUnavailableError(f"the migration failed: {reason}; fix that and try again") from error
@@ -289,7 +291,9 @@ class MigrationService:
             (first,) = await self._store.entries(DIRECTORY, 0, 1)
             if first.value != genesis:
                 await record_migration(self._store, log_length, entry.model_copy(update={"stage": "aborted"}))
-                raise ConstraintError("this cluster already has a bus, which was left unchanged") from error
+                raise ConstraintError(
+                    "this cluster already has a bus, which was left unchanged: migrate to an empty cluster"
+                ) from error
 
     async def _check_blobs(self, plan: MigrationPlan, progress: ProgressHandler) -> None:
         for done, (room, blob) in enumerate(plan.blobs):

@@ -1,18 +1,20 @@
 """Hardens nats-py's client against hostile publishers, hostile servers and broken links.
 
 nats-server does not validate reply subjects or headers. In nats-py, a malformed one stops all reading on the
-connection, usually without an error, and the announced size of a message is unbounded. Here a malformed subject costs
-only its own message. Malformed headers never drop a message, because receivers count messages.
+connection, usually without an error, and the announced size of a message is unbounded. Here malformed text is replaced
+and the message is still delivered, because receivers count messages.
 
-This is the only module that may use nats-py's private names. Each use is needed by a test with hostile input or a
-faulty link, and `tests/integration/test_nats_compat.py` fails if upstream renames one.
+This is the only module that may use nats-py's private names. `tests/integration/test_nats_compat.py` names the test
+that needs each one, and fails if upstream renames one.
 """
 # ruff: noqa: SLF001 - see above
 
 import asyncio
 import contextlib
 import json
+import ssl
 from typing import Any
+from urllib.parse import ParseResult
 
 from nats.aio.client import Client as Nats
 from nats.aio.subscription import Subscription
@@ -28,6 +30,7 @@ MAX_MESSAGE_BYTES = 64 * 2**20
 CLOSE_TIMEOUT = 2.0
 _MAX_HEADERS, _MAX_HEADER_BYTES = 32, 8192
 """Headers beyond these limits are ignored. Neither nats-server nor a legitimate client sends that many."""
+_HEADER_VERSION = b"NATS/1.0"
 
 
 class StrictParser(Parser):
@@ -78,7 +81,7 @@ class StrictParser(Parser):
                 if self._keep_order and sid != self._last_sid:
                     self._last_sid = sid
                     await asyncio.sleep(0)  # each subscription has its own task: let the previous one catch up
-                await self.nc._process_msg(sid, subject, reply, payload, raw_headers or None)
+                await self.nc._process_msg(sid, subject, reply, payload, _clean_headers(raw_headers))
 
     def partial_bytes(self, sid: int) -> int:
         """Return the buffered size of an incomplete message for subscription `sid`."""
@@ -93,7 +96,8 @@ class StrictParser(Parser):
             case b"PING":
                 await client._process_ping()
             case b"PONG":
-                await client._process_pong()
+                with contextlib.suppress(asyncio.InvalidStateError):  # the flush that sent the PING was cancelled
+                    await client._process_pong()
             case b"+OK":
                 pass
             case b"-ERR":
@@ -120,11 +124,64 @@ def _parse_message_args(words: list[bytes], *, with_headers: bool) -> tuple[int,
     header_size, size = (sizes[0], sizes[1]) if with_headers else (0, sizes[0])
     if not 0 <= header_size <= size <= MAX_MESSAGE_BYTES:
         raise ProtocolError
-    return subscription_id, subject, reply[0] if reply else b"", header_size, size
+    return subscription_id, _ascii(subject), _ascii(reply[0]) if reply else b"", header_size, size
+
+
+def _clean_headers(headers: bytes) -> bytes | None:
+    """Return headers that nats-py parses quickly and without an error, or None if there are none."""
+    if len(headers) <= len(_HEADER_VERSION):
+        return None
+    if len(headers) > _MAX_HEADER_BYTES or headers.count(b"\r\n") > _MAX_HEADERS:
+        # A member can send message-sized headers, which take a second to parse.
+        lines = headers[:_MAX_HEADER_BYTES].split(b"\r\n", _MAX_HEADERS)[:_MAX_HEADERS]
+        headers = b"\r\n".join(lines) + b"\r\n\r\n"
+    return _ascii(headers)
+
+
+def _ascii(text: bytes) -> bytes:
+    """Replace non-ASCII bytes, which unibus never uses in subjects or headers, by question marks."""
+    return text if text.isascii() else text.decode("ascii", "replace").encode("ascii", "replace")
+
+
+class _SocketTransport(TcpTransport):
+    """nats-py's TCP transport, with fixes for TLS and for closing a broken connection."""
+
+    def __init__(self, client: Nats) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self._client = client
+
+    def __bool__(self) -> bool:
+        return True  # otherwise nats-py replaces it before connecting
+
+    async def connect_tls(
+        self, uri: str | ParseResult, ssl_context: ssl.SSLContext, buffer_size: int, connect_timeout: int
+    ) -> None:
+        await super().connect_tls(uri, ssl_context, buffer_size, connect_timeout)
+        # nats-py creates a protocol but never gives it its transport. Without that, reading has no backpressure, and
+        # asyncio logs a warning when the server closes.
+        if self._io_writer is not None and not (transport := self._io_writer.transport).is_closing():
+            transport.get_protocol().connection_made(transport)
+
+    def writelines(self, payload: list[bytes]) -> None:
+        with contextlib.suppress(RuntimeError):  # uvloop raises this for a closed transport; `drain` reports it
+            super().writelines(payload)  # type: ignore[no-untyped-call]
+
+    async def drain(self) -> None:
+        try:
+            await super().drain()  # type: ignore[no-untyped-call]
+        except OSError:
+            if not self._client.is_closed:  # if its last flush fails, nats-py never runs the close callbacks
+                raise
+
+    def abort(self) -> None:
+        if self._io_writer is not None:
+            # Early Python 3.11 releases fail to abort a TLS transport that was closed twice.
+            with contextlib.suppress(AttributeError):
+                self._io_writer.transport.abort()
 
 
 class HardenedClient(Nats):
-    """A hardened nats-py client. Unreadable messages are reported to `error_cb`.
+    """A hardened nats-py client. For a WebSocket, call `use_transport` before `connect`.
 
     Args:
         nkey: Public key to log in with, for use with `signature_cb`. nats-py's public alternative takes a seed and
@@ -141,41 +198,29 @@ class HardenedClient(Nats):
         self._public_nkey = nkey
         self._parser = StrictParser(self, ordered=ordered)
         self._ps = self._parser
+        self._socket = _SocketTransport(self)
+        self.use_transport(self._socket)
+
+    async def connect(self, *args: Any, **options: Any) -> None:
+        """Connect like nats-py, but report a malformed handshake as a `nats.errors.Error`."""
+        try:
+            await super().connect(*args, **options)
+        except OSError:
+            raise  # certificate errors are also ValueErrors
+        except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
+            raise Error(f"nats: invalid server handshake: {error!r}") from error
 
     def partial_bytes(self, subscription: Subscription) -> int:
         """Return how many bytes of the subscription's next message have arrived. Tells a slow link from a dead one."""
         return self._parser.partial_bytes(subscription._id)
 
     def use_transport(self, transport: Transport) -> None:
-        """Make `connect` use an open transport. nats-py's own WebSocket has no size limit and ignores proxies."""
+        """Make `connect` use `transport`. nats-py's own WebSocket has no size limit and ignores proxies."""
         self._transport = transport
 
     def abort(self) -> None:
         """Release the socket at once. `close` leaves it open if the peer has stopped reading."""
-        if (transport := self._asyncio_transport()) is not None:
-            # Early Python 3.11 releases fail to abort a TLS transport that was closed twice.
-            with contextlib.suppress(AttributeError):
-                transport.abort()
-
-    def _asyncio_transport(self) -> asyncio.WriteTransport | None:
-        writer = self._transport._io_writer if isinstance(self._transport, TcpTransport) else None
-        return None if writer is None else writer.transport
-
-    def _connect_command(self) -> bytes:
-        # nats-py's TLS upgrade creates a protocol but never gives it its transport. Without that, reading has no
-        # backpressure, and asyncio logs a warning when the server closes. This is the first hook after the upgrade.
-        transport = self._asyncio_transport()
-        if transport is not None and not transport.is_closing() and transport.get_extra_info("sslcontext"):
-            transport.get_protocol().connection_made(transport)
-        return super()._connect_command()
-
-    async def _process_connect_init(self) -> None:
-        try:
-            await super()._process_connect_init()
-        except OSError:
-            raise  # certificate errors are also ValueErrors
-        except (ValueError, TypeError, AttributeError, LookupError, RecursionError) as error:
-            raise Error(f"nats: invalid server handshake: {error!r}") from error
+        self._socket.abort()
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
         # Disable server discovery. nats-py compares every advertised address with all earlier ones, so a few hostile
@@ -183,41 +228,6 @@ class HardenedClient(Nats):
         await super()._process_info({**info, "connect_urls": None}, initial_connection)
         if initial_connection:
             self.server_info = info
-
-    async def _close(self, status: int, do_cbs: bool = True) -> None:
-        try:
-            await super()._close(status, do_cbs)
-        except (OSError, RuntimeError):  # uvloop raises RuntimeError on writing to a closed transport
-            # Flushing failed. Drop the pending data and retry, or nats-py never runs the close callbacks.
-            self._pending, self._pending_data_size = [], 0
-            self._status = Nats.DISCONNECTED
-            await super()._close(status, do_cbs)
-
-    async def _process_pong(self) -> None:
-        if self._pongs and self._pongs[0].done():
-            # The waiter timed out. Resolving its cancelled future would crash nats-py's read loop.
-            self._pongs[0] = asyncio.get_running_loop().create_future()
-        await super()._process_pong()
-
-    async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
-        if not reply.isascii():  # nats-py would drop the message, and so hide it from the ingest service's rate limits
-            reply = reply.decode(errors="replace").encode()
-        try:
-            await super()._process_msg(sid, subject, reply, data, headers)
-        except Exception as error:  # noqa: BLE001 - one bad message must not affect the next
-            await self._error_cb(error)
-
-    async def _process_headers(self, headers: Any) -> dict[str, str] | None:
-        if headers and (headers.count(b"\r\n") > _MAX_HEADERS or len(headers) > _MAX_HEADER_BYTES):
-            # A member can send message-sized headers, which take a second to parse.
-            headers = (
-                b"\r\n".join(headers[:_MAX_HEADER_BYTES].split(b"\r\n", _MAX_HEADERS)[:_MAX_HEADERS]) + b"\r\n\r\n"
-            )
-        try:
-            return await super()._process_headers(headers)
-        except Exception as error:  # noqa: BLE001 - bad headers must not drop the message
-            await self._error_cb(error)
-            return None
 
 
 async def close(client: Nats) -> None:

@@ -7,7 +7,6 @@ import inspect
 import json
 import logging
 import ssl
-import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager
 from itertools import repeat
@@ -40,6 +39,7 @@ class ScriptedServer:
     def __init__(self, parts: Iterable[bytes]) -> None:
         self._parts = parts
         self.bytes_sent = 0
+        self.received_pong = asyncio.Event()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -53,8 +53,9 @@ class ScriptedServer:
                 writer.write(part)
                 await writer.drain()
                 self.bytes_sent += len(part)
-            while await reader.read(4096):
-                pass
+            while line := await reader.readline():
+                if line == b"PONG\r\n":
+                    self.received_pong.set()
         except ConnectionError:
             pass
         finally:
@@ -116,6 +117,7 @@ async def test_fragmented_input(size: int) -> None:
 @pytest.mark.parametrize(
     "malformed",
     [
+        b"MSG a.\xff 1 1\r\nx\r\n",
         b"MSG a 1 \xff\xfe 1\r\nx\r\n",
         b"MSG a 1 a\x0bb 1\r\nx\r\n",
         b"MSG a 1 5\x0c7 1\r\nx\r\n",
@@ -135,15 +137,20 @@ async def test_malformed_message_does_not_affect_next(malformed: bytes) -> None:
         assert msg.data == b"last"
 
 
-async def test_header_flood_uses_bounded_cpu() -> None:
+async def test_ping_gets_a_pong() -> None:
+    async with subscribe([b"PING\r\n"]) as (_, peer, _):
+        await peer.received_pong.wait()
+
+
+async def test_header_flood_is_not_parsed() -> None:
     """Any member can send 1 MiB of headers, which takes nats-py over half a second to parse."""
-    block = b"NATS/1.0 100 x\r\n" + b"a:\r\n" * 2**18 + b"\r\n"
+    block = b"NATS/1.0 100 x\r\n" + b"".join(b"%d:\r\n" % number for number in range(2**17)) + b"\r\n"
     flood = b"HMSG a 1 %d %d\r\n%bx\r\n" % (len(block), len(block) + 1, block)
-    async with subscribe([*repeat(flood, 30), LAST]) as (messages, _, _):
-        cpu_start = time.process_time()
-        received = [await messages.get() for _ in range(31)]
-        assert time.process_time() - cpu_start < 5
-    assert [msg.data for msg in received if msg] == [b"x"] * 30 + [b"last"]
+    async with subscribe([flood]) as (messages, _, _):
+        msg = await messages.get()
+    assert msg is not None
+    assert msg.data == b"x"
+    assert 0 < len(msg.headers or {}) < 100
 
 
 @pytest.mark.parametrize(
@@ -224,6 +231,7 @@ async def test_cancelled_flush_keeps_connection(tmp_path: Path) -> None:
             flush_task.cancel()
             await client.publish("a", b"last")
             assert (await subscription.next_msg(5)).data == b"last"
+            await client.flush()
         finally:
             await client.close()
 
@@ -268,38 +276,33 @@ async def test_unbounded_input_closes_connection(prefix: bytes) -> None:
     assert MAX_LINE_BYTES < 2**20
 
 
-UPSTREAM_NAMES: dict[type, set[str]] = {
+# Each private name of nats-py that we use, and a test that fails without it.
+UPSTREAM_NAMES: dict[type, dict[str, str]] = {
     Nats: {
-        "_close",
-        "_connect_command",
-        "_error_cb",
-        "_pending",
-        "_pending_data_size",
-        "_pings_outstanding",
-        "_pongs",
-        "_process_connect_init",
-        "_process_err",
-        "_process_headers",
-        "_process_info",
-        "_process_msg",
-        "_process_ping",
-        "_process_pong",
-        "_ps",
-        "_public_nkey",
-        "_status",
-        "_transport",
+        "_ps": "test_unbounded_input_closes_connection",
+        "_process_err": "test_fragmented_input",
+        "_process_info": "test_advertised_servers_are_ignored",
+        "_process_msg": "test_malformed_message_does_not_affect_next",
+        "_process_ping": "test_ping_gets_a_pong",
+        "_process_pong": "test_cancelled_flush_keeps_connection",
+        "_pings_outstanding": "test_slow_download_does_not_reconnect",
+        "_public_nkey": "test_only_nonces_are_signed",
+        "_transport": "test_disconnect_during_publish_calls_closed_callback",
     },
-    Subscription: {"_id"},
-    TcpTransport: {"_io_writer"},
+    Subscription: {"_id": "test_slow_download_does_not_reconnect"},
+    TcpTransport: {"_io_writer": "test_tls_close_is_quiet_without_filtering_the_hosts_log"},
 }
 OWN_NAMES = {
-    "_asyncio_transport",
+    "_ascii",
+    "_clean_headers",
+    "_client",
     "_handle_line",
     "_keep_order",
     "_last_sid",
     "_parse_message_args",
     "_parser",
     "_pending_message",
+    "_socket",
 }
 
 
@@ -315,9 +318,9 @@ def test_private_names_still_exist_upstream() -> None:
     assert private_names(inspect.getsource(nats_compat)) == OWN_NAMES.union(*UPSTREAM_NAMES.values())
     for upstream, names in UPSTREAM_NAMES.items():
         available = private_names(inspect.getsource(upstream))
-        assert not names - available, f"nats-py changed {upstream.__name__}: update {nats_compat.__name__}"
+        assert not names.keys() - available, f"nats-py changed {upstream.__name__}: update {nats_compat.__name__}"
         assert not OWN_NAMES & available
-    for name in UPSTREAM_NAMES[Nats] & vars(HardenedClient).keys():
+    for name in UPSTREAM_NAMES[Nats].keys() & vars(HardenedClient).keys():
         ours, theirs = (list(inspect.signature(getattr(cls, name)).parameters) for cls in (HardenedClient, Nats))
         assert ours == theirs, name
 

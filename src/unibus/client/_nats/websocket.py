@@ -75,12 +75,10 @@ class WebSocketTransport(Transport):
         self.write(b"".join(payload))
 
     async def drain(self) -> None:
-        """Send the queued data."""
-        try:
+        """Send the queued data. `read` reports a closed socket: an error here would interrupt nats-py's `close`."""
+        with contextlib.suppress(ConnectionClosed):
             while self._unsent:
                 await self._socket.send(self._unsent.popleft())
-        except ConnectionClosed as error:
-            raise ConnectionResetError("the websocket was closed") from error
 
     async def read(self, buffer_size: int = 0) -> bytes:  # noqa: ARG002 - nats-py's signature
         """Return the next data, or raise `ConnectionResetError` at the end."""

@@ -89,7 +89,8 @@ async def nats_connection(
     errors: asyncio.Queue[str] | None = None,
 ) -> Nats:
     """Connect to NATS directly as ada. Server errors are put on `errors`."""
-    client, login = nats_compat.HardenedClient(), identity("ada").nats_login(bus_id)
+    client = Nats() if url.startswith("ws") else nats_compat.HardenedClient()
+    login = identity("ada").nats_login(bus_id)
 
     async def on_error(error: Exception) -> None:
         if errors is not None:

@@ -6,7 +6,6 @@ provably current. A write that may have been applied is never reported as reject
 
 import asyncio
 import contextlib
-import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
@@ -51,11 +50,10 @@ class KvStore:
         node: KvNode,
         clock: Callable[[], float],
         durable: Callable[[], Awaitable[bool]],
-        random: Callable[[int], bytes],
     ) -> None:
         self._node = node
         self._node.on_applied = self._on_applied
-        self._writer = KvWriter(node, random)
+        self._writer = KvWriter(node)
         self._sweeper = PartSweeper(node)
         self._claims = KvClaims(node, self._writer, clock)
         self._durable = durable
@@ -78,7 +76,6 @@ class KvStore:
         lease: float = LEASE_SECONDS,
         bucket: str = "unibus",
         monotonic: Callable[[], float] = boottime,
-        random: Callable[[int], bytes] = os.urandom,
     ) -> "KvStore":
         """Open the store and connect in the background.
 
@@ -94,7 +91,6 @@ class KvStore:
             lease: Seconds for which the replica counts as current after an acknowledged write.
             bucket: The bucket's name.
             monotonic: The clock that measures the lease.
-            random: Returns the given number of random bytes.
 
         Returns:
             The store, which can serve once `wait_current` returns.
@@ -115,7 +111,7 @@ class KvStore:
             lease=lease,
             heartbeat=heartbeat,
         )
-        return cls(kv_node, clock, durable, random)
+        return cls(kv_node, clock, durable)
 
     def check_current(self) -> None:
         """See `Store.check_current`."""
@@ -143,7 +139,7 @@ class KvStore:
 
     async def remove_node(self, name: str) -> None:
         """Remove a decommissioned node's heartbeat, cluster-wide."""
-        self._require_current()
+        self.check_current()
         async with cluster_request(OUTCOME_UNKNOWN):
             await self._node.bucket.delete(node_key(name))
 
@@ -156,7 +152,7 @@ class KvStore:
     async def sweep_parts(self, before: float) -> int:
         """Delete orphaned parts stored before the Unix time `before`; see `PartSweeper.sweep`."""
         self._require_open()
-        self._require_current()
+        self.check_current()
         return await self._sweeper.sweep(before)
 
     async def append(self, *changes: Append) -> None:
@@ -203,7 +199,7 @@ class KvStore:
     async def pruned_until(self) -> int:
         """See `Store.pruned_until`."""
         self._require_open()
-        self._require_current()
+        self.check_current()
         return self._claims.pruned_until
 
     async def sync(self) -> None:
@@ -242,7 +238,7 @@ class KvStore:
         """Run a write to completion, even if the caller is cancelled or the store is closing."""
         try:
             self._require_open()
-            self._require_current()
+            self.check_current()
         except StorageUnavailableError:
             operation.close()
             raise
@@ -254,20 +250,16 @@ class KvStore:
 
     async def _read(self, query: Callable[[], Awaitable[T]]) -> T:
         self._require_open()
-        self._require_current()
+        self.check_current()
         try:
             return await query()
         finally:
             # The lease may have expired during the read, for example if the process was suspended.
-            self._require_current()
+            self.check_current()
 
     def _require_open(self) -> None:
         if self._closing is not None:
             raise StorageUnavailableError(CLOSED)
-
-    def _require_current(self) -> None:
-        if (error := self._node.stale_error()) is not None:
-            raise error
 
     def _on_applied(self, entries: Sequence[AppliedEntry]) -> None:
         self._writer.on_applied(entries)

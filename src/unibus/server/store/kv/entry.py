@@ -2,7 +2,7 @@
 
 Keys are relative to the bucket prefix. All except `clock` and `node` are written only once:
 
-    log.<log>.<position>   one entry, or a run of entries starting at this position
+    log.<log>.<position>   one entry
     part.<tag>.<number>    part of an entry too large for one message; empty if it is a sweeper's fence (see `parts`)
     claim.<hash>           a claim's expiry in Unix seconds, keyed by the base64url SHA-256 of its name
     clock                  two Unix times that detect clock rollback (see `clock`)
@@ -12,15 +12,13 @@ Integers are big endian, and every field is prefixed with its 4-byte length:
 
     entry = 0x01, tag (16 random bytes), part count (4 bytes), the body or else the SHA-256 of each of its parts
     body  = fields: value, attachment count (4 bytes), name and value of each attachment and then each index update
-    run   = 0x02, tag, one field per entry value (for entries without attachments or index updates)
 
-An index value is 0x01 followed by the data, or 0x00 for a deletion. Writers only write a log's next position, and a run
-is applied as a whole, so overlapping writers always conflict on the same key.
+An index value is 0x01 followed by the data, or 0x00 for a deletion.
 """
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from unibus.crypto.encoding import b64u
@@ -33,10 +31,10 @@ TAG_BYTES = 16
 MAX_NAME_LENGTH = 1024
 """Limit for an escaped name. A key must fit in a 4 KiB NATS protocol line."""
 CLOCK_KEY = "clock"
-_ENTRY, _RUN = 1, 2  # versions
+_VERSION = 1
 _DIGEST_BYTES = 32
-_RUN_HEADER_BYTES = 1 + TAG_BYTES
-_ENTRY_HEADER_BYTES = _RUN_HEADER_BYTES + 4
+_TAG_END = 1 + TAG_BYTES
+_ENTRY_HEADER_BYTES = _TAG_END + 4
 _UNSAFE = re.compile(rb"[^A-Za-z0-9_/-]")
 _ESCAPED = re.compile(rb"=([0-9A-F]{2})")
 
@@ -60,20 +58,6 @@ class EntryEnvelope:
     tag: bytes
     body: bytes
     digests: tuple[bytes, ...]
-    is_run: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class EntryRun:
-    """Consecutive entries of one log that share a message, starting at position `first`."""
-
-    first: int
-    appends: list[Append]
-
-    @property
-    def last(self) -> int:
-        """The position of the last entry."""
-        return self.first + len(self.appends) - 1
 
 
 def escape(name: str) -> str:
@@ -147,39 +131,15 @@ def part_key(tag: bytes, number: int | str) -> str:
     return f"part.{b64u(tag)}.{number}"
 
 
-def group_runs(placements: Iterable[tuple[Append, int]]) -> list[EntryRun]:
-    """Group (append, position) pairs into runs, preserving the order within each log.
-
-    Only appends without an explicit position, attachments or index updates share a run.
-    """
-    runs: list[EntryRun] = []
-    open_runs: dict[str, tuple[EntryRun, int]] = {}
-    for append, position in placements:
-        plain = append.position is None and not append.attachments and not append.index_updates
-        run, size = open_runs.get(append.log, (None, 0))
-        size += 4 + len(append.value)
-        if plain and run is not None and run.last + 1 == position and size <= PART_BYTES:
-            run.appends.append(append)
-        else:
-            run, size = EntryRun(position, [append]), 4 + len(append.value)
-            runs.append(run)
-        if plain:
-            open_runs[append.log] = run, size
-    return runs
-
-
-def pack(appends: Sequence[Append], tag: bytes) -> PackedEntry:
-    """Encode a run or a single entry with the writer's `tag`."""
-    if len(appends) > 1:
-        return PackedEntry(bytes([_RUN]) + tag + _join(append.value for append in appends), ())
-    (append,) = appends
+def pack(append: Append, tag: bytes) -> PackedEntry:
+    """Encode an entry with the writer's `tag`."""
     fields = [append.value, len(append.attachments).to_bytes(4, "big")]
     for name, value in append.attachments.items():
         fields += [name.encode(), value]
     for name, index_value in append.index_updates.items():
         fields += [name.encode(), b"\0" if index_value is None else b"\1" + index_value]
     body = _join(fields)
-    start = bytes([_ENTRY]) + tag
+    start = bytes([_VERSION]) + tag
     if len(body) <= PART_BYTES:
         return PackedEntry(start + bytes(4) + body, ())
     parts = tuple(body[first : first + PART_BYTES] for first in range(0, len(body), PART_BYTES))
@@ -193,12 +153,10 @@ def parse_envelope(data: bytes) -> EntryEnvelope:
     Raises:
         DecodeError: The data is malformed.
     """
-    if len(data) > _RUN_HEADER_BYTES and data[0] == _RUN:
-        return EntryEnvelope(data[1:_RUN_HEADER_BYTES], data[_RUN_HEADER_BYTES:], (), is_run=True)
-    if len(data) < _ENTRY_HEADER_BYTES or data[0] != _ENTRY:
+    if len(data) < _ENTRY_HEADER_BYTES or data[0] != _VERSION:
         raise DecodeError("truncated entry or unknown version")
-    tag, rest = data[1:_RUN_HEADER_BYTES], data[_ENTRY_HEADER_BYTES:]
-    parts = int.from_bytes(data[_RUN_HEADER_BYTES:_ENTRY_HEADER_BYTES], "big")
+    tag, rest = data[1:_TAG_END], data[_ENTRY_HEADER_BYTES:]
+    parts = int.from_bytes(data[_TAG_END:_ENTRY_HEADER_BYTES], "big")
     if parts == 0:
         return EntryEnvelope(tag, rest, ())
     if len(rest) != parts * _DIGEST_BYTES:
@@ -209,7 +167,7 @@ def parse_envelope(data: bytes) -> EntryEnvelope:
 
 
 def unpack(log: str, position: int, body: bytes) -> Append:
-    """Decode the body of a single entry.
+    """Decode the body of an entry.
 
     Raises:
         DecodeError: The body is malformed.
@@ -222,18 +180,6 @@ def unpack(log: str, position: int, body: bytes) -> Append:
     except (StopIteration, UnicodeDecodeError) as error:
         raise DecodeError("malformed entry body") from error
     return Append(log, position, value, attachments, index_updates)
-
-
-def unpack_run(log: str, first: int, body: bytes) -> list[Append]:
-    """Decode the body of a run.
-
-    Raises:
-        DecodeError: The body is malformed.
-    """
-    appends = [Append(log, position, value) for position, value in enumerate(_fields(body), first)]
-    if len(appends) == 1:
-        raise DecodeError("a single entry must not be encoded as a run")
-    return appends
 
 
 def _join(fields: Iterable[bytes]) -> bytes:

@@ -28,7 +28,6 @@ from unibus.server.store.kv.entry import (
     part_key,
     unescape,
     unpack,
-    unpack_run,
 )
 from unibus.server.store.kv.progress import ReplicaProgress
 from unibus.server.store.kv.replica import SqliteReplica
@@ -175,7 +174,7 @@ class BucketFollower:
         return messages
 
     async def _apply(self, messages: Sequence[StreamMessage]) -> None:
-        batch: list[tuple[StreamMessage, list[AppliedEntry]]] = []
+        batch: list[tuple[StreamMessage, AppliedEntry]] = []
         for message in messages:
             if message.key.startswith("log."):
                 if message.deleted:
@@ -191,9 +190,9 @@ class BucketFollower:
         self._progress.advance(message.sequence)
         self._on_applied(entries)
 
-    async def _commit(self, batch: Sequence[tuple[StreamMessage, list[AppliedEntry]]]) -> list[AppliedEntry]:
+    async def _commit(self, batch: Sequence[tuple[StreamMessage, AppliedEntry]]) -> list[AppliedEntry]:
         last, _ = batch[-1]
-        entries = [entry for _, message_entries in batch for entry in message_entries]
+        entries = [entry for _, entry in batch]
         try:
             checkpoint = Checkpoint(self._stream, last.sequence, digest(last))
             await self._replica.apply((entry.append for entry in entries), checkpoint)
@@ -216,25 +215,21 @@ class BucketFollower:
             return []
         return entries
 
-    async def _decode(self, message: StreamMessage) -> list[AppliedEntry]:
+    async def _decode(self, message: StreamMessage) -> AppliedEntry:
         try:
             log, position = parse_log_key(message.key)
             envelope = parse_envelope(message.data)
-            if envelope.is_run:
-                appends = unpack_run(log, position, envelope.body)
-                return [
-                    AppliedEntry(append, entry_position, envelope.tag)
-                    for entry_position, append in enumerate(appends, position)
-                ]
             body = envelope.body + b"".join(
                 [
                     await self._fetch_part(part_key(envelope.tag, number), expected_digest)
                     for number, expected_digest in enumerate(envelope.digests)
                 ]
             )
-            return [AppliedEntry(unpack(log, position, body), position, envelope.tag)]
+            return AppliedEntry(unpack(log, position, body), position, envelope.tag)
         except DecodeError as error:
-            raise StorageUnavailableError(f"cannot decode record {message.key}: upgrade this node") from error
+            raise StorageUnavailableError(
+                f"cannot decode record {message.key}: upgrade this node, or restore a backup if it is up to date"
+            ) from error
 
     async def _fetch_part(self, key: str, expected_digest: bytes) -> bytes:
         try:

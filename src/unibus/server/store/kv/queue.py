@@ -1,13 +1,9 @@
 """Groups writes into batches and sends one batch at a time.
 
-Sequential clients all submit their next write just after a batch completes. Sending immediately would batch only the
-first of them, so a batch lingers briefly until it is as large as the previous one.
-
 Every caller gets a result, and an item is never written after its caller was told that it timed out.
 """
 
 import asyncio
-import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -16,7 +12,6 @@ from typing import Generic, TypeVar
 from unibus.errors import StorageUnavailableError
 from unibus.tasks import resolve_future
 
-LINGER_SECONDS = 0.03  # about the time for 60 clients to get a response and write again
 QUEUE_TIMED_OUT = "the write timed out behind other writes to the cluster: try again"
 
 T = TypeVar("T")
@@ -46,7 +41,6 @@ class BatchQueue(Generic[T, R]):
         max_items: Maximum items per batch.
         max_bytes: Maximum batch size. A single item may exceed it.
         timeout: Seconds that an item may stay queued.
-        linger: Maximum seconds to wait for a batch to fill, also capped by the previous batch's duration.
     """
 
     def __init__(
@@ -55,18 +49,13 @@ class BatchQueue(Generic[T, R]):
         max_items: int,
         max_bytes: int,
         timeout: float,
-        linger: float = LINGER_SECONDS,
     ) -> None:
         self._handler = handler
         self._max_items = max_items
         self._max_bytes = max_bytes
         self._timeout = timeout
-        self._linger = linger
         self._queue: deque[QueuedWrite[T, R]] = deque()
         self._task: asyncio.Task[None] | None = None
-        self._target_size = 0
-        self._linger_deadline = 0.0
-        self._batch_ready = asyncio.Event()
 
     async def put(self, item: T, size: int = 0) -> R:
         """Queue an item and return the handler's result, or raise its error.
@@ -78,8 +67,6 @@ class BatchQueue(Generic[T, R]):
         self._queue.append(waiter)
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run(), name="kv queue")
-        if len(self._queue) >= self._target_size:
-            self._batch_ready.set()
         timer = asyncio.get_running_loop().call_later(self._timeout, _expire, waiter)
         try:
             return await waiter.future
@@ -87,13 +74,9 @@ class BatchQueue(Generic[T, R]):
             timer.cancel()
 
     async def _run(self) -> None:
-        now = asyncio.get_running_loop().time
         while self._queue:
-            await self._wait_for_batch()
             if batch := self._next_batch():
-                started_at = now()
                 await self._dispatch(batch)
-                self._target_size, self._linger_deadline = len(batch), now() + min(now() - started_at, self._linger)
 
     async def _dispatch(self, batch: Sequence[QueuedWrite[T, R]]) -> None:
         try:
@@ -104,13 +87,6 @@ class BatchQueue(Generic[T, R]):
         except Exception as error:  # noqa: BLE001 - forwarded to every waiter
             for waiter in batch:
                 resolve_future(waiter.future, error)
-
-    async def _wait_for_batch(self) -> None:
-        self._batch_ready.clear()
-        if len(self._queue) < self._target_size:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(self._linger_deadline):
-                    await self._batch_ready.wait()
 
     def _next_batch(self) -> list[QueuedWrite[T, R]]:
         batch: list[QueuedWrite[T, R]] = []

@@ -6,9 +6,9 @@ readable on this node, and is never reported as rejected if it may have been app
 
 import asyncio
 import contextlib
+import os
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Sequence
-from itertools import chain
+from collections.abc import AsyncIterator, Sequence
 from typing import Any, NamedTuple
 
 import nats.errors
@@ -19,9 +19,7 @@ from unibus.server.store.kv.bucket import REQUEST_TIMEOUT, NewKey
 from unibus.server.store.kv.entry import (
     PART_BYTES,
     TAG_BYTES,
-    EntryRun,
     PackedEntry,
-    group_runs,
     log_key,
     pack,
     part_key,
@@ -46,24 +44,25 @@ QueuedAppend = QueuedWrite[AppendGroup, None]
 QueuedClaim = QueuedWrite[NewKey, bool]
 
 
-class _PackedRun(NamedTuple):
-    """A run of entries and the message that stores it. The random `tag` identifies this writer's message."""
+class _EntryMessage(NamedTuple):
+    """An entry and its place in its log. The random `tag` identifies this writer's message."""
 
-    run: EntryRun
+    log: str
+    position: int
     tag: bytes
     entry: PackedEntry
 
-    @property
-    def key(self) -> str:
-        return log_key(self.run.appends[0].log, self.run.first)
+
+def _build_message(append: Append, position: int) -> _EntryMessage:
+    tag = os.urandom(TAG_BYTES)
+    return _EntryMessage(append.log, position, tag, pack(append, tag))
 
 
 class KvWriter:
     """Writes through `node`. The owner must pass every replicated entry to `on_applied`."""
 
-    def __init__(self, node: KvNode, random: Callable[[int], bytes]) -> None:
+    def __init__(self, node: KvNode) -> None:
         self._node = node
-        self._random = random
         self._appends: BatchQueue[AppendGroup, None] = BatchQueue(
             self._write_all, MAX_BATCH_APPENDS, PART_BYTES, REQUEST_TIMEOUT
         )
@@ -82,7 +81,7 @@ class KvWriter:
         new_key = NewKey(key, value, ttl)
         if key in self._recent_claims:
             # Send known replays separately, so that they cannot fail other callers' batches.
-            return await self._claim(new_key)
+            return await self._create([new_key])
         is_new = await self._claims.put(new_key)
         self._recent_claims[key] = None
         if len(self._recent_claims) > _MAX_RECENT_CLAIMS:
@@ -114,12 +113,9 @@ class KvWriter:
 
     async def _claim_alone(self, waiter: QueuedClaim) -> None:
         try:
-            resolve_future(waiter.future, await self._claim(waiter.item))
+            resolve_future(waiter.future, await self._create([waiter.item]))
         except StorageUnavailableError as error:
             resolve_future(waiter.future, error)
-
-    async def _claim(self, new_key: NewKey) -> bool:
-        return await self._create([new_key])
 
     async def _create(self, new_keys: Sequence[NewKey]) -> bool:
         async with cluster_request(OUTCOME_UNKNOWN):
@@ -154,11 +150,11 @@ class KvWriter:
         placements = await self._assign_positions(appends)
         if not placements:
             return True
-        runs = group_runs(
-            chain.from_iterable(zip(waiter.item.appends, positions, strict=True) for waiter, positions in placements)
-        )
-        tags = [self._random(TAG_BYTES) for _ in runs]
-        packed = [_PackedRun(run, tag, pack(run.appends, tag)) for run, tag in zip(runs, tags, strict=True)]
+        packed = [
+            _build_message(append, position)
+            for waiter, positions in placements
+            for append, position in zip(waiter.item.appends, positions, strict=True)
+        ]
         for item in packed:
             await self._write_parts(item)
         if await self._commit(packed):
@@ -195,25 +191,25 @@ class KvWriter:
         lengths = await self._node.replica.lengths({append.log for waiter in appends for append in waiter.item.appends})
         return [(waiter, assign_positions(waiter.item.appends, lengths)) for waiter in appends]
 
-    async def _write_parts(self, packed: _PackedRun) -> None:
+    async def _write_parts(self, packed: _EntryMessage) -> None:
         """Store all parts but the last, which is committed with the entry so that a sweep can fence us off."""
         for number, part in enumerate(packed.entry.parts[:-1]):
             async with cluster_request("timed out writing a large record to the cluster: try again"):
                 if await self._node.bucket.create([NewKey(part_key(packed.tag, number), part)]) is None:
                     raise StorageUnavailableError("a large record's parts expired before the write finished: try again")
 
-    async def _drop_parts(self, packed: _PackedRun) -> None:
+    async def _drop_parts(self, packed: _EntryMessage) -> None:
         if packed.entry.parts:
             with contextlib.suppress(StorageUnavailableError, nats.errors.Error, OSError):
                 await self._node.bucket.purge(part_key(packed.tag, "*"))
 
-    async def _commit(self, packed: Sequence[_PackedRun]) -> bool:
+    async def _commit(self, packed: Sequence[_EntryMessage]) -> bool:
         """Write the entries atomically. Return False on a conflict."""
         multipart = [(item.tag, item.entry.parts) for item in packed if item.entry.parts]
         new_keys = [NewKey(part_key(tag, len(parts) - 1), parts[-1]) for tag, parts in multipart]
-        new_keys += [NewKey(item.key, item.entry.data) for item in packed]
+        new_keys += [NewKey(log_key(item.log, item.position), item.entry.data) for item in packed]
         last = packed[-1]
-        slot = last.run.appends[0].log, last.run.first  # a competing writer must use the same key
+        slot = last.log, last.position
         winning_tag = self._pending_tags[slot] = asyncio.get_running_loop().create_future()
         timeout = REQUEST_TIMEOUT + sum(len(part) for _, parts in multipart for part in parts) / _MIN_READ_RATE
         started_at = self._node.now()

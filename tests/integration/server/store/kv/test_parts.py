@@ -182,7 +182,7 @@ async def test_sweep_fences_in_flight_commit(servers: list[JetStreamServer], buc
 async def test_parts_of_delayed_entry_are_kept(servers: list[JetStreamServer], bucket: str, tmp_path: Path) -> None:
     """Many other writes separate the entry from its last part."""
     tag = bytes(range(16))
-    packed_entry = pack([SECOND], tag)
+    packed_entry = pack(SECOND, tag)
     for number, part in enumerate(packed_entry.parts):
         await put_raw(servers[0], bucket, part_key(tag, number), part)
     async with open_kv_store(servers[0], tmp_path / "a", bucket, replicas=len(servers)) as store:

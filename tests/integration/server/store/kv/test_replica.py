@@ -150,14 +150,14 @@ async def test_losing_writer_deletes_its_parts(server: JetStreamServer, bucket: 
         assert await a.last("log") == await b.last("log") == Entry(1, (b"a" if outcomes[0] is None else b"b") * MIB)
 
 
-async def test_batched_appends_share_a_message(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+async def test_batched_appends_get_consecutive_positions(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     async with (
         open_kv_store(server, tmp_path / "a", bucket) as a,
         open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
     ):
         pairs = [(Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line of %d" % n)) for n in range(40)]
         await asyncio.gather(*(a.append(*pair) for pair in pairs))
-        assert 40 + 1 <= len(await list_keys(server, bucket, "log.>")) < 40 + 10
+        assert len(await list_keys(server, bucket, "log.>")) == 80
         await b.sync()
         entries = await b.entries("audit", 0, 100)
         assert [line.position for line in entries] == list(range(1, 41))
@@ -166,13 +166,13 @@ async def test_batched_appends_share_a_message(server: JetStreamServer, bucket: 
         assert await later.entries("audit", 0, 100) == entries
 
 
-async def test_concurrent_runs_never_overlap(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+async def test_concurrent_batches_never_overlap(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     async with (
         open_kv_store(server, tmp_path / "a", bucket) as a,
         open_kv_store(server, tmp_path / "b", bucket, name="b") as b,
     ):
         values = {store: [b"%s %d" % (name, n) for n in range(60)] for name, store in ((b"a", a), (b"b", b))}
-        for start in range(0, 60, 20):  # both writers have a run in flight
+        for start in range(0, 60, 20):  # both writers have a batch in flight
             pending = [
                 store.append(Append("audit", None, value))
                 for store in (a, b)
@@ -320,12 +320,12 @@ async def test_overwrite_and_delete_are_ignored(server: JetStreamServer, bucket:
             await other.last("log")
 
 
-async def test_overlapping_run_is_ignored(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
+async def test_overwritten_audit_entry_is_ignored(server: JetStreamServer, bucket: str, tmp_path: Path) -> None:
     log = LogRecorder()
     async with open_kv_store(server, tmp_path / "replica", bucket, log=log.logger) as store:
         for line in (b"one", b"two"):
             await store.append(Append("audit", None, line))
-        forged = pack([Append("audit", None, line) for line in (b"forged", b"and one more")], bytes(16))
+        forged = pack(Append("audit", None, b"forged"), bytes(16))
         await put_raw(server, bucket, "log.audit.2", forged.data)
         await log.wait_for("record was overwritten in the cluster; keeping the original", log="audit", position=2)
         await store.append(Append("audit", None, b"three"))

@@ -1,7 +1,6 @@
 """Key and entry encoding in the KV engine."""
 
 import re
-from collections import Counter
 
 import pytest
 from hypothesis import given
@@ -13,17 +12,14 @@ from unibus.server.store.interface import Append
 from unibus.server.store.kv.entry import (
     PART_BYTES,
     DecodeError,
-    EntryRun,
     claim_key,
     escape,
-    group_runs,
     log_key,
     pack,
     parse_envelope,
     parse_log_key,
     unescape,
     unpack,
-    unpack_run,
 )
 
 TAG = bytes(range(16))
@@ -87,15 +83,15 @@ def test_entry_round_trip(change: Append) -> None:
     position = change.position
     assert position is not None
     assert parse_log_key(log_key(change.log, position)) == (change.log, position)
-    entry = pack([change], TAG)
+    entry = pack(change, TAG)
     envelope = parse_envelope(entry.data)
-    assert (envelope.tag, envelope.digests, envelope.is_run, entry.parts) == (TAG, (), False, ())
+    assert (envelope.tag, envelope.digests, entry.parts) == (TAG, (), ())
     assert unpack(change.log, position, envelope.body) == change
 
 
 @given(APPENDS, st.data())
 def test_truncated_entry(change: Append, data: st.DataObject) -> None:
-    original = pack([change], TAG).data
+    original = pack(change, TAG).data
     truncated = original[: data.draw(st.integers(0, len(original) - 1))]
     try:
         decoded = unpack(change.log, 1, parse_envelope(truncated).body)
@@ -131,88 +127,24 @@ def test_malformed_entry_is_rejected(case: str) -> None:
 
 @given(APPENDS, st.binary(min_size=1, max_size=8))  # the shortest index update has nine bytes
 def test_trailing_bytes_are_rejected(change: Append, trailing: bytes) -> None:
-    body = parse_envelope(pack([change], TAG).data).body
+    body = parse_envelope(pack(change, TAG).data).body
     with pytest.raises(DecodeError):
         unpack(change.log, 1, body + trailing)
 
 
 @pytest.mark.parametrize("size", [PART_BYTES - 12, PART_BYTES - 11, 3 * PART_BYTES])
 def test_large_entry_is_split_into_parts(size: int) -> None:
-    entry = pack([Append("log", 1, b"v" * size)], TAG)
+    entry = pack(Append("log", 1, b"v" * size), TAG)
     envelope = parse_envelope(entry.data)
     assert len(envelope.digests) == len(entry.parts) == (size + 12 > PART_BYTES) * -(-(size + 12) // PART_BYTES)
     assert all(len(part) <= PART_BYTES for part in entry.parts)
     assert unpack("log", 1, envelope.body + b"".join(entry.parts)) == Append("log", 1, b"v" * size)
 
 
-PLAIN_APPENDS = st.builds(Append, st.sampled_from("ab"), st.none(), BYTES)
-MIXED_APPENDS = st.builds(
-    Append,
-    st.sampled_from("ab"),
-    st.none() | st.just(1),
-    BYTES,
-    st.dictionaries(TEXT, BYTES, max_size=1),
-    st.dictionaries(TEXT, st.none() | BYTES, max_size=1),
-)
-
-
-def with_positions(changes: list[Append]) -> list[tuple[Append, int]]:
-    lengths: Counter[str] = Counter()
-    pairs = []
-    for change in changes:
-        lengths[change.log] += 1
-        pairs.append((change, lengths[change.log]))
-    return pairs
-
-
-def read_run(run: EntryRun) -> list[Append]:
-    label, envelope = run.appends[0].log, parse_envelope(pack(run.appends, TAG).data)
-    assert envelope.tag == TAG
-    return unpack_run(label, run.first, envelope.body) if envelope.is_run else [unpack(label, run.first, envelope.body)]
-
-
-@given(st.lists(PLAIN_APPENDS | MIXED_APPENDS, max_size=12))
-def test_runs_round_trip_in_order(changes: list[Append]) -> None:
-    entries = with_positions(changes)
-    decoded = [append for run in group_runs(entries) for append in read_run(run)]
-    for log in "ab":
-        expected = [change._replace(position=position) for change, position in entries if change.log == log]
-        assert [append for append in decoded if append.log == log] == expected
-
-
-def test_only_appends_without_position_share_a_run() -> None:
-    changes = [
-        append for n in range(1, 9) for append in (Append(f"room/{n}", 1, b"record"), Append("audit", None, b"line"))
-    ]
-    runs = group_runs(with_positions(changes))
-    assert sorted((run.appends[0].log, run.first, run.last) for run in runs) == [
-        ("audit", 1, 8),
-        *((f"room/{n}", 1, 1) for n in range(1, 9)),
-    ]
-
-
-@pytest.mark.parametrize(("size", "messages"), [(PART_BYTES // 4 - 4, 2), (PART_BYTES // 4 - 3, 3), (PART_BYTES, 8)])
-def test_run_size_limit(size: int, messages: int) -> None:
-    runs = group_runs((Append("audit", None, b"v" * size), position) for position in range(1, 9))
-    assert len(runs) == messages
-    assert all(len(run.appends) == 1 or len(pack(run.appends, TAG).data) <= PART_BYTES + 17 for run in runs)
-
-
-@given(st.lists(BYTES, min_size=2, max_size=5), st.data())
-def test_truncated_run(values: list[bytes], data: st.DataObject) -> None:
-    original = pack([Append("audit", None, value) for value in values], TAG).data
-    truncated = original[: data.draw(st.integers(0, len(original) - 1))]
-    try:
-        decoded = unpack_run("audit", 1, parse_envelope(truncated).body)
-    except DecodeError:
-        return
-    assert [append.value for append in decoded] == values[: len(decoded)]
-    assert 1 < len(decoded) < len(values)
-
-
-def test_empty_run_is_rejected() -> None:
-    with pytest.raises(DecodeError):
-        parse_envelope(b"\2" + TAG)
+def test_other_versions_are_rejected() -> None:
+    entry = pack(Append("log", 1, b"value"), TAG).data
+    with pytest.raises(DecodeError, match="unknown version"):
+        parse_envelope(b"\2" + entry[1:])
 
 
 def test_invalid_names_are_rejected() -> None:

@@ -64,30 +64,3 @@ async def test_error_reaches_whole_batch() -> None:
         assert [(type(error), str(error)) for error in errors] == [(type(server.error), str(server.error))] * 2
     server.error = None
     assert await queue.put("c") == "C"
-
-
-async def test_linger_refills_batch() -> None:
-    server = FakeServer()
-    queue = BatchQueue(server.serve, max_items=9, max_bytes=10, timeout=20, linger=20)
-    tasks = [asyncio.create_task(queue.put(item)) for item in "abcd"]
-    await asyncio.sleep(0.5)  # the next batch may linger as long as this one takes
-    server.open.set()
-    await asyncio.gather(*tasks)
-    tasks = []
-    for item in "efgh":
-        tasks.append(asyncio.create_task(queue.put(item)))
-        for _ in range(9):
-            await asyncio.sleep(0)
-    await asyncio.gather(*tasks)
-    assert server.batches == [["a", "b", "c", "d"], ["e", "f", "g", "h"]]
-
-
-async def test_linger_is_bounded() -> None:
-    server = FakeServer()
-    queue = BatchQueue(server.serve, max_items=9, max_bytes=10, timeout=20, linger=0.01)
-    tasks = [asyncio.create_task(queue.put(item)) for item in "abcd"]
-    await asyncio.sleep(0.1)
-    server.open.set()
-    await asyncio.gather(*tasks)
-    assert await queue.put("e") == "E"
-    assert server.batches == [["a", "b", "c", "d"], ["e"]]

@@ -1,12 +1,11 @@
 """Commits a batch of writes as one SQLite transaction, in the writer thread.
 
-Every statement releases the GIL and must wait to reacquire it, which costs more than the write itself. Rows are
-therefore inserted with multi-row statements.
+Every statement must wait for the GIL, for milliseconds if the event loop is busy. A record can have 10,000 sealed keys,
+so rows are inserted with multi-row statements.
 """
 
 import sqlite3
 from collections.abc import Sequence
-from functools import cache
 from itertools import chain
 
 from unibus.server.store.interface import Append, PositionConflictError
@@ -24,9 +23,7 @@ from unibus.server.store.sqlite.plan import (
 
 # Larger than most writes, because a page or two often still fits on a full disk.
 PROBE_BYTES = 256 * 1024
-_INSERT_SIZES = (*range(64, 0, -8), *range(7, 0, -1))
-"""Rows per INSERT. Two statements cover up to 71 rows, and all variants fit in the statement cache."""
-STATEMENT_CACHE_SIZE = 256
+_ROWS_PER_INSERT = 64
 
 _INSERT_LOG = ("INSERT INTO logs (name) VALUES", "(?)", "")
 _INSERT_ENTRY = (
@@ -63,15 +60,12 @@ def commit(db: sqlite3.Connection, writes: Sequence[Write]) -> list[WriteResult]
         sqlite3.Error: The transaction failed.
         PositionConflictError: A `ReplicaUpdate` does not continue its logs.
     """
-    claims = [write for write in writes if isinstance(write, Claim)]
-    if len(claims) == len(writes):
-        return _claim(db, claims)  # a single statement is already atomic
     db.execute("BEGIN IMMEDIATE")
     try:
         # Prune first, so that expired names can be claimed again in the same batch.
         results = {
             PruneRequest: iter([_prune(db, write) for write in writes if isinstance(write, PruneRequest)]),
-            Claim: iter(_claim(db, claims)),
+            Claim: iter(_claim(db, [write for write in writes if isinstance(write, Claim)])),
             AppendGroup: iter(_append(db, [write.appends for write in writes if isinstance(write, AppendGroup)])),
             ReplicaUpdate: iter([_update_replica(db, write) for write in writes if isinstance(write, ReplicaUpdate)]),
             Probe: iter([_probe(db) for write in writes if isinstance(write, Probe)]),
@@ -106,7 +100,6 @@ def _append(db: sqlite3.Connection, groups: Sequence[Sequence[Append]]) -> list[
     if not groups:
         return []
     names = [log.encode() for log in {append.log for appends in groups for append in appends}]
-    names += names[-1:] * (-len(names) % 8)  # pad with duplicates to reuse prepared statements
     lengths = db.execute(f"{SELECT_LENGTHS} ({', '.join('?' * len(names))})", names).fetchall()
     rows = plan(groups, {str(name, "utf-8"): length for name, length in lengths})
     _insert(db, _INSERT_LOG, rows.logs)
@@ -118,17 +111,10 @@ def _append(db: sqlite3.Connection, groups: Sequence[Sequence[Append]]) -> list[
 
 
 def _insert(db: sqlite3.Connection, statement: tuple[str, str, str], rows: Sequence[tuple[object, ...]]) -> None:
-    offset = 0
-    for size in _INSERT_SIZES:
-        while len(rows) - offset >= size:
-            db.execute(_build_insert(statement, size), list(chain.from_iterable(rows[offset : offset + size])))
-            offset += size
-
-
-@cache
-def _build_insert(statement: tuple[str, str, str], rows: int) -> str:
-    start, row, end = statement
-    return f"{start} {', '.join([row] * rows)} {end}"
+    start, placeholders, end = statement
+    for offset in range(0, len(rows), _ROWS_PER_INSERT):
+        chunk = rows[offset : offset + _ROWS_PER_INSERT]
+        db.execute(f"{start} {', '.join([placeholders] * len(chunk))} {end}", list(chain.from_iterable(chunk)))
 
 
 def _update_replica(db: sqlite3.Connection, write: ReplicaUpdate) -> WriteResult:

@@ -23,7 +23,7 @@ from unibus.errors import (
 )
 from unibus.model.api.health import StoreStatus
 from unibus.server.store.interface import INVALID_UNICODE, PAGE_BYTES, Append, Entry, LogCounts
-from unibus.server.store.sqlite.commit import STATEMENT_CACHE_SIZE, WATERMARK_NAME
+from unibus.server.store.sqlite.commit import WATERMARK_NAME
 from unibus.server.store.sqlite.errors import CLOSED, SqliteHealth, primary_code, translate_error
 from unibus.server.store.sqlite.files import create_private, restrict_permissions, sqlite_path
 from unibus.server.store.sqlite.plan import AppendGroup, Claim, Probe, PruneRequest
@@ -49,12 +49,6 @@ _ATTACHMENTS = """SELECT position, value FROM attachments WHERE log = (SELECT id
     AND name = ? AND position > ? ORDER BY position LIMIT ?"""
 _COUNTS = """SELECT count(*), coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs
     WHERE name >= ? AND name < ?"""
-_HAS_FEW_LOGS = "SELECT count(*) <= 100 FROM (SELECT 1 FROM logs WHERE name >= ? AND name < ? LIMIT 101)"
-# Rows are never deleted, so the highest rowid is the row count. Subtracting the logs outside the prefix avoids a scan,
-# which takes 0.3 s for 100,000 rooms.
-_COUNTS_BY_SUBTRACTION = """SELECT (SELECT coalesce(max(id), 0) FROM logs) - count(*),
-    (SELECT coalesce(max(rowid), 0) FROM entries)
-    - coalesce(sum((SELECT max(position) FROM entries WHERE log = logs.id)), 0) FROM logs WHERE name < ? OR name >= ?"""
 _LOGS = "SELECT name FROM logs WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
 _PRUNED_UNTIL = "SELECT max(expires_at) FROM claims WHERE name = ?"
 _INDEX_ENTRIES = "SELECT name, value FROM index_entries WHERE name >= ? AND name < ? ORDER BY name LIMIT ?"
@@ -203,9 +197,7 @@ class SqliteStore:
 
     async def counts(self, prefix: str) -> LogCounts:
         """See `Store.counts`."""
-        bounds = _name_range(prefix, "")
-        ((few,),) = await self._query(self._count_db, _HAS_FEW_LOGS, *bounds)
-        ((logs, entries),) = await self._query(self._count_db, _COUNTS if few else _COUNTS_BY_SUBTRACTION, *bounds)
+        ((logs, entries),) = await self._query(self._count_db, _COUNTS, *_name_range(prefix, ""))
         return LogCounts(logs, entries)
 
     async def posture(self) -> StoreStatus:
@@ -249,13 +241,7 @@ class SqliteStore:
 
 
 def _connect_writer(path: Path, busy_timeout: float, pragmas: Iterable[str]) -> sqlite3.Connection:
-    db = sqlite3.connect(
-        path,
-        timeout=busy_timeout,
-        isolation_level=None,
-        check_same_thread=False,
-        cached_statements=STATEMENT_CACHE_SIZE,
-    )
+    db = sqlite3.connect(path, timeout=busy_timeout, isolation_level=None, check_same_thread=False)
     try:
         for pragma in pragmas:
             _set_pragma(db, pragma, busy_timeout)

@@ -144,14 +144,14 @@ async def test_hung_node_delays_only_one_removal(shared_cluster: Cluster) -> Non
         rooms = [await ada.create_room(f"hanging {number}") for number in range(3)]
         for room in rooms:
             await room.add("bob")
+        daemon = shared_cluster[leaders[0]].running
+        logged = len(daemon.log)
         hanging.send_signal(signal.SIGSTOP)
         try:
-            durations = []
             for room in rooms:
-                started_at = time.monotonic()
                 await room.remove("bob")
-                durations.append(time.monotonic() - started_at)
         finally:
             hanging.send_signal(signal.SIGCONT)
-        assert min(durations[1:]) < durations[0] / 2, "only the first removal waits for the hung node"
     await shared_cluster.wait_healthy()
+    timeouts = [entry["node"] for entry in daemon.log[logged:] if entry["event"] == "node did not confirm a removal"]
+    assert timeouts.count(hanging.name) == 1, "only the first removal waits for the hung node"

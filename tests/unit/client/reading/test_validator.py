@@ -1,15 +1,12 @@
 """Each frame validation rule, tested from the attacker's side."""
 
 import json
-import sys
-from collections.abc import Callable
 from contextlib import nullcontext
-from types import FrameType
-from typing import Any
 
 import pytest
 
 from tests.support.builders import SIGNED_AT, user
+from tests.support.work import count_lines
 from tests.unit.client.reading.scenario import SESSION, RoomScenario
 from unibus.client._reading.validator import (
     IDLE_GRACE_PERIOD,
@@ -382,23 +379,6 @@ def test_newest_session_is_not_evicted_on_tie() -> None:
     window.record(Envelope(1, "U0", SESSION, 1))
     with pytest.raises(FrameReplayedError):
         window.record(Envelope(1, "U0", SESSION, 1))
-
-
-def count_lines(call: Callable[[], None]) -> int:
-    """Count the lines of Python that `call` executes."""
-    count, before = 0, sys.gettrace()
-
-    def trace(_frame: FrameType, event: str, _arg: Any) -> Any:
-        nonlocal count
-        count += event == "line"
-        return trace
-
-    sys.settrace(trace)
-    try:
-        call()
-    finally:
-        sys.settrace(before)
-    return count
 
 
 def test_validation_cost_does_not_grow_with_room(scenario: RoomScenario) -> None:

@@ -1,7 +1,6 @@
 """The persistent replay state rejects every replay and accepts every honest stream."""
 
 import json
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -10,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.builders import user
+from tests.support.work import count_lines
 from unibus.client._state.replay_state import (
     COUNTER_WINDOW,
     MAX_HEAD_ENTRIES,
@@ -223,13 +223,16 @@ def test_state_size_is_bounded() -> None:
     assert len(json.dumps(state.dump())) < 150 * MAX_SESSIONS
 
 
-def test_session_flood_is_cheap() -> None:
-    """Eviction must not scan every frame. The limit is on CPU time, so machine load does not affect it."""
-    state = ReplayState()
-    read(state, build_stream(MAX_SESSIONS * COUNTER_WINDOW, MAX_SESSIONS))
-    started_at = time.process_time()
-    read(state, [StoredFrame("bob", MAX_SESSIONS + number, 0, 100_000 + number) for number in range(200)])
-    assert time.process_time() - started_at < 4
+def test_eviction_cost_does_not_grow_with_frames() -> None:
+    """Any member can force an eviction with each frame by starting a new session."""
+
+    def cost(frames_per_session: int) -> int:
+        state = ReplayState()
+        read(state, build_stream(MAX_SESSIONS * frames_per_session, MAX_SESSIONS))
+        flood = [StoredFrame("bob", MAX_SESSIONS + number, 0, 100_000 + number) for number in range(20)]
+        return count_lines(lambda: read(state, flood))
+
+    assert cost(COUNTER_WINDOW) <= cost(1) < 20 * 10 * MAX_SESSIONS
 
 
 def test_heads_are_independent_of_read_order() -> None:

@@ -120,8 +120,8 @@ class PeerConfirmations:
         try:
             await _request(conns, node, body)
         except (TimeoutError, nats.errors.NoRespondersError):
+            self._log.warning("node did not confirm a removal", node=node)
             if node not in self._unresponsive:
-                self._log.warning("node did not confirm a removal", node=node)
                 self._unresponsive[node] = asyncio.create_task(
                     self._retry_unresponsive(conns, node, body), name="removal confirmation retry"
                 )

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 import re
 import resource
 import socket
@@ -13,8 +12,9 @@ from pathlib import Path
 
 import pytest
 import pytest_asyncio
+from aiohttp import StreamReader, web
 
-from tests.integration.server.http.raw_server import raw_request, read_response
+from tests.integration.server.http.raw_server import raw_request, read_response, serve
 from tests.support.daemon import Daemon, spawn
 from tests.support.node_options import node_options
 from tests.support.pki import LocalCA
@@ -45,11 +45,6 @@ def resident_bytes(daemon: Daemon) -> int:
     match = _RESIDENT.search(Path(f"/proc/{daemon.process.pid}/status").read_text())
     assert match is not None
     return int(match[1]) * 1024
-
-
-def cpu_seconds(daemon: Daemon) -> float:
-    fields = Path(f"/proc/{daemon.process.pid}/stat").read_text().rpartition(") ")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def flood(port: int, start: bytes, block: bytes, max_bytes: int) -> int:
@@ -184,11 +179,25 @@ async def test_endless_input_is_not_retained(daemon: Daemon, start: bytes, block
     assert resident_bytes(daemon) - before < 50 * MIB
 
 
-async def test_rejected_chunked_body_is_not_parsed(daemon: Daemon) -> None:
+async def test_rejected_chunked_body_is_not_parsed() -> None:
     """Parsing one-byte chunks of rejected requests would let a few clients stall the node."""
-    before = cpu_seconds(daemon)
-    sent = await flood(daemon.http_port, *ENDLESS["chunks"], 200 * MIB)
-    assert cpu_seconds(daemon) - before < 0.02 * sent / MIB
+    bodies: list[StreamReader] = []
+
+    async def reject(request: web.Request) -> web.Response:
+        bodies.append(request.content)
+        return web.Response(status=401)
+
+    start, chunks = ENDLESS["chunks"]
+    async with serve([web.post("/v1/bus", reject)], limits=HttpLimits(linger_seconds=0.5)) as server:
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+        writer.write(start)
+        response = await read_response(reader)
+        assert response is not None
+        assert response.status == 401
+        writer.write(chunks)
+        assert await read_response(reader) is None
+        writer.close()
+    assert [body.total_bytes for body in bodies] == [0]
 
 
 @contextlib.asynccontextmanager
